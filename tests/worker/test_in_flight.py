@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import uuid
 from contextlib import closing
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,7 +13,7 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.memory import MemoryBroker
-from bothends.message import Record
+from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
@@ -22,7 +23,7 @@ from bothends.worker.in_flight import FetchedRecords
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import publish, until, working
 
-A, B = Partition("t", 0), Partition("t", 1)
+A, B, C = Partition("t", 0), Partition("t", 1), Partition("u", 0)
 
 
 def test_a_partition_is_full_by_number_or_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,3 +105,45 @@ def test_records_that_are_read_ahead_run_once_and_in_order(pg_store: Store, monk
             until(lambda: len(desk.effects()) >= len(ids))
         assert desk.effects() == ids
     assert max(ahead) == 19, "its own batch, and the next"
+
+
+def flight_with(*partitions: Partition) -> inflight.InFlight:
+    """One thread, with a record of each of ``partitions``. A record's offset is its place among them."""
+    flight = inflight.InFlight(1, 100, lambda record: None)
+    flight.assign(set(partitions))
+    flight.checked(1)
+    flight.take_in([Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in enumerate(partitions)])
+    return flight
+
+
+def run_next(flight: inflight.InFlight) -> int:
+    """Runs one of three records and hands the others back, as a thread with a slow handler does."""
+    items = flight.hand_out(0, 3, lambda: False)
+    assert isinstance(items, list)
+    flight.settle(0, items[:1], items[1:])
+    return items[0].record.origin.offset
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    made = SimpleNamespace(now_s=0.0, monotonic=lambda: made.now_s)
+    monkeypatch.setattr(inflight, "time", made)
+    return made
+
+
+@pytest.mark.parametrize(("each_s", "order"), [
+    (0.001, [0, 1, 2, 3, 4, 5, 6, 7, 8]), (0.06, [0, 1, 4, 5, 7, 8, 2, 3, 6]), (1.0, [0, 4, 7, 1, 5, 8, 2, 6, 3])])
+def test_partitions_with_a_backlog_take_turns(clock: SimpleNamespace, each_s: float, order: list[int]) -> None:
+    flight, ran = flight_with(A, A, A, A, B, B, B, C, C), []
+    for _ in order:
+        ran.append(run_next(flight))
+        clock.now_s += each_s
+    assert ran == order
+
+
+def test_time_without_work_does_not_use_up_a_turn(clock: SimpleNamespace) -> None:
+    flight = flight_with(B, A)
+    assert [run_next(flight), run_next(flight)] == [0, 1]
+    clock.now_s += 60
+    flight.take_in([Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in ((2, A), (3, B))])
+    assert [run_next(flight), run_next(flight)] == [2, 3]

@@ -33,6 +33,8 @@ SOON_S = 0.02
 _FIRST_S = SOON_S
 """Seconds that a message is expected to take before any was handled. With so many, each thread gets one message."""
 _LOOK_S = 0.2
+_TURN_S = 0.1
+"""Seconds for which a thread runs one partition's records while those of other partitions wait."""
 BYTES_MAX = 32 * 1024 * 1024
 """Most bytes of records over all partitions. One more poll may exceed it."""
 _POLL_MAX = 500
@@ -64,7 +66,7 @@ _ASSIGNMENT, _SIZE = attrgetter("partition", "assignment"), attrgetter("size")
 class _Thread:
     """The work of one worker thread."""
 
-    __slots__ = ("changed", "keys", "queue", "running")
+    __slots__ = ("changed", "keys", "queue", "running", "turn")
 
     def __init__(self) -> None:
         self.changed = threading.Condition()
@@ -72,6 +74,19 @@ class _Thread:
         self.keys: deque[Lease] = deque()
         self.running: frozenset[tuple[Partition, int]] = frozenset()
         """The partitions, with their assignments, of the records that the thread runs."""
+        self.turn: tuple[Partition, float] | None = None
+        """The partition at the head of the queue, and since when it is there. None after the queue was empty."""
+
+    def take(self, most: int, now_s: float) -> list[Item]:
+        """Takes the next records. Polls bring hundreds of one partition in a row, so partitions take turns: one that has
+        had its time goes behind the others. The order within a partition never changes."""
+        head = self.queue[0].partition
+        if self.turn is None or self.turn[0] != head:
+            self.turn = head, now_s
+        elif now_s - self.turn[1] > _TURN_S:
+            self.queue = deque(sorted(self.queue, key=lambda item: item.partition == head))
+            self.turn = self.queue[0].partition, now_s
+        return [self.queue.popleft() for _ in range(min(most, len(self.queue)))]
 
 
 class InFlight:
@@ -183,6 +198,8 @@ class InFlight:
         for index, share in shares.items():
             thread = self._threads[index]
             with thread.changed:
+                if not thread.queue:
+                    thread.turn = None
                 thread.queue.extend(share)
                 thread.changed.notify_all()
 
@@ -250,7 +267,7 @@ class InFlight:
                 if thread.keys:
                     self._dispatcher.begin(index, time.monotonic())
                     return thread.keys.popleft()
-                items = self._still_owned(index, [thread.queue.popleft() for _ in range(min(most, len(thread.queue)))])
+                items = self._still_owned(index, thread.take(most, time.monotonic()))
                 if items:
                     thread.running = frozenset(map(_ASSIGNMENT, items))
                     self._dispatcher.begin(index, time.monotonic())
