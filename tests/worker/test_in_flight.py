@@ -147,3 +147,17 @@ def test_time_without_work_does_not_use_up_a_turn(clock: SimpleNamespace) -> Non
     clock.now_s += 60
     flight.take_in([Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in ((2, A), (3, B))])
     assert [run_next(flight), run_next(flight)] == [2, 3]
+
+
+@pytest.mark.needs("postgresql")
+def test_one_thread_connects_before_the_first_message(pg_store: Store) -> None:
+    with closing(Desk(pg_store)) as desk, closing(open_broker(f"memory://{desk.service.name}")) as broker:
+        backends: list[int] = []
+        desk.declare(lambda event, ctx: backends.append(ctx.connection.info.backend_pid), concurrency=3)
+        broker.create_topic(TOPIC, 1)
+        with working(desk, broker) as worker:
+            until(lambda: bool(worker._threads[0].runner.backend()))
+            before = [thread.runner.backend() for thread in worker._threads]
+            publish(broker, desk, [("1", "key")])
+            until(lambda: bool(backends))
+    assert before == [backends, [], []]

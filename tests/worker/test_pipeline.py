@@ -6,10 +6,13 @@ from typing import Any
 
 import psycopg
 import pytest
+from sqlalchemy import text
+from sqlalchemy.orm import sessionmaker
 
 from bothends import ConfigError, Retry, Service
 from bothends.brokers import open_broker
 from bothends.stores import Store
+from bothends.stores.postgresql.pipeline import UnsentCursor
 from bothends.worker.async_runner import AsyncRunner
 from bothends.worker.batch import Batch
 from bothends.worker.commands import Control, Released
@@ -264,3 +267,41 @@ def test_the_log_names_the_kind_of_error_and_blames_no_message(pg: Desk, caplog:
     deliver(pg)
     (line,) = [text for text in caplog.messages if text.startswith("pipeline_failed")]
     assert "messages=12 reason=DivisionByZero" in line
+
+
+@pytest.mark.parametrize(("sql", "options", "collected"), [
+    (NOTE, {}, True), (NOTE.ljust(2_000), {}, True), (NOTE.ljust(2_001), {}, False), (NOTE.encode(), {}, False),
+    (f"{NOTE} returning id", {}, False), (f"{NOTE} -- outbox", {}, False), (f"{NOTE} -- release", {}, False),
+    (NOTE, {"prepare": True}, False), (NOTE, {"binary": True}, False),
+], ids=["plain", "longest", "too long", "bytes", "returning", "outbox", "release", "prepare", "binary"])
+def test_which_writes_are_collected(pg: Desk, sql: str | bytes, options: dict[str, bool], collected: bool) -> None:
+    cursors: list[Any] = []
+    declare(pg, lambda event, ctx: cursors.append(
+        ctx.connection.execute(sql, (pg.consumer.name, ctx.message.id, 1), **options)))
+    deliver(pg)
+    assert [type(cursor) is UnsentCursor for cursor in cursors] == [False] + [collected] * 11
+    assert pg.effects() == IDS
+
+
+def test_at_most_a_megabyte_of_parameters_waits(pg: Desk) -> None:
+    cursors: list[Any] = []
+    declare(pg, lambda event, ctx: cursors.append(ctx.connection.execute(
+        "insert into log (consumer, id, attempt) values (%s, %s, length(%s))",
+        (pg.consumer.name, ctx.message.id, "x" * 400_000))))
+    deliver(pg)
+    assert [type(cursor) is UnsentCursor for cursor in cursors] == [False, True, True] * 4
+    assert pg.effects() == IDS
+
+
+def test_a_session_reads_the_pipelined_writes_before_it(pg: Desk) -> None:
+    counts: list[int] = []
+
+    def handler(event: Placed, ctx: Any) -> None:
+        pg.note(ctx)
+        counts.append(ctx.session.scalar(text("select count(*) from log where consumer = :name"), {"name": pg.consumer.name}))
+
+    pg.service.session_factory = sessionmaker()
+    declare(pg, handler)
+    deliver(pg)
+    assert counts == list(range(1, 13))
+    assert pg.effects() == IDS

@@ -8,12 +8,14 @@ import os
 import signal
 import uuid
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from bothends.brokers.memory import MemoryBroker
+from bothends.errors import StoreUnavailable
 from bothends.message import Record
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
@@ -21,6 +23,7 @@ from bothends.worker import worker_thread as threads
 from bothends.worker.batch import Batch
 from bothends.worker.commands import Command
 from bothends.worker.delivery import Delivery
+from bothends.worker.events import Delivered
 from bothends.worker.pace import Pace
 from bothends.worker.runner import Runner
 from tests.worker.conftest import TOPIC, Desk, Placed
@@ -236,3 +239,40 @@ def test_a_handler_that_holds_the_sqlite_file_for_long_is_named(
         until(lambda: len(desk.effects()) == 2)
     (told,) = [record for record in caplog.records if record.getMessage().startswith("handler_holds_sqlite")]
     assert "reserve" in told.getMessage()
+
+
+def replay(desk: Desk) -> list[dict[str, int]]:
+    """Starts a worker on 121 duplicates and 3 new messages, with a handler too slow to share a transaction. Returns the
+    outcomes of each batch."""
+    ids, seen = [str(n) for n in range(124)], list[object]()
+    desk.declare(lambda event, ctx: desk.note(ctx), concurrency=1)
+    desk.deliver(*(desk.record(id, "key") for id in ids[:121]))
+    with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, desk, [(id, "key") for id in ids])
+        with working(desk, broker, observe=seen.append, transaction_s=1e-9):
+            until(lambda: len(desk.effects()) >= len(ids))
+    assert desk.effects() == ids
+    return [dict(one.outcomes) for one in seen if isinstance(one, Delivered)]
+
+
+def test_duplicates_after_a_restart_share_transactions_and_slow_messages_do_not(desk: Desk) -> None:
+    assert replay(desk) == [
+        {"duplicate": 1}, {"duplicate": 100}, {"duplicate": 20, "processed": 1}, {"processed": 1}, {"processed": 1}]
+
+
+def test_the_work_goes_on_if_the_search_for_duplicates_fails(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    known = type(desk.store.inbox).known
+
+    def fails_twice(inbox: Any, consumer: int, names: Any) -> Any:
+        if len(names) > 1 and ("orders", "2") in names:
+            raise StoreUnavailable("it went away")
+        return known(inbox, consumer, names)
+
+    monkeypatch.setattr(type(desk.store.inbox), "known", fails_twice)
+    assert replay(desk)[:4] == [{"duplicate": 1}] * 3 + [{"duplicate": 100}]
+
+
+def test_a_message_that_was_wrongly_expected_to_be_a_duplicate_runs(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(threads.WorkerThread, "_in_inbox", lambda thread, envelopes: {one.name for one in envelopes})
+    assert sum(batch.get("processed", 0) for batch in replay(desk)) == 3

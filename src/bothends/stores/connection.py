@@ -8,7 +8,10 @@ from typing import Any, Protocol
 from bothends.errors import Blame, BothendsError
 from bothends.stores.steps import Result, Sql
 
-__all__ = ["AsyncConnection", "CommitRefused", "Connection", "PipelineGivenUp", "TransactionIs", "transaction_of"]
+__all__ = ["KEEP_ALIVE", "AsyncConnection", "CommitRefused", "Connection", "PipelineGivenUp", "TransactionIs", "transaction_of"]
+
+KEEP_ALIVE = "select 1"
+"""Sent in an open transaction, so that the server does not end it as idle."""
 
 
 class TransactionIs(enum.Enum):

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from bothends.contexts import AsyncBatchContext, AsyncContext
 from bothends.core.consuming import HandlerTimeout
 from bothends.errors import EffectNotAllowed, HandlerEndedTransaction
+from bothends.stores.connection import KEEP_ALIVE
 from bothends.stores.steps import Calls, Sql, drive_async, run_async
 from bothends.worker.commands import Command, Commands, HandlerCall, Released
 from bothends.worker.context_scope import HandlerScope
@@ -119,4 +120,4 @@ class AsyncRunner(RunnerCore):
         driver = self._silent(older_than_s)
         if driver is not None:
             with contextlib.suppress(driver.Error, EffectNotAllowed, HandlerEndedTransaction):
-                await driver.execute("select 1")
+                await driver.execute(KEEP_ALIVE)

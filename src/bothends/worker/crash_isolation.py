@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from bothends.stores.inbox_types import OpenRun
 
-__all__ = ["PROCESS", "CrashSuspect", "CrashSuspects", "Isolation"]
+__all__ = ["PROCESS", "CrashSuspect", "CrashSuspects", "Isolation", "Name"]
 
 Name = tuple[str, str]
 _LOOK_S = 0.1

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 
+from bothends.worker.crash_isolation import Name
 from bothends.worker.delivery import DecodeResult, Delivery
 
 __all__ = ["Pace"]
@@ -65,13 +66,14 @@ class Pace:
         self._warned_at_s[handler] = now_s
         return True
 
-    def fit(self, deliveries: Iterable[Delivery]) -> list[Delivery]:
+    def fit(self, deliveries: Iterable[Delivery], duplicates: Container[Name] = ()) -> list[Delivery]:
         """Returns the first of ``deliveries`` that fit into one transaction, at least one. A type that takes longer than
-        that, or has not run yet, gets a transaction of its own."""
+        that, or has not run yet, gets a transaction of its own. ``duplicates`` will not run, and take no time."""
         taken: list[Delivery] = []
         sum_s = 0.0
         for delivery in deliveries:
-            if delivery.decoded is DecodeResult.RUN and (handler := delivery.handler) is not None:
+            handler = delivery.handler
+            if handler is not None and delivery.decoded is DecodeResult.RUN and delivery.name not in duplicates:
                 sum_s += self._seconds.get(handler.event.type, self.transaction_s)
                 if handler.pipeline:
                     sum_s += self._sending_s.get(handler.event.type, 0.0)

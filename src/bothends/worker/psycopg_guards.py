@@ -18,7 +18,7 @@ from psycopg.adapt import AdaptersMap
 from psycopg.errors import DeadlockDetected, LockNotAvailable, SerializationFailure
 from psycopg.pq import ConnStatus, TransactionStatus
 
-from bothends.stores.connection import PipelineGivenUp
+from bothends.stores.connection import KEEP_ALIVE, PipelineGivenUp
 from bothends.worker.guards import Guard, flushes
 
 if TYPE_CHECKING:
@@ -39,8 +39,6 @@ _COMMIT = re.compile(r"\s*(?:commit|end)\b", re.I)
 """The database itself refuses a handler's COMMIT only if the transaction has added an inbox row, which a retry has not."""
 _STAYS = re.compile(r"\bpg_(?:try_)?advisory_lock|\bprepare\s|\bwith\s+hold\b|\blisten\s", re.I)
 _WRITE = re.compile(r"\s*(?:insert|update|delete|merge)\b(?!.*(?:\breturning\b|;\s*\S))", re.I | re.S)
-_SIGN_OF_LIFE = "select 1"
-"""Does not depend on pipelined writes. The thread that sends it must not wait for them."""
 
 
 def _text_of(sending: Any) -> str | None:
@@ -134,7 +132,7 @@ class _Psycopg(Guard):
         if not self.pipelining and (self._unsent is None or not self._unsent.writes):
             return False
         text = _text_of(sending)
-        if text == _SIGN_OF_LIFE:
+        if text == KEEP_ALIVE:  # its thread must not wait for the writes, and its result does not depend on them
             return False
         if text is None or flushes(text[:_READ_CHARS]):  # within a savepoint a handler expects to see errors
             self.pipelining = False

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from bothends.contexts import BatchContext, Context
 from bothends.errors import EffectNotAllowed, HandlerEndedTransaction
-from bothends.stores.connection import Connection
+from bothends.stores.connection import KEEP_ALIVE, Connection
 from bothends.stores.steps import Calls, Sql, drive, run
 from bothends.worker.commands import Command, Commands, HandlerCall, Released
 from bothends.worker.context_scope import HandlerScope
@@ -100,7 +100,7 @@ class Runner(RunnerCore):
         if driver is not None:
             # The runner's own thread will notice a failed transaction or a lost connection. Or an effects=True handler runs.
             with contextlib.suppress(driver.Error, EffectNotAllowed, HandlerEndedTransaction):
-                driver.execute("select 1")
+                driver.execute(KEEP_ALIVE)
 
     def abandon(self) -> None:
         """Prevents the running handler from ever committing: its statements fail, and the database rolls its transaction

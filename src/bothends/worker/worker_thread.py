@@ -8,7 +8,7 @@ import concurrent.futures
 import threading
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 
 from bothends.core.backoff import Backoff
@@ -22,6 +22,7 @@ from bothends.telemetry import logs, outages, traces
 from bothends.worker.async_runner import AsyncRunner
 from bothends.worker.batch import Batch
 from bothends.worker.commands import Commands, Released
+from bothends.worker.crash_isolation import Name
 from bothends.worker.delivery import Delivery, log_fields, read_envelope, with_body
 from bothends.worker.events import Delivered, failed_of, failed_together
 from bothends.worker.in_flight import Item
@@ -75,6 +76,8 @@ class WorkerThread:
         self._ahead: dict[Item, Delivery] = {}
         self._unread: list[Item] = []
         """The records that will probably come next: those whose envelope is decoded, and the others."""
+        self._replaying = False
+        """Whether the last batch had duplicates and ran no handler, as after a crash. More duplicates are likely to follow."""
         self._user = f"{shared.group} {index}"
         kind = AsyncRunner if self._config.consumer.is_async else Runner
         self.runner: Runner | AsyncRunner = kind(
@@ -132,6 +135,8 @@ class WorkerThread:
 
     def _run(self) -> None:
         try:
+            if self.index == 0 and self._config.consumer.topics and self._config.store.dialect.has_server:
+                self._prepare(_only_connect())  # while the worker joins its group; else the first message would wait for it
             while not self.abandoned and (work := self._next() if self._work is None else self._work) is not None:
                 self._carry_out(work)
         except BaseException as error:
@@ -148,14 +153,35 @@ class WorkerThread:
         if isinstance(found, Lease):
             self._work = KeyRetry(config, found)
             return self._work
-        envelopes = (self._ahead.get(item) or self._envelope(item) for item in found)
-        deliveries = config.pace.fit(map(with_body, envelopes))
+        envelopes: Iterable[Delivery] = (self._ahead.get(item) or self._envelope(item) for item in found)
+        duplicates: set[Name] = set()
+        if self._replaying and len(found) > 1:
+            envelopes = list(envelopes)
+            duplicates = self._in_inbox(envelopes)
+        deliveries = config.pace.fit(map(with_body, envelopes), duplicates)
         self._items = found[:len(deliveries)]
         if len(deliveries) < len(found):
             self._in_flight.hand_back(self.index, found[len(deliveries):], self._items)
         self._ahead, self._unread = {}, self._in_flight.queued(self.index, len(deliveries))
         self._work = Batch(config, deliveries)
         return self._work
+
+    def _in_inbox(self, envelopes: Sequence[Delivery]) -> set[Name]:
+        """Returns the messages that the inbox has now. This only sizes the batch: its transaction decides what runs."""
+        found: set[Name] = set()
+
+        def ask() -> Commands[None]:
+            found.update((yield from self._config.store.inbox.known(self._config.number, [one.name for one in envelopes])))
+
+        self._prepare(ask())
+        return found
+
+    def _prepare(self, commands: Commands[None]) -> None:
+        """Runs commands that only make the next batch faster. If the database has failed, that batch reports it."""
+        try:
+            self._drive(commands)
+        except Exception as error:
+            _log.debug("batch_not_prepared", error=error)
 
     def _envelope(self, item: Item) -> Delivery:
         config = self._config
@@ -219,8 +245,9 @@ class WorkerThread:
         again: list[Item] = []
         for item, delivery in zip(self._items, work.deliveries, strict=True):
             (again if delivery.outcome is None else done).append(item)
-        self._shared.counts.add_duplicates(
-            done, [delivery.outcome is Outcome.DUPLICATE for delivery in work.deliveries if delivery.outcome is not None])
+        duplicates = [delivery.outcome is Outcome.DUPLICATE for delivery in work.deliveries if delivery.outcome is not None]
+        self._replaying = any(duplicates) and not any(delivery.begun for delivery in work.deliveries)
+        self._shared.counts.add_duplicates(done, duplicates)
         self._in_flight.settle(self.index, done, again)
 
     def _tell(self, work: Batch | KeyRetry, seconds: float) -> None:
@@ -288,3 +315,8 @@ class WorkerThread:
                 asyncio.run_coroutine_threadsafe(runner.close(), loop).result(2)
             except Exception as error:
                 _log.debug("connection_not_closed", error=error)
+
+
+def _only_connect() -> Commands[None]:
+    """Gives no command. A runner connects before it asks for the first."""
+    yield from ()
