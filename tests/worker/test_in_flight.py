@@ -161,3 +161,13 @@ def test_one_thread_connects_before_the_first_message(pg_store: Store) -> None:
             publish(broker, desk, [("1", "key")])
             until(lambda: bool(backends))
     assert before == [backends, [], []]
+
+
+def test_no_partition_waits_for_the_whole_backlog_of_others_that_alternate(clock: SimpleNamespace) -> None:
+    came = [A] + [A, B, C] * 20
+    flight, ran = flight_with(*came), []
+    for _ in came:
+        ran.append(run_next(flight))
+        clock.now_s += 1
+    assert [came[offset] for offset in ran] == [A, B, C] * 20 + [A]
+    assert sorted(ran, key=came.__getitem__) == sorted(range(len(came)), key=came.__getitem__), "each keeps its order"

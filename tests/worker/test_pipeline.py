@@ -277,7 +277,7 @@ def test_the_log_names_the_kind_of_error_and_blames_no_message(pg: Desk, caplog:
 def test_which_writes_are_collected(pg: Desk, sql: str | bytes, options: dict[str, bool], collected: bool) -> None:
     cursors: list[Any] = []
     declare(pg, lambda event, ctx: cursors.append(
-        ctx.connection.execute(sql, (pg.consumer.name, ctx.message.id, 1), **options)))
+        ctx.connection.execute(sql, (pg.service.name, ctx.message.id, 1), **options)))
     deliver(pg)
     assert [type(cursor) is UnsentCursor for cursor in cursors] == [False] + [collected] * 11
     assert pg.effects() == IDS
@@ -287,7 +287,7 @@ def test_at_most_a_megabyte_of_parameters_waits(pg: Desk) -> None:
     cursors: list[Any] = []
     declare(pg, lambda event, ctx: cursors.append(ctx.connection.execute(
         "insert into log (consumer, id, attempt) values (%s, %s, length(%s))",
-        (pg.consumer.name, ctx.message.id, "x" * 400_000))))
+        (pg.service.name, ctx.message.id, "x" * 400_000))))
     deliver(pg)
     assert [type(cursor) is UnsentCursor for cursor in cursors] == [False, True, True] * 4
     assert pg.effects() == IDS
@@ -298,7 +298,7 @@ def test_a_session_reads_the_pipelined_writes_before_it(pg: Desk) -> None:
 
     def handler(event: Placed, ctx: Any) -> None:
         pg.note(ctx)
-        counts.append(ctx.session.scalar(text("select count(*) from log where consumer = :name"), {"name": pg.consumer.name}))
+        counts.append(ctx.session.scalar(text("select count(*) from log where consumer = :name"), {"name": pg.service.name}))
 
     pg.service.session_factory = sessionmaker()
     declare(pg, handler)

@@ -256,7 +256,7 @@ def replay(desk: Desk) -> list[dict[str, int]]:
     return [dict(one.outcomes) for one in seen if isinstance(one, Delivered)]
 
 
-def test_duplicates_after_a_restart_share_transactions_and_slow_messages_do_not(desk: Desk) -> None:
+def test_duplicates_after_a_restart_share_batches_and_slow_messages_do_not(desk: Desk) -> None:
     assert replay(desk) == [
         {"duplicate": 1}, {"duplicate": 100}, {"duplicate": 20, "processed": 1}, {"processed": 1}, {"processed": 1}]
 
@@ -276,3 +276,15 @@ def test_the_work_goes_on_if_the_search_for_duplicates_fails(desk: Desk, monkeyp
 def test_a_message_that_was_wrongly_expected_to_be_a_duplicate_runs(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(threads.WorkerThread, "_in_inbox", lambda thread, envelopes: {one.name for one in envelopes})
     assert sum(batch.get("processed", 0) for batch in replay(desk)) == 3
+
+
+def test_a_crash_does_not_make_suspects_of_known_duplicates(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    mark_start, marked = type(desk.store.inbox).mark_start, []
+
+    def noting(inbox: Any, consumer: int, worker: str, messages: str, **options: Any) -> Any:
+        marked.append([id for _, id in json.loads(messages)])
+        return mark_start(inbox, consumer, worker, messages, **options)
+
+    monkeypatch.setattr(type(desk.store.inbox), "mark_start", noting)
+    replay(desk)
+    assert marked[-5:] == [["0"], ["1"], ["121"], ["122"], ["123"]]

@@ -10,7 +10,7 @@ runs in a call of its own, which shows the one to blame.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import KeyState, Outcome
@@ -19,6 +19,7 @@ from bothends.stores.inbox_types import Entry, Known
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.worker.commands import Commands, Control, Released, Superseded, begin_with
 from bothends.worker.consumer_config import ConsumerConfig
+from bothends.worker.crash_isolation import Name
 from bothends.worker.dead_topics import redriven
 from bothends.worker.delivery import DecodeResult, Delivery, problem_failure
 from bothends.worker.schemas import fetch_schemas
@@ -32,9 +33,11 @@ class Batch(HandlerTransaction):
     """Handles new messages, in the order of their partitions. ``commands()`` yields the commands and sets the outcomes. After
     ``StoreUnavailable`` it may be called again for a new connection, and goes on where it was."""
 
-    def __init__(self, config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
+    def __init__(self, config: ConsumerConfig, deliveries: Sequence[Delivery], duplicates: Container[Name] = ()) -> None:
         super().__init__(config)
         self.deliveries = deliveries
+        self._duplicates = duplicates
+        """Messages that were in the inbox a moment ago."""
         self._over = False
         """Whether a transaction took longer than it should. The rest then goes back to the thread, which makes smaller
         batches."""
@@ -55,8 +58,10 @@ class Batch(HandlerTransaction):
             raise
 
     def _mark_start(self, deliveries: Sequence[Delivery]) -> Commands[None]:
-        """Commits one start marker for all messages that are left. A crash suspect gets one of its own."""
-        yield from super()._mark_start(deliveries if self._suspect else [d for d in self.deliveries if d.outcome is None])
+        """Commits one start marker for all messages that are left. A crash suspect gets one of its own. Known duplicates
+        are left out, or each would run alone after a crash. One name must stay: a marker is deleted with its last suspect."""
+        left = deliveries if self._suspect else [d for d in self.deliveries if d.outcome is None]
+        yield from super()._mark_start([d for d in left if d.name not in self._duplicates] or left[:1])
 
     def _last(self, part: Sequence[Delivery]) -> bool:
         """Returns whether this transaction may delete the start marker, because none of its messages is left to run."""

@@ -14,7 +14,7 @@ import threading
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
-from itertools import groupby, islice
+from itertools import chain, groupby, islice
 from operator import attrgetter
 from typing import Literal
 
@@ -28,7 +28,7 @@ from bothends.stores.rows import OrderingKey
 __all__ = ["SOON_S", "DispatchKey", "Dispatcher", "FetchedRecords", "InFlight", "Item"]
 
 DispatchKey = tuple[str, bytes]
-"""(topic, key). Messages with the same value must run in order."""
+"""(topic, key). Messages of a partition that have the same value must run in order."""
 SOON_S = 0.02
 _FIRST_S = SOON_S
 """Seconds that a message is expected to take before any was handled. With so many, each thread gets one message."""
@@ -78,13 +78,17 @@ class _Thread:
         """The partition at the head of the queue, and since when it is there. None after the queue was empty."""
 
     def take(self, most: int, now_s: float) -> list[Item]:
-        """Takes the next records. Polls bring hundreds of one partition in a row, so partitions take turns: one that has
-        had its time goes behind the others. The order within a partition never changes."""
+        """Takes the next records. A poll may bring hundreds of records of one partition, so partitions take turns: one that
+        has had its time goes behind the others. The order within a partition never changes."""
         head = self.queue[0].partition
         if self.turn is None or self.turn[0] != head:
             self.turn = head, now_s
         elif now_s - self.turn[1] > _TURN_S:
-            self.queue = deque(sorted(self.queue, key=lambda item: item.partition == head))
+            waiting: defaultdict[Partition, list[Item]] = defaultdict(list)
+            for item in self.queue:
+                waiting[item.partition].append(item)
+            first, *others = waiting.values()
+            self.queue = deque(chain(*others, first))
             self.turn = self.queue[0].partition, now_s
         return [self.queue.popleft() for _ in range(min(most, len(self.queue)))]
 
@@ -185,7 +189,7 @@ class InFlight:
         """Gives each record to a thread, the same one for all records of a key. Drops records of partitions that belong
         to other members."""
         items: list[Item] = []
-        key_of = self._key_of if len(self._threads) > 1 else None  # one thread keeps every order
+        key_of = self._key_of if len(self._threads) > 1 else None  # one thread keeps the order of each partition
         for (topic, number), run in groupby(records, _PLACE):
             partition = Partition(topic, number)
             if (assignment := self._owned.get(partition)) is not None:

@@ -163,11 +163,11 @@ class WorkerThread:
         if len(deliveries) < len(found):
             self._in_flight.hand_back(self.index, found[len(deliveries):], self._items)
         self._ahead, self._unread = {}, self._in_flight.queued(self.index, len(deliveries))
-        self._work = Batch(config, deliveries)
+        self._work = Batch(config, deliveries, duplicates)
         return self._work
 
     def _in_inbox(self, envelopes: Sequence[Delivery]) -> set[Name]:
-        """Returns the messages that the inbox has now. This only sizes the batch: its transaction decides what runs."""
+        """Returns the messages that the inbox has now. This is only a hint: the batch's transaction decides what runs."""
         found: set[Name] = set()
 
         def ask() -> Commands[None]:
@@ -177,7 +177,7 @@ class WorkerThread:
         return found
 
     def _prepare(self, commands: Commands[None]) -> None:
-        """Runs commands that only make the next batch faster. If the database has failed, that batch reports it."""
+        """Runs commands that only make the next batch faster. That batch meets and reports a failure that lasts."""
         try:
             self._drive(commands)
         except Exception as error:
