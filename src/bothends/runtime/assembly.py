@@ -261,7 +261,8 @@ def _create_topic(broker: Broker, topic: str, settings: Settings) -> None:
 
 def prepare(app: App) -> None:
     """Imports the modules that relays and workers of ``app`` will need. No I/O. Services without a URL are allowed."""
-    import_module("bothends.worker")
+    from bothends.worker.guards import guarded_class  # and with it the whole worker
+
     for service in app.services:
         settings = app.settings[service.name]
         if settings.broker_url:
@@ -269,5 +270,6 @@ def prepare(app: App) -> None:
         if settings.database_url:
             store = open_store(settings.database_url, service.schema)
             _ = store.relay  # imports the driver
+            guarded_class(store.dialect.name, is_async=False)  # a worker connects with it before its first message
             if store.dialect.has_log:
                 import_module("bothends.relay.wal.log")
