@@ -15,7 +15,8 @@ import psycopg
 import pytest
 
 from bothends import ConfigError, DuplicateEventId, Service
-from bothends.stores import Store, open_store
+from bothends.errors import StoreUnavailable
+from bothends.stores import Store, open_store, schema
 from bothends.stores.schema import apply, grants, migrations, quoted_schema, script, status
 from bothends.stores.steps import Sql
 from tests.stores.handles import path_of
@@ -88,6 +89,33 @@ def test_a_migration_that_fails_leaves_nothing_behind(store: Store) -> None:
     with pytest.raises((sqlite3.OperationalError, psycopg.errors.DuplicateTable)):
         apply(store)
     assert (status(store).version, tables(store)) == (0, before)
+
+
+@pytest.mark.parametrize("backup_ends", [True, False])
+def test_a_migration_that_waits_for_a_backup_lets_workers_pass(
+    pg_database: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, backup_ends: bool,
+) -> None:
+    """PostgreSQL queues every statement on a table behind a migration that waits for its lock."""
+    store = open_store(pg_database)
+    apply(store, 5)
+    with psycopg.connect(pg_database) as backup, psycopg.connect(pg_database, options="-c lock_timeout=5s") as worker:
+        backup.execute("select from bothends.inbox")
+
+        def between_tries(seconds: float) -> None:
+            worker.execute("delete from bothends.inbox")
+            worker.commit()
+            if backup_ends:
+                backup.rollback()
+
+        monkeypatch.setattr(schema, "LOCK_S", 0.05)
+        monkeypatch.setattr(schema, "sleep", between_tries)
+        if backup_ends:
+            assert apply(store, 6) == ["0006_admission up"]
+        else:
+            with pytest.raises(StoreUnavailable, match="nothing was changed"):
+                apply(store, 6)
+    assert status(store).version == (6 if backup_ends else 5)
+    assert any(text.startswith("migration_waits") for text in caplog.messages)
 
 
 def test_a_newer_database_is_left_alone(store: Store) -> None:

@@ -2,6 +2,9 @@
 
 ``meta`` records the version, in the transaction that changes it. Any number of deployments may apply migrations at once: an
 advisory lock (PostgreSQL) or the write lock (SQLite) lets one through at a time, and the others find the work done.
+
+PostgreSQL queues all statements on a table behind a migration that waits for its lock, say during a backup. So a migration
+waits only briefly, lets the queue pass, and tries again.
 """
 
 from __future__ import annotations
@@ -9,11 +12,14 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 from pathlib import Path
+from time import sleep
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from bothends.errors import ConfigError
+from bothends.errors import ConfigError, StoreUnavailable
 from bothends.stores.connection import Connection
+from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Sql, Steps, run
+from bothends.telemetry import logs
 
 if TYPE_CHECKING:
     from bothends.stores import Store
@@ -23,6 +29,11 @@ __all__ = [
     "version",
 ]
 
+LOCK_S, TRIES = 2.0, 10
+"""Seconds for which a migration waits for a table, and then pauses; and how often it tries. Autovacuum gives way after 1 s."""
+_FROZEN_S = 30.0
+"""Seconds without a statement after which the server ends a migration, which frees its tables."""
+_log = logs.get("schema")
 _NAME = re.compile(r"(\d{4})_([a-z0-9_]+)\.up\.sql")
 _SCHEMA = re.compile(r"[^\W\d][\w $-]*")
 _SCHEMA_MAX = 63
@@ -117,6 +128,7 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
     if not 0 <= target <= len(every):
         raise ConfigError(f"there is no schema version {target}; this package has 0 to {len(every)}")
     yield from store.admin.prepare()
+    yield from store.admin.give_way(LOCK_S, _FROZEN_S)
     now = yield from version(store)
     if now > len(every):
         raise ConfigError(f"the database has schema version {now}, this package knows {len(every)}: upgrade it")
@@ -138,13 +150,25 @@ def _recorded(store: Store, version: str) -> str:
 
 def apply(store: Store, target: int | None = None, *, connection: Connection | None = None) -> list[str]:
     """Migrates ``store`` in one transaction, on ``connection`` or a new one, and returns the migrations that were run. Raises
-    ConfigError as ``migrate`` does, and StoreUnavailable."""
+    ConfigError as ``migrate`` does, and StoreUnavailable, also if other transactions keep a table locked for about 40 s."""
     own = connection or store.connect(name="bothends schema")
     try:
-        own.begin()
-        done = run(migrate(store, target), own)
-        own.commit()
-        return done
+        for tries_left in reversed(range(TRIES)):
+            own.begin()
+            try:
+                done = run(migrate(store, target), own)
+            except Exception as error:
+                if fault_of(error) is not StoreFault.CONTENTION:
+                    raise
+                own.rollback()
+                _log.warning("migration_waits", reason="another transaction uses a table", tries_left=tries_left)
+                sleep(LOCK_S)
+            else:
+                own.commit()
+                return done
+        raise StoreUnavailable(
+            "the migration could not lock the tables of bothends, and nothing was changed; look in pg_stat_activity for a long "
+            "transaction, such as a backup, and try again when it has ended")
     finally:
         own.rollback()
         if connection is None:
