@@ -137,14 +137,16 @@ def _beside(found: Sequence[dict[str, Any]]) -> list[str]:
 
 
 def _machine(found: Sequence[dict[str, Any]]) -> str:
-    machines = {json.dumps(result["machine"], sort_keys=True): result["machine"] for result in found}
-    lines = [
-        f"Machine: {m['cpu']}, {m['cores']} cores, {m['memory_gb']} GB, Linux {m['kernel']}; Python {m['python']}, PostgreSQL "
-        f"{m['postgresql']}, psycopg {m['psycopg']}, confluent-kafka {m['confluent-kafka']}. Database, broker and everything "
-        "measured share it."
-        for m in machines.values()
-    ]
-    return "\n\n".join(lines) + "\n"
+    """Describes the machine. If there were several, names the benches that ran on each."""
+    benches: dict[str, list[str]] = {}
+    for result in found:
+        m = result["machine"]
+        benches.setdefault(
+            f"{m['cpu']}, {m['cores']} cores, {m['memory_gb']} GB, Linux {m['kernel']}; Python {m['python']}, PostgreSQL "
+            f"{m['postgresql']}, psycopg {m['psycopg']}, confluent-kafka {m['confluent-kafka']}", []).append(result["bench"])
+    return "\n".join(
+        f"Machine{' of ' + ', '.join(names) if len(benches) > 1 else ''}: {machine}. Database, broker and everything "
+        "measured share it.\n" for machine, names in benches.items())
 
 
 def _goals(found: Sequence[dict[str, Any]]) -> str:

@@ -41,18 +41,23 @@ wakes late makes its event look faster, so the last column, which includes COMMI
     "worker": """\
 ## Worker
 
-Each event updates one of {rows} rows, for which the processes compete. A worker commits up to {batch_max} events together;
-a plain loop commits each with its inbox row. Publishing runs at the same time. Handlers that do more gain less.
+Each event updates one of {rows} rows, and publishing runs at the same time. *Plain loop* is a hand-written consumer with one
+transaction per event, inbox row included. The next three rows are workers with `concurrency=1`, which commit up to {batch_max}
+events together. The more a handler does per event, the smaller these differences. Four processes wait for each other's row
+locks and share the same cores, so they can be slower than one.
 
 | Events/s | Processes | Kafka | RabbitMQ | Redis |
 |---|---|---|---|---|
 """ + _by_broker({
-        "plain loop": "one_by_one_N_per_s", "worker": "worker_N_per_s", "`pipeline=True`": "worker_pipeline_N_per_s",
-        "batch handler": "worker_batch_N_per_s", "broker alone": "read_N_per_s", "broker's share, %": "broker_N_percent",
+        "plain loop": "one_by_one_N_per_s", "ordinary handler": "worker_N_per_s",
+        "`pipeline=True`": "worker_pipeline_N_per_s", "batch handler": "worker_batch_N_per_s", "broker alone": "read_N_per_s",
     }) + """
-*Broker alone* publishes, polls and acknowledges, without decoding or handling. Its time is the *broker's share* of a batch
-handler's time, and includes both Python clients.
-""",
+*Broker alone* publishes, polls and acknowledges, without decoding or handling. It includes the Python producer and consumer.
+The next table gives its time as a percentage of the batch handler's time.
+
+| Percent | Processes | Kafka | RabbitMQ | Redis |
+|---|---|---|---|---|
+""" + _by_broker({"broker's share": "broker_N_percent"}),
     "enqueue": """\
 ## The cost of `add`
 
@@ -152,11 +157,12 @@ start also connects, and takes {after_start_ms} ms.
 }
 
 AGAINST = """\
-The same run measured an older commit, with `ARGS="--against COMMIT"`. The pipeline is compared with its ordinary handler.
+The last table compares this version with commit COMMIT, measured in the same run (`ARGS="--against COMMIT"`).
+`pipeline=True` is compared with that commit's ordinary handler, and the batch handler with its batch handler.
 
-| Times as fast | Processes | Kafka | RabbitMQ | Redis |
+| Times as fast as before | Processes | Kafka | RabbitMQ | Redis |
 |---|---|---|---|---|
-""" + _by_broker({"worker": "gain_N", "`pipeline=True`": "gain_pipeline_N", "batch handler": "gain_batch_N"})
+""" + _by_broker({"ordinary handler": "gain_N", "`pipeline=True`": "gain_pipeline_N", "batch handler": "gain_batch_N"})
 
 PEERS = """\
 ## Other relays in detail
