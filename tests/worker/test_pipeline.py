@@ -206,10 +206,11 @@ def test_a_write_that_hangs_is_charged_to_its_own_message(pg: Desk) -> None:
     assert pg.rows("message_id, attempts", "dead_letters") == [(BAD, 1)]
 
 
-def test_a_lock_makes_the_batch_smaller_and_costs_no_attempt(pg: Desk, pg_store: Store) -> None:
+def test_a_lock_makes_the_batch_smaller_and_costs_no_attempt(pg: Desk, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("DEBUG", "bothends")
     name, runs = pg.service.name, []
     pg.sql("insert into stock values (:name, 0)", name=name)
-    with psycopg.connect(pg_store.url) as other:
+    with psycopg.connect(pg.store.url) as other:
         other.execute("select from stock where sku = %s for update", [name])
 
         def handler(event: Placed, ctx: Any) -> None:
@@ -221,6 +222,7 @@ def test_a_lock_makes_the_batch_smaller_and_costs_no_attempt(pg: Desk, pg_store:
         declare(pg, handler)
         assert deliver(pg) == ["processed"] * len(IDS)
     assert runs[:len(IDS) + 1] == [*IDS, IDS[0]]
+    assert any(text.startswith("lock_conflict") and "messages=12" in text for text in caplog.messages)
     assert pg.sql("select amount from stock where sku = :name", name=name) == [(1,)]
 
 
@@ -267,6 +269,34 @@ def test_the_log_names_the_kind_of_error_and_blames_no_message(pg: Desk, caplog:
     deliver(pg)
     (line,) = [text for text in caplog.messages if text.startswith("pipeline_failed")]
     assert "messages=12 reason=DivisionByZero" in line
+
+
+def test_the_log_says_that_a_handler_has_read_a_result(pg: Desk, caplog: pytest.LogCaptureFixture) -> None:
+    declare(pg, lambda event, ctx: counts_rows(ctx.connection, pg.service.name, event.order))
+    deliver(pg)
+    (line,) = [text for text in caplog.messages if text.startswith("pipeline_failed")]
+    assert "reason=the handler reads a pipelined write's result, such as rowcount" in line
+
+
+def test_the_debug_log_shows_how_many_writes_were_sent_together(pg: Desk, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("DEBUG", "bothends")
+    declare(pg, lambda event, ctx: pg.note(ctx))
+    deliver(pg)
+    assert [text for text in caplog.messages if text.startswith("pipeline_")] == ["pipeline_sent writes=11"]
+
+
+@pytest.mark.parametrize("word", ["savepoint", "release", "rollback", "outbox", "pg_logical_emit_message"])
+def test_after_some_words_a_call_collects_no_more_writes(pg: Desk, word: str) -> None:
+    cursors: list[Any] = []
+
+    def handler(event: Placed, ctx: Any) -> None:
+        cursors.append(ctx.connection.execute(NOTE, (pg.service.name, event.order, 1)))
+        ctx.connection.execute(f"select '{word}'")
+        cursors.append(ctx.connection.execute(NOTE, (pg.service.name, event.order, 2)))
+
+    declare(pg, handler)
+    deliver(pg)
+    assert [type(cursor) is UnsentCursor for cursor in cursors[2:]] == [True, False] * 11
 
 
 @pytest.mark.parametrize(("sql", "options", "collected"), [

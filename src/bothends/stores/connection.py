@@ -30,6 +30,7 @@ class PipelineGivenUp(BothendsError):
 
     def __init__(self, why: str) -> None:
         super().__init__(f"{why}; the message runs again without pipeline=True, and this run does not count as an attempt")
+        self.why = why
 
 
 class CommitRefused(BothendsError):

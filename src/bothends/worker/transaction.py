@@ -405,9 +405,10 @@ class HandlerTransaction(ABC):
             self._blame(failed.deliveries, failed.error)
         except PipelineFailed as failed:
             yield Control.ROLLBACK
-            _log.warning(  # without the error's text, which may quote any of the messages
-                "pipeline_failed", consumer=self.config.consumer.name, messages=len(part),
-                reason=type(failed.error).__name__, effect="this batch runs again without a pipeline; no attempt is counted")
+            # The text of any other error may quote any of the messages.
+            reason = failed.error.why if isinstance(failed.error, PipelineGivenUp) else type(failed.error).__name__
+            _log.warning("pipeline_failed", consumer=self.config.consumer.name, messages=len(part), reason=reason,
+                         effect="these messages run again without a pipeline; no attempt is counted")
             for delivery in part:
                 delivery.by_itself |= delivery.pipelined
         except Contended as contended:
@@ -480,6 +481,7 @@ class HandlerTransaction(ABC):
         never if the worker's own statements were blocked, since no message is to blame for that."""
         error = contended.error
         self.contended = True
+        _log.debug("lock_conflict", consumer=self.config.consumer.name, messages=len(part))
         head = part[0]
         if len(part) > 1:
             self._most = max(1, len(part) // CONTENDED_SHARE)

@@ -22,6 +22,7 @@ from psycopg.adapt import AdaptersMap, Transformer
 from psycopg.pq import ConnStatus, ExecStatus, TransactionStatus
 
 from bothends.stores.connection import PipelineGivenUp
+from bothends.telemetry import logs
 
 __all__ = ["BYTES_MAX", "WRITES_MAX", "Pipeline", "UnsentCursor"]
 
@@ -33,6 +34,7 @@ on, but the server's idle timeout only starts at a sync. Without one, a process 
 _TEXTS_MAX = 1_000
 """Most SQL texts in each of a pipeline's two caches."""
 _PREPARED, _FAILED, _OPEN = Prepare.YES, ExecStatus.FATAL_ERROR, TransactionStatus.INTRANS
+_log = logs.get("pipeline")
 
 
 class Pipeline:
@@ -82,13 +84,14 @@ class Pipeline:
         if len(self._needed) >= _TEXTS_MAX:
             self._needed.clear()
         self._needed.add(text)
-        self._connection.unwritten = error = PipelineGivenUp("the handler reads the result of a write that was pipelined")
+        self._connection.unwritten = error = PipelineGivenUp("the handler reads a pipelined write's result, such as rowcount")
         raise error
 
     def sending(self) -> Generator[Any, Any, None]:
         """Sends the writes, and raises the error of the first that fails. A generator for the driver's ``wait``."""
         pgconn, failed, syncs, piece = self._connection.pgconn, None, 1, 0
         writes, self._bytes = [self.writes.popleft() for _ in range(len(self.writes))], 0
+        _log.debug("pipeline_sent", writes=len(writes))
         pgconn.enter_pipeline_mode()
         try:
             for name, values, formats, size in writes:
