@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Iterator
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
@@ -69,6 +70,25 @@ def test_a_connection_that_is_lost_amid_the_writes_costs_no_attempt(pg: Desk) ->
         deadly.clear()
         runner.drive(batch.commands())
     assert pg.effects() == IDS
+
+
+def test_a_handler_that_is_silent_for_too_long_is_charged_even_after_many_writes(pg: Desk) -> None:
+    """Sending them to a server that has hung up fails before its reason is read, which looks like an outage."""
+    def handler(event: Placed, ctx: Any) -> None:
+        ctx.connection.execute(
+            "insert into log (consumer, id, attempt) values (%s, trim(%s), 1)", (pg.service.name, event.order.ljust(5000)))
+        if event.order == BAD:
+            until(lambda: not pg.sql("select pid from pg_stat_activity where pid = :pid", pid=ctx.connection.info.backend_pid))
+
+    declare(pg, handler)
+    config = replace(pg.config, lease_s=2.0)
+    batch = Batch(config, pg.read(*[pg.record(id, id) for id in IDS]))
+    with contextlib.closing(pg.runner(config)) as runner:
+        for _ in range(5):
+            with contextlib.suppress(StoreUnavailable):
+                runner.drive(batch.commands())
+    assert pg.effects() == [id for id in IDS if id != BAD]
+    assert pg.rows("message_id, attempts, reason", "dead_letters") == [(BAD, 1, "handler_timeout")]
 
 
 def test_messages_that_waited_behind_a_retry(pg: Desk) -> None:

@@ -252,6 +252,8 @@ class HandlerTransaction(ABC):
             if called.contended is not None:
                 raise Contended(called.contended)
             raise PipelineFailed(error or PipelineGivenUp("a handler has ended or failed the transaction"))
+        for delivery in self._pipelined:  # the connection is lost; only a run without a pipeline is sure to read why
+            delivery.by_itself = True
         if called.ended_by_handler or (error is not None and sqlstate_of(error) == TRANSACTION_ENDED):
             raise HandlerFailed(error if isinstance(error, HandlerEndedTransaction) else ended_by_handler(error), deliveries)
         fault = fault_within(error) if error is not None else None
