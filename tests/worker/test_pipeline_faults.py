@@ -10,13 +10,14 @@ import psycopg
 import pytest
 
 from bothends import Retry
+from bothends.brokers import open_broker
 from bothends.errors import StoreUnavailable
 from bothends.stores import Store
 from bothends.stores.postgresql.pipeline import Pipeline
 from bothends.worker.batch import Batch
-from tests.worker.conftest import Booked, Desk, Placed
-from tests.worker.test_pipeline import BAD, DIVIDE, IDS, declare, deliver, fails
-from tests.worker.working import until
+from tests.worker.conftest import TOPIC, Booked, Desk, Placed
+from tests.worker.test_pipeline import BAD, DIVIDE, IDS, SLEEP, declare, deliver, fails
+from tests.worker.working import publish, until, working
 
 
 @pytest.fixture
@@ -89,6 +90,19 @@ def test_a_handler_that_is_silent_for_too_long_is_charged_even_after_many_writes
                 runner.drive(batch.commands())
     assert pg.effects() == [id for id in IDS if id != BAD]
     assert pg.rows("message_id, attempts, reason", "dead_letters") == [(BAD, 1, "handler_timeout")]
+
+
+def test_writes_that_are_only_too_slow_together_do_not_end_the_process(pg: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.worker.worker.ABANDONED_MAX", 1)
+    exits: list[int] = []
+    declare(
+        pg, lambda event, ctx: ctx.connection.execute(SLEEP, (pg.service.name, event.order, 0.15)), timeout_s=1, concurrency=1)
+    with contextlib.closing(open_broker(f"memory://{pg.service.name}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, pg, [(id, id) for id in IDS])
+        with working(pg, broker, transaction_s=1000, exit=exits.append):
+            until(lambda: pg.effects() == IDS)
+    assert exits == []
 
 
 def test_messages_that_waited_behind_a_retry(pg: Desk) -> None:

@@ -284,11 +284,12 @@ class Worker:
 
     def _replace_stuck(self) -> None:
         for index, thread in enumerate(self._threads):
-            culprits = thread.overdue()
+            culprits, sending = thread.overdue(), thread.runner.sending
             successor = thread.replace(culprits) if culprits is not None else None
             if culprits is None or successor is None:
                 continue
-            self._abandoned += 1
+            if not sending:  # such a thread ends when its connection is cut
+                self._abandoned += 1
             _log.error("handler_abandoned", **log_fields(self.group, culprits), timeout_s=self.consumer.timeout_s,
                        abandoned=self._abandoned)
             self._threads[index] = successor
