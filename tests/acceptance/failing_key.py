@@ -19,7 +19,9 @@ from tests.acceptance.audit import audit, clean
 from tests.acceptance.ground import APP, Ground, ground
 from tests.acceptance.load import change
 
-GOOD, KEYS, PAIRS = 10_000, 64, 9
+GOOD, KEYS = 10_000, 64
+PAIRS = 25
+"""Undisturbed windows differ by a tenth. The median of nine pairs is too uncertain to be compared with ``LOSS_MAX``."""
 BAD_EVERY = 1_000
 """Every so many events one of the key that fails: ten of it in all, of which the first fails."""
 LOSS_MAX = 0.05
