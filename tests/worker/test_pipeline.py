@@ -299,6 +299,18 @@ def test_after_some_words_a_call_collects_no_more_writes(pg: Desk, word: str) ->
     assert [type(cursor) is UnsentCursor for cursor in cursors[2:]] == [True, False] * 11
 
 
+def test_writes_after_an_emitted_event_are_collected(pg: Desk) -> None:
+    cursors: list[Any] = []
+
+    def handler(event: Placed, ctx: Any) -> None:
+        ctx.emit(Booked(event.order))
+        cursors.append(ctx.connection.execute(NOTE, (pg.service.name, event.order, 1)))
+
+    declare(pg, handler)
+    deliver(pg)
+    assert [type(cursor) is UnsentCursor for cursor in cursors] == [False] + [True] * 11
+
+
 @pytest.mark.parametrize(("sql", "options", "collected"), [
     (NOTE, {}, True), (NOTE.ljust(2_000), {}, True), (NOTE.ljust(2_001), {}, False), (NOTE.encode(), {}, False),
     (f"{NOTE} returning id", {}, False), (f"{NOTE} -- outbox", {}, False), (f"{NOTE} -- release", {}, False),
