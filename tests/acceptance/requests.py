@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import signal
 import statistics
 import subprocess
 import tempfile
@@ -20,12 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from tests.asking.bank import Deployment
-from tests.brokers.rabbitmq_node import Node, free_ports
+from tests.brokers.nodes import KafkaNode, Node, RabbitMQNode
 from tests.conftest import fresh_database
 from tests.waiting import until
-
-from serving.kafka import Kafka  # isort: skip - rabbitmq_node has made it importable
-from serving.machine import HOST, port_taken  # isort: skip
 
 REQUESTS, IN_FLIGHT, WITHIN_S, ANSWERED_MIN = 1_000, 4, 10.0, 990
 KILLS = {150: "ask", 300: "serve", 450: "broker", 700: "ask", 850: "serve"}
@@ -33,34 +29,12 @@ KILLS = {150: "ask", 300: "serve", 450: "broker", 700: "ask", 850: "serve"}
 PATIENCE_S = 180.0
 
 
-class KafkaNode(Kafka):
-    def __init__(self, folder: Path) -> None:
-        self._folder, first = folder, free_ports(3)
-        self.ports, self.client_ports, self.url = range(first, first + 3), (first,), f"kafka://{HOST}:{first}"
-
-    @property
-    def home(self) -> Path:
-        return self._folder
-
-    def configuration(self) -> str:
-        text = super().configuration()
-        for shared, own in zip(Kafka.ports, self.ports, strict=True):
-            text = text.replace(f":{shared}", f":{own}")
-        return text
-
-    def kill(self) -> None:
-        pid = self.pid()
-        assert pid is not None
-        os.kill(pid, signal.SIGKILL)
-        until(lambda: not self.pid() and not any(map(port_taken, self.ports)))
-
-
 def prove(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
     server = os.environ[f"BOTHENDS_TEST_POSTGRESQL{'' if pg == 15 else pg}_URL"]
     found = {}
     for name in ("kafka", "rabbitmq"):
         with tempfile.TemporaryDirectory() as folder, fresh_database(server) as shop, fresh_database(server) as bank:
-            node = KafkaNode(Path(folder)) if name == "kafka" else Node(Path(folder))
+            node = KafkaNode(Path(folder)) if name == "kafka" else RabbitMQNode(Path(folder))
             try:
                 node.up()
                 here = Deployment("", node.url, shop, bank)
@@ -73,7 +47,7 @@ def prove(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
 
 
 class Run:
-    def __init__(self, here: Deployment, node: KafkaNode | Node, tell: Callable[[str], None]) -> None:
+    def __init__(self, here: Deployment, node: Node, tell: Callable[[str], None]) -> None:
         self._here, self._node, self._tell = here, node, tell
         self._processes: dict[str, Any] = {}
         self._asked: dict[int, float] = {}

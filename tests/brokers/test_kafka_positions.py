@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, KafkaException, TopicPartition
 
 from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.brokers.kafka import KafkaBroker
-from bothends.brokers.kafka.positions import METADATA_BYTES_MAX, Note, Positions, decode, encode
+from bothends.brokers.kafka.positions import METADATA_BYTES_MAX, Note, Positions, committed, decode, encode
 from bothends.demo.deployment import address_of
 from bothends.demo.proxies import Proxies
 from bothends.errors import ConfigError, PublishError
@@ -65,6 +65,7 @@ def test_a_position_in_a_topic_of_the_same_name_before_is_none(kafka: KafkaBroke
     group = topic + "-g"
     publish(kafka, [Outgoing(topic, b"%d" % n, b"%d" % n, []) for n in range(100)])
     late = Consumer({"bootstrap.servers": kafka.url.removeprefix("kafka://"), "group.id": group, "log_level": 0})
+    committed(late, [Partition(topic, 0)], 10)  # waits for the group's coordinator
     late.commit(offsets=[TopicPartition(topic, 0, 7, encode(Note("the-one-before"))), TopicPartition(topic, 1, 7, "")],
                 asynchronous=False)
     late.close()

@@ -14,14 +14,14 @@ from bothends.errors import Blame, PublishError
 from bothends.stores import Store
 from bothends.testing.conformance.members import Reader, until
 from bothends.testing.conformance.topics import log_of, numbered
-from tests.brokers.rabbitmq_node import Node
+from tests.brokers.nodes import Node, RabbitMQNode
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.needs("amqp")]  # a node takes ten seconds to start, or more
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    node = Node(tmp_path_factory.mktemp("rabbitmq"))
+    node = RabbitMQNode(tmp_path_factory.mktemp("rabbitmq"))
     node.up()
     # RabbitMQ 3.10 forgets the first stream that it ever had when it is killed within seconds of its declaration.
     first = open_broker(node.url)

@@ -23,6 +23,8 @@ from bothends.brokers.contract import DatabaseId, Features, Lag, Partition, Star
 from bothends.brokers.kafka.client import (
     CONSUMER,
     LOG,
+    NO_COORDINATOR,
+    NO_LEADER,
     blaming,
     common_settings,
     error_of,
@@ -30,10 +32,11 @@ from bothends.brokers.kafka.client import (
     open_owners,
     publish_error,
     refuse_settings,
+    retry_on,
 )
 from bothends.brokers.kafka.group_deletion import delete_group
 from bothends.brokers.kafka.lag import LagReader
-from bothends.brokers.kafka.positions import TopicIds, decode, encode, first_offsets, ids_of
+from bothends.brokers.kafka.positions import TopicIds, committed, decode, encode, first_offsets, ids_of
 from bothends.brokers.kafka.publisher import KafkaPublisher
 from bothends.brokers.kafka.records import record_of
 from bothends.brokers.kafka.risks import topic_risks
@@ -228,7 +231,7 @@ class KafkaBroker:
         self._when_empty(lambda: delete_group(self._settings, group, REQUEST_S), f"group {group!r}")
 
     def claim(self, group: str, database: DatabaseId, *, adopt: bool = False) -> None:
-        def change() -> KafkaError | None:
+        def change() -> None:
             foreign = []
             stored = self._committed(group)
             notes = [decode(position.metadata) for position in stored]
@@ -242,24 +245,22 @@ class KafkaBroker:
                         check_claim(group, note.owner, database)
                     text = encode(note._replace(database=database.id, place=database.name))
                     foreign.append(TopicPartition(position.topic, position.partition, position.offset, text))
-            return self._alter(group, foreign) if foreign else None
+            if foreign:
+                self._alter(group, foreign)
 
         self._when_empty(change, f"group {group!r}")
 
-    def _when_empty(self, change: Callable[[], KafkaError | None], what: str) -> None:
+    def _when_empty(self, change: Callable[[], None], what: str) -> None:
         """Repeats ``change`` until the group has no members. A static member stays in its group for the session timeout after
         it left, so this waits up to 12 s before it raises ConfigError."""
         self._cluster_id(REQUEST_S)  # raises at once if the broker is away
         deadline = time.monotonic() + _GROUP_EMPTY_S
         while True:
             try:
-                error = change()
-            except KafkaException as failure:
-                error = error_of(failure)
-            if error is None:
-                return
-            if error.code() not in _NOT_EMPTY:
-                raise publish_error(error, what)
+                return retry_on(NO_COORDINATOR, change, REQUEST_S)
+            except KafkaException as error:
+                if error_of(error).code() not in _NOT_EMPTY:
+                    raise publish_error(error, what) from error
             if time.monotonic() >= deadline:
                 raise ConfigError(f"{what}: the group has live members, whose work this would undo; stop its workers first")
             time.sleep(_LOOK_AGAIN_S)
@@ -269,7 +270,7 @@ class KafkaBroker:
         was."""
         log = self.topic_ids([position.topic]).get(position.topic, "")
         with blaming(self._url):
-            [before] = self._committed(group, [TopicPartition(position.topic, position.partition)])
+            [before] = self._committed(group, [Partition(position.topic, position.partition)])
         return encode(decode(before.metadata)._replace(log=log))
 
     @contextmanager
@@ -285,8 +286,9 @@ class KafkaBroker:
     def _connect(self, group: str) -> Consumer:
         return Consumer(self._settings | CONSUMER | {"group.id": group, "error_cb": self._on_error})
 
-    def _alter(self, group: str, positions: Sequence[TopicPartition]) -> KafkaError | None:
-        """Commits positions from outside of the group. A thread does it, since the client's commit has no time limit."""
+    def _alter(self, group: str, positions: Sequence[TopicPartition]) -> None:
+        """Commits positions from outside of the group, or raises KafkaException. A thread does it, since the client's commit
+        has no time limit."""
         answer: Future[list[TopicPartition]] = Future()
 
         def commit() -> None:
@@ -301,18 +303,20 @@ class KafkaBroker:
         try:
             done = answer.result(REQUEST_S)
         except TimeoutError:
-            return KafkaError(KafkaError._TIMED_OUT, "the broker did not answer, and may still store the position; try again")
-        return next((one.error for one in done or () if one.error is not None), None)
+            raise KafkaException(KafkaError(
+                KafkaError._TIMED_OUT, "the broker did not answer, and may still store the position; try again")) from None
+        if wrong := next((one.error for one in done or () if one.error is not None), None):
+            raise KafkaException(wrong)
 
-    def _committed(self, group: str, partitions: Sequence[TopicPartition] | None = None) -> list[TopicPartition]:
+    def _committed(self, group: str, partitions: Sequence[Partition] | None = None) -> list[TopicPartition]:
         """Returns the committed positions of ``partitions``, or of all partitions that the broker has."""
         if partitions is None:
             topics = self._client.list_topics(timeout=REQUEST_S).topics
-            partitions = [TopicPartition(name, number) for name, topic in topics.items() for number in topic.partitions]
+            partitions = [Partition(name, number) for name, topic in topics.items() for number in topic.partitions]
         if not partitions:
             return []
         with self._client_of(group) as client:
-            return client.committed(list(partitions), timeout=REQUEST_S)
+            return committed(client, partitions, REQUEST_S)
 
     # Reading
 
@@ -334,7 +338,7 @@ class KafkaBroker:
                 self._reader.unassign()
 
     def _read(self, reader: Consumer, start: TopicPartition, max_records: int, log: str) -> list[Record]:
-        low, high = reader.get_watermark_offsets(start, timeout=REQUEST_S)
+        low, high = retry_on(NO_LEADER, lambda: reader.get_watermark_offsets(start, timeout=REQUEST_S), REQUEST_S)
         if start.offset >= high:
             return []
         if start.offset < low:

@@ -4,25 +4,30 @@ from __future__ import annotations
 
 import atexit
 import threading
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from confluent_kafka import KafkaError, KafkaException
 
+from bothends.brokers.time_limit import time_left
 from bothends.config.urls import mask
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import logs
 
 __all__ = [
-    "COLLATERAL", "CONSUMER", "LOG", "PRODUCER", "blaming", "common_settings", "error_of", "free", "open_owners",
-    "publish_error", "refuse_settings",
+    "COLLATERAL", "CONSUMER", "LOG", "NO_COORDINATOR", "NO_LEADER", "PRODUCER", "blaming", "common_settings", "error_of",
+    "free", "open_owners", "publish_error", "refuse_settings", "retry_on",
 ]
+
+T = TypeVar("T")
 
 LOG = logs.get("brokers.kafka")
 
 _KBYTES_MAX = 131_072
+_ASK_AGAIN_S = 0.1
 
 PRODUCER: dict[str, Any] = {
     "acks": "all",
@@ -140,7 +145,19 @@ _ADVICE = {
     "unknown_topic": "create it with: bothends topics create",
     "denied": "grant this client WRITE (and READ, for consumers) on the topic",
     "not_enough_replicas": "bring the topic's replicas back to min.insync.replicas",
+    **dict.fromkeys(
+        ("not_coordinator", "coordinator_not_available", "coordinator_load_in_progress"),
+        "no broker is in charge of the group yet, as after a restart; try again, and if it lasts, check the topic "
+        "__consumer_offsets",
+    ),
 }
+
+NO_LEADER = frozenset({KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.LEADER_NOT_AVAILABLE, KafkaError.UNKNOWN_TOPIC_OR_PART})
+"""What Kafka answers for a moment after a topic was created, or a partition has moved to another broker."""
+NO_COORDINATOR = frozenset({
+    KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+})
+"""What Kafka answers while it loads a group: at the first use of a cluster, and at each restart of a broker."""
 
 COLLATERAL = frozenset({
     KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT, KafkaError._GAPLESS_GUARANTEE, KafkaError._FATAL,
@@ -177,6 +194,19 @@ def blaming(what: str) -> Iterator[None]:
         yield
     except KafkaException as error:
         raise publish_error(error, what) from error
+
+
+def retry_on(codes: frozenset[int], request: Callable[[], T], timeout_s: float) -> T:
+    """Repeats ``request`` while it raises a KafkaException with one of ``codes``, which the client itself does not do. Raises
+    the last one after ``timeout_s``, or at the end of a poll."""
+    deadline = time.monotonic() + time_left(timeout_s)
+    while True:
+        try:
+            return request()
+        except KafkaException as error:
+            if error_of(error).code() not in codes or time.monotonic() + _ASK_AGAIN_S >= deadline:
+                raise
+        time.sleep(_ASK_AGAIN_S)
 
 
 # Freeing

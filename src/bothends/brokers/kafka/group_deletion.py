@@ -6,8 +6,8 @@ process (librdkafka issue 4605). This file is also the child's program, so it im
 
 from __future__ import annotations
 
+import json
 import os
-import pickle
 import subprocess
 import sys
 from typing import Any
@@ -21,23 +21,26 @@ _START_S = 20.0
 """Seconds for the child to start, on a busy machine."""
 
 
-def delete_group(settings: dict[str, Any], group: str, timeout_s: float) -> KafkaError | None:
-    """Returns None if the group is gone, else the reason why it may not be."""
-    task = pickle.dumps((settings, group, timeout_s))  # not as arguments: other users could read a password there
+def delete_group(settings: dict[str, Any], group: str, timeout_s: float) -> None:
+    """Returns when the group is gone. Raises KafkaException with the reason why it may not be."""
+    plain = {name: value for name, value in settings.items() if isinstance(value, str | int | float)}  # no callbacks
+    task = json.dumps([plain, group, timeout_s]).encode()  # not as arguments: other users could read a password there
     try:
         done = subprocess.run(
             [sys.executable, "-P", __file__], input=task, capture_output=True, timeout=_START_S + timeout_s, check=False)
     except subprocess.TimeoutExpired:
-        return KafkaError(KafkaError._TIMED_OUT)
+        raise KafkaException(KafkaError(KafkaError._TIMED_OUT)) from None
     if done.returncode != 0:
         said = done.stderr.decode(errors="replace").strip()[-200:]
-        return KafkaError(KafkaError._FAIL, f"the Kafka client ended with status {done.returncode} ({said}); try again")
+        raise KafkaException(
+            KafkaError(KafkaError._FAIL, f"the Kafka client ended with status {done.returncode} ({said}); try again"))
     code = int(done.stdout.split()[-1])
-    return None if code in (KafkaError.NO_ERROR, KafkaError.GROUP_ID_NOT_FOUND) else KafkaError(code)
+    if code not in (KafkaError.NO_ERROR, KafkaError.GROUP_ID_NOT_FOUND):
+        raise KafkaException(KafkaError(code))
 
 
 def _main() -> None:
-    settings, group, timeout_s = pickle.load(sys.stdin.buffer)
+    settings, group, timeout_s = json.load(sys.stdin.buffer)
     client, code = AdminClient(settings), KafkaError.NO_ERROR
     try:
         client.delete_consumer_groups([group], request_timeout=timeout_s)[group].result()

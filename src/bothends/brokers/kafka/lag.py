@@ -6,11 +6,11 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaException, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaException
 
 from bothends.brokers.contract import Lag, Partition
 from bothends.brokers.kafka.client import LOG
-from bothends.brokers.kafka.positions import offsets_at
+from bothends.brokers.kafka.positions import committed, offsets_at
 
 __all__ = ["LagReader"]
 
@@ -50,7 +50,7 @@ class LagReader:
         try:
             client.poll(0)  # empties its queue of connection errors
             lows, highs = offsets_at(client, partitions, OFFSET_BEGINNING), offsets_at(client, partitions, OFFSET_END)
-            stored = client.committed([TopicPartition(*partition) for partition in partitions], timeout=timeout_s)
+            stored = committed(client, partitions, timeout_s)
             with self._lock:
                 stays = group in self._asked and self._idle.setdefault(group, kept) is kept
                 if len(self._asked) < GROUPS_MAX:

@@ -23,14 +23,14 @@ from typing import Any, NamedTuple
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaError, KafkaException, TopicPartition
 
 from bothends.brokers.contract import DatabaseId, Partition, StartAt
-from bothends.brokers.kafka.client import LOG, error_of
+from bothends.brokers.kafka.client import LOG, NO_COORDINATOR, NO_LEADER, error_of, retry_on
 from bothends.brokers.log.refusing import check_claim
 from bothends.brokers.time_limit import time_left
 from bothends.errors import ConfigError
 
 __all__ = [
-    "METADATA_BYTES_MAX", "Note", "Positions", "StoredPosition", "TopicIds", "decode", "encode", "first_offsets", "ids_of",
-    "offsets_at",
+    "METADATA_BYTES_MAX", "Note", "Positions", "StoredPosition", "TopicIds", "committed", "decode", "encode", "first_offsets",
+    "ids_of", "offsets_at",
 ]
 
 METADATA_BYTES_MAX = 4096
@@ -38,7 +38,6 @@ METADATA_BYTES_MAX = 4096
 _REQUEST_S = 5.0
 _OTHERS_S = 6.0
 _LOOK_AGAIN_S = 0.1
-_NO_LEADER = (KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.LEADER_NOT_AVAILABLE, KafkaError.UNKNOWN_TOPIC_OR_PART)
 _BUSY_S, _IDLE_S = 0.05, 1.0
 """Seconds between two questions for the topics' ids."""
 
@@ -159,18 +158,21 @@ def offsets_at(client: Consumer, partitions: Sequence[Partition], at: int) -> di
     """Asks for the offsets of all partitions at once. ``at`` is a time in milliseconds, OFFSET_BEGINNING or OFFSET_END."""
     if not partitions:
         return {}
-    deadline = time.monotonic() + time_left(_REQUEST_S)
-    while True:
-        try:
-            asked = [TopicPartition(*partition, at) for partition in partitions]
-            found = client.offsets_for_times(asked, timeout=time_left(_REQUEST_S))
-            if wrong := next((one.error for one in found if one.error is not None), None):
-                raise KafkaException(wrong)
-            return {Partition(one.topic, one.partition): one.offset for one in found}
-        except KafkaException as error:  # a topic that was created a moment ago may have no leader yet
-            if error_of(error).code() not in _NO_LEADER or time.monotonic() >= deadline:
-                raise
-            time.sleep(_LOOK_AGAIN_S)
+
+    def ask() -> dict[Partition, int]:
+        asked = [TopicPartition(*partition, at) for partition in partitions]
+        found = client.offsets_for_times(asked, timeout=time_left(_REQUEST_S))
+        if wrong := next((one.error for one in found if one.error is not None), None):
+            raise KafkaException(wrong)
+        return {Partition(one.topic, one.partition): one.offset for one in found}
+
+    return retry_on(NO_LEADER, ask, _REQUEST_S)
+
+
+def committed(client: Consumer, partitions: Sequence[Partition], timeout_s: float) -> list[TopicPartition]:
+    """Returns the positions of the client's group. Raises KafkaException if its coordinator does not answer."""
+    asked = [TopicPartition(*partition) for partition in partitions]
+    return retry_on(NO_COORDINATOR, lambda: client.committed(asked, timeout=time_left(timeout_s)), timeout_s)
 
 
 class Positions:
@@ -180,7 +182,7 @@ class Positions:
         self._client, self._topic_ids, self._group, self._database = client, topic_ids, group, database
 
     def _committed(self, partitions: Sequence[Partition]) -> list[TopicPartition]:
-        return self._client.committed([TopicPartition(*partition) for partition in partitions], timeout=time_left(_REQUEST_S))
+        return committed(self._client, partitions, _REQUEST_S)
 
     def _stored(self, partitions: Sequence[Partition]) -> dict[Partition, StoredPosition]:
         """Returns the committed positions. Raises KafkaException if the broker does not answer, and ConfigError if one was

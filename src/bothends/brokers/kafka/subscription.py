@@ -22,9 +22,11 @@ from bothends.brokers.kafka.client import (
     CONSUMER,
     CONSUMER_DEFAULTS,
     LOG,
+    NO_LEADER,
     blaming,
     publish_error,
     refuse_settings,
+    retry_on,
 )
 from bothends.brokers.kafka.positions import Positions, TopicIds
 from bothends.brokers.kafka.records import record_of
@@ -445,7 +447,9 @@ class KafkaSubscription(OffsetSubscription):
             if self._topics.known.get(partition.topic) != before:
                 self._begin_anew(partition.topic)
                 return
-            low, high = self._client.get_watermark_offsets(TopicPartition(*partition), timeout=time_left(_ANSWER_S))
+            asked = TopicPartition(*partition)
+            low, high = retry_on(
+                NO_LEADER, lambda: self._client.get_watermark_offsets(asked, timeout=time_left(_ANSWER_S)), _ANSWER_S)
         raise PositionLost(partition.topic, partition.number, position=position, low=low, high=high)
 
     def topic_ids(self) -> dict[str, str]:

@@ -1,0 +1,112 @@
+"""Requests about a group, while Kafka has nobody who is in charge of that group.
+
+A broker names a group's coordinator before that has loaded the group, and the coordinator refuses requests until then. It
+happens at the first use of a new cluster, and at each restart of a node.
+"""
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+from confluent_kafka import Consumer, KafkaError, KafkaException
+
+from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
+from bothends.brokers.kafka import KafkaBroker
+from bothends.brokers.kafka.positions import Positions
+from bothends.brokers.time_limit import poll_limit
+from bothends.errors import Blame, PublishError
+from bothends.message import RecordPosition
+from bothends.testing.conformance.members import publish
+from tests.brokers.nodes import KafkaNode, Node
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Node]:
+    """With so many partitions for its groups that it needs about a second to load them."""
+    node = KafkaNode(tmp_path, "offsets.topic.num.partitions=200\n")
+    try:
+        node.up()
+        yield node
+    finally:
+        if node.pid():
+            node.kill()
+
+
+def ask_everything_at_once(broker: KafkaBroker, round: int) -> None:
+    """With several groups, since Kafka loads some of them sooner than others."""
+    groups = [f"group-{n}" for n in range(3)]
+    with ThreadPoolExecutor(4 * len(groups)) as pool:
+        lags = [pool.submit(broker.lag, f"moved-{round - 1}-{group}", ["t"]) for group in groups]
+        others = [future for group in groups for future in (
+            pool.submit(broker.claim, f"claimed-{group}", DatabaseId("one", "here")),
+            pool.submit(broker.set_position, f"moved-{round}-{group}", RecordPosition("t", 0, 1)),
+            pool.submit(broker.forget, f"forgotten-{group}"),
+        )]
+    assert [future.exception() for future in lags + others if future.exception()] == []
+    assert [lag.result() for lag in lags] == [[Lag("t", 0, 1 if round else -1, 0, 2)]] * len(groups)
+
+
+@pytest.mark.needs("kafka")
+def test_a_new_kafka_and_a_restarted_one_answer_every_request_about_groups(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.brokers.kafka.REQUEST_S", 40.0)  # a busy machine may load them for long
+    with closing(KafkaBroker(node.url)) as broker:
+        broker.create_topic("t", 1)
+        publish(broker, [Outgoing("t", b"k", b"", [])] * 2)
+        ask_everything_at_once(broker, 0)
+    node.stop()
+    node.up()
+    with closing(KafkaBroker(node.url)) as broker:
+        ask_everything_at_once(broker, 1)
+
+
+def refusing(method: str, code: int, times: int) -> type[Consumer]:
+    """Returns a real client whose ``method`` raises the error ``code`` at its first calls."""
+    errors = iter([KafkaException(KafkaError(code))] * times)
+
+    def ask(self: Consumer, *arguments: object, **options: object) -> object:
+        if error := next(errors, None):
+            raise error
+        return getattr(Consumer, method)(self, *arguments, **options)
+
+    return type("Refusing", (Consumer,), {method: ask})
+
+
+@pytest.mark.parametrize("code", [
+    KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+], ids=lambda code: KafkaError(code).name())
+def test_a_commit_that_is_waited_for_outlasts_a_change_of_coordinator(
+    kafka: KafkaBroker, topic: str, code: int, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A member makes it when it gives up a partition. If it failed, the next member would get handled records again."""
+    monkeypatch.setattr("bothends.brokers.kafka.Consumer", refusing("committed", code, 2))
+    with kafka._client_of(topic + "-g") as client:
+        Positions(client, {}, topic + "-g", None).commit({Partition(topic, 0): 7}, wait=True)
+    assert kafka.lag(topic + "-g", [topic])[0].position == 7
+
+
+def test_reading_outlasts_a_change_of_leader(kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    publish(kafka, [Outgoing(topic, b"k", b"v", [])])
+    [partition] = [lag.partition for lag in kafka.lag("nobody", [topic]) if lag.high]
+    client = refusing("get_watermark_offsets", KafkaError.NOT_LEADER_FOR_PARTITION, 2)
+    monkeypatch.setattr("bothends.brokers.kafka.Consumer", client)
+    assert [record.value for record in kafka.read(topic, partition=partition, offset=0, max_records=1)] == [b"v"]
+
+
+def test_a_coordinator_that_never_comes_is_the_brokers_fault(
+    kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("bothends.brokers.kafka.Consumer", refusing("committed", KafkaError.NOT_COORDINATOR, 10_000))
+    monkeypatch.setattr("bothends.brokers.time_limit.POLL_S", 0.0)
+    with poll_limit(2.0), pytest.raises(PublishError, match="try again") as refusal:
+        kafka.lag(topic + "-g", [topic])
+    assert (refusal.value.blame, refusal.value.reason) == (Blame.BROKER, "not_coordinator")
+
+
+def test_a_refusal_that_will_not_pass_is_not_asked_again() -> None:
+    client = Mock(**{"committed.side_effect": KafkaException(KafkaError(KafkaError.GROUP_AUTHORIZATION_FAILED))})
+    with pytest.raises(KafkaException):
+        Positions(client, {}, "g", None).commit({Partition("t", 0): 7}, wait=True)
+    assert client.committed.call_count == 1
