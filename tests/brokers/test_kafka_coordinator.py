@@ -1,4 +1,4 @@
-"""Requests about a group, while Kafka has nobody who is in charge of that group.
+"""Requests about a group or a partition, while no broker is in charge of it.
 
 A broker names a group's coordinator before that has loaded the group, and the coordinator refuses requests until then. It
 happens at the first use of a new cluster, and at each restart of a node.
@@ -87,12 +87,21 @@ def test_a_commit_that_is_waited_for_outlasts_a_change_of_coordinator(
     assert kafka.lag(topic + "-g", [topic])[0].position == 7
 
 
-def test_reading_outlasts_a_change_of_leader(kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reading_outlasts_a_new_leader(kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     publish(kafka, [Outgoing(topic, b"k", b"v", [])])
     [partition] = [lag.partition for lag in kafka.lag("nobody", [topic]) if lag.high]
     client = refusing("get_watermark_offsets", KafkaError.NOT_LEADER_FOR_PARTITION, 2)
     monkeypatch.setattr("bothends.brokers.kafka.Consumer", client)
     assert [record.value for record in kafka.read(topic, partition=partition, offset=0, max_records=1)] == [b"v"]
+
+
+@pytest.mark.parametrize("code", [
+    KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.FENCED_LEADER_EPOCH, KafkaError.UNKNOWN_LEADER_EPOCH,
+    KafkaError.OFFSET_NOT_AVAILABLE, KafkaError.REPLICA_NOT_AVAILABLE,
+], ids=lambda code: KafkaError(code).name())
+def test_the_lag_outlasts_a_new_leader(kafka: KafkaBroker, topic: str, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.brokers.kafka.Consumer", refusing("offsets_for_times", code, 2))
+    assert kafka.lag("nobody", [topic]) == [Lag(topic, 0, -1, 0, 0), Lag(topic, 1, -1, 0, 0)]
 
 
 def test_a_coordinator_that_never_comes_is_the_brokers_fault(

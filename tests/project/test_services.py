@@ -100,6 +100,11 @@ def test_status_is_a_table_of_all_services_and_succeeds(services):
     ]
 
 
+def test_options_may_stand_between_the_act_and_the_names(services):
+    rows = services("status", "--kafka-nodes", "3", "kafka").stdout.splitlines()[1:]
+    assert [row.split()[0] for row in rows] == ["kafka-1", "kafka-2", "kafka-3"]
+
+
 def test_an_unknown_name_is_wrong_use_and_lists_the_known_ones(services):
     done = services("up", "oracle")
     assert (done.returncode, done.stdout) == (2, "")
