@@ -92,17 +92,25 @@ def test_a_handler_that_is_silent_for_too_long_is_charged_even_after_many_writes
     assert pg.rows("message_id, attempts, reason", "dead_letters") == [(BAD, 1, "handler_timeout")]
 
 
-def test_writes_that_are_only_too_slow_together_do_not_end_the_process(pg: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("reads", [False, True], ids=["sent after the handlers", "sent by a read"])
+def test_writes_that_are_only_too_slow_together_do_not_end_the_process(
+    pg: Desk, reads: bool, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def handler(event: Placed, ctx: Any) -> None:
+        ctx.connection.execute(SLEEP, (pg.service.name, event.order, 0.15))
+        if reads and event.order == IDS[-1]:
+            ctx.connection.execute("select count(*) from log")
+
     monkeypatch.setattr("bothends.worker.worker.ABANDONED_MAX", 1)
     exits: list[int] = []
-    declare(
-        pg, lambda event, ctx: ctx.connection.execute(SLEEP, (pg.service.name, event.order, 0.15)), timeout_s=1, concurrency=1)
+    declare(pg, handler, timeout_s=1, concurrency=1)
     with contextlib.closing(open_broker(f"memory://{pg.service.name}")) as broker:
         broker.create_topic(TOPIC, 1)
         publish(broker, pg, [(id, id) for id in IDS])
-        with working(pg, broker, transaction_s=1000, exit=exits.append):
+        with working(pg, broker, transaction_s=1000, exit=exits.append) as worker:
             until(lambda: pg.effects() == IDS)
-    assert exits == []
+            assert exits == []
+            until(lambda: not worker._abandoned)
 
 
 def test_messages_that_waited_behind_a_retry(pg: Desk) -> None:

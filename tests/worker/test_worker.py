@@ -128,7 +128,24 @@ def test_a_sync_handler_that_is_stuck_is_abandoned_and_the_others_go_on(desk: De
     assert exits == []
 
 
-def test_after_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker) -> None:
+def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk: Desk, broker: Broker) -> None:
+    exits: list[int] = []
+    told: list[object] = []
+
+    def handler(event: Placed, ctx: Any) -> None:
+        until(lambda: sum(isinstance(one, Failed) for one in told) > int(ctx.message.id))  # until its own timeout is reported
+
+    desk.declare(handler, timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
+    publish(broker, desk, [(str(n), "k") for n in range(ABANDONED_MAX + 1)])
+    with working(desk, broker, exit=exits.append, observe=told.append) as worker:
+        until(lambda: lag(desk, broker) == 0)
+        assert exits == []
+        until(lambda: not worker._abandoned)
+    assert desk.rows("reason", "dead_letters") == [("handler_timeout",)] * (ABANDONED_MAX + 1)
+
+
+def test_with_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.worker.worker._ENDS_WITHIN_S", 0.1)
     release = threading.Event()
     exits: list[int] = []
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
@@ -136,7 +153,7 @@ def test_after_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker) 
     with working(desk, broker, exit=exits.append):
         until(lambda: bool(exits))
     release.set()
-    assert exits[0] == EXIT_STUCK
+    assert exits == [EXIT_STUCK]
     assert {reason for (reason,) in desk.rows("reason", "dead_letters")} == {"handler_timeout"}
 
 
@@ -371,13 +388,13 @@ def test_a_batch_handler_that_is_stuck_or_fails_with_several_goes_on_one_by_one(
     with working(desk, broker, observe=told.append, transaction_s=60) as worker:
         until(lambda: len(desk.effects()) == 4)
         until(lambda: lag(desk, broker) == 0)
+        assert len(worker._abandoned) == stuck
         release.set()
     assert calls == [1, 3, 1, 1, 1]
     assert desk.attempts() == [("0", 1), ("1", 1), ("2", 1), ("3", 1)]
     said = "HandlerTimeout: the handler ran longer than timeout_s=0.3" if stuck else "ValueError: together"
     (failed,) = [one for one in told if isinstance(one, Failed)]
     assert (failed.outcome, failed.error) == ("apart", f"with 3 messages: {said}")
-    assert worker._abandoned == stuck
 
 
 def test_duplicates_are_counted_by_their_cause(desk: Desk, broker: Broker) -> None:

@@ -84,8 +84,6 @@ class RunnerCore(ABC):
         """Makes sessions on the connection. None if the service has no factory."""
         self.running: tuple[Sequence[Delivery], float] | None = None
         """The messages whose handler runs now, and the time when it began (monotonic seconds)."""
-        self.sending = False
-        """Whether ``running`` stands for their pipelined writes, and no handler runs."""
         self.scope: HandlerScope | None = None
         self.secluded = False
         self.begun_at: float | None = None
@@ -309,11 +307,11 @@ class RunnerCore(ABC):
     def _sending(self, deliveries: Sequence[Delivery], connection: Any) -> Calls[HandlerResult]:
         """Sends pipelined writes as if that were a handler, so that ``timeout_s`` and a stop end it in the same way."""
         guard, scope = self.guard, HandlerScope(self, deliveries[0])
-        self.sending, self.running = True, (deliveries, time.monotonic())
+        self.running = deliveries, time.monotonic()
         try:
             error = yield partial(self._run_handler, lambda *_: guard.send_pipeline(), None, None, scope)
         finally:
-            self.running, self.sending = None, False
+            self.running = None
         return (yield from self._judging(connection, guard, scope, error))
 
     def _beginning(self, guard: Guard, enter: Callable[[Delivery], Commands[None]], delivery: Delivery) -> Calls[None]:

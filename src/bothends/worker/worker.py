@@ -59,7 +59,9 @@ ROOM = Room()
 THREADS = 4
 """Worker threads if ``concurrency`` is not given; 1 on SQLite, which has one writer at a time."""
 ABANDONED_MAX = 4
-"""Stuck handlers that a process abandons before it exits, to be started again."""
+"""With so many abandoned threads that still run, the process exits, to be started again."""
+_ENDS_WITHIN_S = 5.0
+"""Seconds before an abandoned thread counts. One that only waited for the database ends when its connection is cut."""
 EXIT_STUCK = 76
 REVOKE_S = 2.0
 """Seconds for which batches of a revoked partition may still finish."""
@@ -109,7 +111,8 @@ class Worker:
         self._maintenance: Maintenance
         self._threads: list[WorkerThread] = []
         self._subscription: Subscription | None = None
-        self._abandoned = 0
+        self._abandoned: dict[WorkerThread, float] = {}
+        """Abandoned threads that have not ended, with the time from which each counts as stuck (monotonic seconds)."""
 
     def run(self, stop: threading.Event, ready: threading.Event, *, stop_timeout_s: float = 20.0) -> None:
         """Consumes until ``stop`` is set, then commits or releases the messages in flight, at most ``stop_timeout_s``
@@ -284,19 +287,26 @@ class Worker:
 
     def _replace_stuck(self) -> None:
         for index, thread in enumerate(self._threads):
-            culprits, sending = thread.overdue(), thread.runner.sending
+            culprits = thread.overdue()
             successor = thread.replace(culprits) if culprits is not None else None
             if culprits is None or successor is None:
                 continue
-            if not sending:  # such a thread ends when its connection is cut
-                self._abandoned += 1
+            self._abandoned[thread] = time.monotonic() + _ENDS_WITHIN_S
             _log.error("handler_abandoned", **log_fields(self.group, culprits), timeout_s=self.consumer.timeout_s,
-                       abandoned=self._abandoned)
+                       abandoned=len(self._abandoned))
             self._threads[index] = successor
             successor.start()
-            if self._abandoned >= ABANDONED_MAX:
-                _log.critical("too_many_handlers_stuck", abandoned=self._abandoned, effect="this process restarts")
-                self._exit(EXIT_STUCK)
+        if self._abandoned:
+            self._exit_if_stuck()
+
+    def _exit_if_stuck(self) -> None:
+        """Python cannot end a thread, so only a new process frees what stuck handlers hold."""
+        self._abandoned = {thread: stuck_at for thread, stuck_at in self._abandoned.items() if not thread.join(0)}
+        now = time.monotonic()
+        if sum(stuck_at <= now for stuck_at in self._abandoned.values()) >= ABANDONED_MAX:
+            _log.critical("too_many_handlers_stuck", abandoned=len(self._abandoned), effect="this process restarts")
+            self._abandoned = {}
+            self._exit(EXIT_STUCK)
 
     def _begin_anew(self, error: PublishError) -> None:
         """Joins the group again after the broker took this member for dead, or the client broke. Messages in flight are
