@@ -7,6 +7,7 @@ happens at the first use of a new cluster, and at each restart of a node.
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from itertools import cycle
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -17,9 +18,9 @@ from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
 from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.positions import Positions
 from bothends.brokers.time_limit import poll_limit
-from bothends.errors import Blame, PublishError
+from bothends.errors import Blame, PositionLost, PublishError
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import publish
+from bothends.testing.conformance.members import Reader, publish
 from tests.brokers.nodes import KafkaNode, Node
 
 
@@ -50,8 +51,11 @@ def ask_everything_at_once(broker: KafkaBroker, round: int) -> None:
 
 
 @pytest.mark.needs("kafka")
+@pytest.mark.slow
+@pytest.mark.timeout(400)
 def test_a_new_kafka_and_a_restarted_one_answer_every_request_about_groups(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.REQUEST_S", 40.0)  # a busy machine may load them for long
+    monkeypatch.setattr("bothends.brokers.kafka.positions._REQUEST_S", 40.0)
     with closing(KafkaBroker(node.url)) as broker:
         broker.create_topic("t", 1)
         publish(broker, [Outgoing("t", b"k", b"", [])] * 2)
@@ -63,11 +67,11 @@ def test_a_new_kafka_and_a_restarted_one_answer_every_request_about_groups(node:
 
 
 def refusing(method: str, code: int, times: int) -> type[Consumer]:
-    """Returns a real client whose ``method`` raises the error ``code`` at its first calls."""
-    errors = iter([KafkaException(KafkaError(code))] * times)
+    """Returns a real client whose ``method`` raises the error ``code`` so many times before each call that it lets through."""
+    errors = cycle([*[KafkaException(KafkaError(code))] * times, None])
 
     def ask(self: Consumer, *arguments: object, **options: object) -> object:
-        if error := next(errors, None):
+        if error := next(errors):
             raise error
         return getattr(Consumer, method)(self, *arguments, **options)
 
@@ -77,7 +81,7 @@ def refusing(method: str, code: int, times: int) -> type[Consumer]:
 @pytest.mark.parametrize("code", [
     KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
 ], ids=lambda code: KafkaError(code).name())
-def test_a_commit_that_is_waited_for_outlasts_a_change_of_coordinator(
+def test_a_commit_is_read_back_from_a_new_coordinator(
     kafka: KafkaBroker, topic: str, code: int, monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A member makes it when it gives up a partition. If it failed, the next member would get handled records again."""
@@ -95,9 +99,21 @@ def test_reading_outlasts_a_new_leader(kafka: KafkaBroker, topic: str, monkeypat
     assert [record.value for record in kafka.read(topic, partition=partition, offset=0, max_records=1)] == [b"v"]
 
 
+def test_a_lost_position_is_reported_with_what_a_new_leader_has(
+    kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    kafka.set_position(topic + "-g", RecordPosition(topic, 0, 7))
+    client = refusing("get_watermark_offsets", KafkaError.NOT_LEADER_FOR_PARTITION, 2)
+    monkeypatch.setattr("bothends.brokers.kafka.subscription.Consumer", client)
+    with closing(Reader(kafka, topic + "-g", topic)) as reader, pytest.raises(PositionLost) as lost:
+        reader.read(1)
+    assert (lost.value.position, lost.value.high) == (7, 0)
+
+
 @pytest.mark.parametrize("code", [
     KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.FENCED_LEADER_EPOCH, KafkaError.UNKNOWN_LEADER_EPOCH,
-    KafkaError.OFFSET_NOT_AVAILABLE, KafkaError.REPLICA_NOT_AVAILABLE,
+    KafkaError.OFFSET_NOT_AVAILABLE, KafkaError.REPLICA_NOT_AVAILABLE, KafkaError._UNKNOWN_PARTITION,
+    KafkaError._DESTROY_BROKER,
 ], ids=lambda code: KafkaError(code).name())
 def test_the_lag_outlasts_a_new_leader(kafka: KafkaBroker, topic: str, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.Consumer", refusing("offsets_for_times", code, 2))

@@ -12,15 +12,18 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 
-from bothends.brokers import open_broker, time_limit
+from bothends.brokers import kafka, open_broker, time_limit
 from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.brokers.embedded import LogFile
+from bothends.brokers.kafka import KafkaBroker
+from bothends.brokers.kafka import client as kafka_client
 from bothends.brokers.kafka import positions as kafka_positions
-from bothends.brokers.kafka.positions import Positions
+from bothends.brokers.kafka.positions import Positions, committed
 from bothends.brokers.log import subscription
 from bothends.brokers.memory import MemoryBroker, MemoryLog
 from bothends.brokers.rabbitmq import queues
@@ -53,7 +56,7 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     clock = Clock()
-    for module in (time_limit, subscription, queues, kafka_positions):
+    for module in (time_limit, subscription, queues, kafka, kafka_client, kafka_positions):
         monkeypatch.setattr(module, "time", clock)
     return clock
 
@@ -167,6 +170,36 @@ def test_a_kafka_member_finds_its_first_positions_within_the_limit(clock: Clock)
         found = Positions(client, {}, "g", None).starting([Partition("t", 7)], StartAt("latest"), {"t": 200})
     assert list(found) == [Partition("t", 7)]
     assert clock.now_s - began_s < SILENCE_S
+
+
+def test_kafka_requests_that_are_repeated_share_one_limit(clock: Clock) -> None:
+    """The coordinator refuses them until the time is nearly over, and is silent then."""
+    began_s = clock.now_s
+
+    class Client:
+        def committed(self, asked: object, timeout: float) -> None:
+            if clock.now_s < began_s + 9:
+                raise KafkaException(KafkaError(KafkaError.COORDINATOR_LOAD_IN_PROGRESS))
+            clock.now_s += timeout
+            raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
+
+    client: Any = Client()
+    with pytest.raises(KafkaException, match="_TIMED_OUT"):
+        committed(client, [Partition("t", 0)], 10.0)
+    assert clock.now_s - began_s == pytest.approx(10.0)
+
+
+def test_the_wait_for_an_empty_kafka_group_begins_when_its_coordinator_answers(clock: Clock) -> None:
+    """The coordinator loads for 8 s, and then keeps a member that has left for its session of 6 s."""
+    began_s, broker = clock.now_s, KafkaBroker("kafka://127.0.0.1:1")
+
+    def change() -> None:
+        if clock.now_s < began_s + 14:
+            loading = clock.now_s < began_s + 8
+            raise KafkaException(KafkaError(KafkaError.NOT_COORDINATOR if loading else KafkaError.NON_EMPTY_GROUP))
+
+    with patch.object(broker, "_cluster_id"):
+        broker._when_empty(change, "group 'g'")
 
 
 def test_a_kafka_commit_does_not_wait_for_a_broker_that_is_silent(clock: Clock) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -254,13 +255,14 @@ class KafkaBroker:
         """Repeats ``change`` until the group has no members. A static member stays in its group for the session timeout after
         it left, so this waits up to 12 s before it raises ConfigError."""
         self._cluster_id(REQUEST_S)  # raises at once if the broker is away
-        deadline = time.monotonic() + _GROUP_EMPTY_S
+        deadline = math.inf
         while True:
             try:
-                return retry_on(NO_COORDINATOR, change, REQUEST_S)
+                return retry_on(NO_COORDINATOR, lambda _: change(), REQUEST_S)
             except KafkaException as error:
                 if error_of(error).code() not in _NOT_EMPTY:
                     raise publish_error(error, what) from error
+            deadline = min(deadline, time.monotonic() + _GROUP_EMPTY_S)  # from the first answer on
             if time.monotonic() >= deadline:
                 raise ConfigError(f"{what}: the group has live members, whose work this would undo; stop its workers first")
             time.sleep(_LOOK_AGAIN_S)
@@ -338,7 +340,7 @@ class KafkaBroker:
                 self._reader.unassign()
 
     def _read(self, reader: Consumer, start: TopicPartition, max_records: int, log: str) -> list[Record]:
-        low, high = retry_on(NO_LEADER, lambda: reader.get_watermark_offsets(start, timeout=REQUEST_S), REQUEST_S)
+        low, high = retry_on(NO_LEADER, lambda left_s: reader.get_watermark_offsets(start, timeout=left_s), REQUEST_S)
         if start.offset >= high:
             return []
         if start.offset < low:

@@ -27,7 +27,8 @@ T = TypeVar("T")
 LOG = logs.get("brokers.kafka")
 
 _KBYTES_MAX = 131_072
-_ASK_AGAIN_S = 0.1
+_ASK_AGAIN_S, _ANSWER_MIN_S = 0.1, 0.2
+"""The pause before a request is repeated, and the least time that must be left for its answer."""
 
 PRODUCER: dict[str, Any] = {
     "acks": "all",
@@ -143,23 +144,25 @@ _TOPIC_ERRORS = {
 _ADVICE = {
     "too_large": "raise the topic's max.message.bytes, or make the event smaller",
     "unknown_topic": "create it with: bothends topics create",
+    "unknown_partition": "its broker may be restarting; try again",
     "denied": "grant this client WRITE (and READ, for consumers) on the topic",
     "not_enough_replicas": "bring the topic's replicas back to min.insync.replicas",
     **dict.fromkeys(
         ("not_coordinator", "coordinator_not_available", "coordinator_load_in_progress"),
-        "no broker is in charge of the group yet, as after a restart; try again, and if it lasts, check the topic "
-        "__consumer_offsets",
+        "no broker is in charge of the group yet, as after a restart; try again, and if it lasts, check that every partition "
+        "of __consumer_offsets has a leader",
     ),
 }
 
 NO_LEADER = frozenset({
     KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.LEADER_NOT_AVAILABLE, KafkaError.UNKNOWN_TOPIC_OR_PART,
     KafkaError.FENCED_LEADER_EPOCH, KafkaError.UNKNOWN_LEADER_EPOCH, KafkaError.OFFSET_NOT_AVAILABLE,
-    KafkaError.REPLICA_NOT_AVAILABLE,
+    KafkaError.REPLICA_NOT_AVAILABLE, KafkaError._UNKNOWN_PARTITION, KafkaError._DESTROY_BROKER,
 })
 """What Kafka answers for a moment after a topic was created, or a partition has moved to another broker."""
 NO_COORDINATOR = frozenset({
     KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+    KafkaError._DESTROY_BROKER,
 })
 """What Kafka answers while it loads a group: at the first use of a cluster, and at each restart of a broker."""
 
@@ -200,15 +203,17 @@ def blaming(what: str) -> Iterator[None]:
         raise publish_error(error, what) from error
 
 
-def retry_on(codes: frozenset[int], request: Callable[[], T], timeout_s: float) -> T:
-    """Repeats ``request`` while it raises a KafkaException with one of ``codes``, which the client itself does not do. Raises
-    the last one after ``timeout_s``, or at the end of a poll."""
+def retry_on(codes: frozenset[int], request: Callable[[float], T], timeout_s: float) -> T:
+    """Repeats ``request`` while it raises a KafkaException with one of ``codes``. The client does not retry these errors.
+
+    ``request`` gets the seconds that are left of ``timeout_s``, or of the poll. Raises the last error when the time is up.
+    """
     deadline = time.monotonic() + time_left(timeout_s)
     while True:
         try:
-            return request()
+            return request(time_left(deadline - time.monotonic()))
         except KafkaException as error:
-            if error_of(error).code() not in codes or time.monotonic() + _ASK_AGAIN_S >= deadline:
+            if error_of(error).code() not in codes or deadline - time.monotonic() < _ASK_AGAIN_S + _ANSWER_MIN_S:
                 raise
         time.sleep(_ASK_AGAIN_S)
 

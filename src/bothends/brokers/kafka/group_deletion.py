@@ -22,7 +22,7 @@ _START_S = 20.0
 
 
 def delete_group(settings: dict[str, Any], group: str, timeout_s: float) -> None:
-    """Returns when the group is gone. Raises KafkaException with the reason why it may not be."""
+    """Deletes the group. Raises KafkaException if that failed, or was not confirmed."""
     plain = {name: value for name, value in settings.items() if isinstance(value, str | int | float)}  # no callbacks
     task = json.dumps([plain, group, timeout_s]).encode()  # not as arguments: other users could read a password there
     try:

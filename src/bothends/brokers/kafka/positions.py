@@ -159,9 +159,9 @@ def offsets_at(client: Consumer, partitions: Sequence[Partition], at: int) -> di
     if not partitions:
         return {}
 
-    def ask() -> dict[Partition, int]:
+    def ask(left_s: float) -> dict[Partition, int]:
         asked = [TopicPartition(*partition, at) for partition in partitions]
-        found = client.offsets_for_times(asked, timeout=time_left(_REQUEST_S))
+        found = client.offsets_for_times(asked, timeout=left_s)
         if wrong := next((one.error for one in found if one.error is not None), None):
             raise KafkaException(wrong)
         return {Partition(one.topic, one.partition): one.offset for one in found}
@@ -172,7 +172,7 @@ def offsets_at(client: Consumer, partitions: Sequence[Partition], at: int) -> di
 def committed(client: Consumer, partitions: Sequence[Partition], timeout_s: float) -> list[TopicPartition]:
     """Returns the positions of the client's group. Raises KafkaException if its coordinator does not answer."""
     asked = [TopicPartition(*partition) for partition in partitions]
-    return retry_on(NO_COORDINATOR, lambda: client.committed(asked, timeout=time_left(timeout_s)), timeout_s)
+    return retry_on(NO_COORDINATOR, lambda left_s: client.committed(asked, timeout=left_s), timeout_s)
 
 
 class Positions:

@@ -31,7 +31,7 @@ from bothends.brokers.kafka.client import (
 from bothends.brokers.kafka.positions import Positions, TopicIds
 from bothends.brokers.kafka.records import record_of
 from bothends.brokers.log.subscription import STORE_EVERY_S, OffsetSubscription
-from bothends.brokers.time_limit import poll_limit, time_left
+from bothends.brokers.time_limit import poll_limit
 from bothends.config.urls import mask
 from bothends.errors import Blame, BothendsError, ConfigError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition
@@ -448,8 +448,7 @@ class KafkaSubscription(OffsetSubscription):
                 self._begin_anew(partition.topic)
                 return
             asked = TopicPartition(*partition)
-            low, high = retry_on(
-                NO_LEADER, lambda: self._client.get_watermark_offsets(asked, timeout=time_left(_ANSWER_S)), _ANSWER_S)
+            low, high = retry_on(NO_LEADER, lambda left_s: self._client.get_watermark_offsets(asked, timeout=left_s), _ANSWER_S)
         raise PositionLost(partition.topic, partition.number, position=position, low=low, high=high)
 
     def topic_ids(self) -> dict[str, str]:
