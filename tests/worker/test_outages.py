@@ -191,7 +191,13 @@ def test_a_database_that_lets_nobody_in_pauses_consumption(desk: Desk, broker: B
 
 
 @only_sqlite
-def test_a_broker_that_is_away_at_the_start_is_waited_for(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("blame", "reason"), [
+    (Blame.BROKER, "unreachable"), (Blame.TOPIC, "no_leader"), (Blame.TOPIC, "unknown_partition"),
+])
+def test_a_broker_that_is_away_at_the_start_is_waited_for(
+    desk: Desk, broker: Broker, blame: Blame, reason: str, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Also if it is one node of a cluster, and only some partitions are away with it."""
     desk.declare(lambda event, ctx: desk.note(ctx))
     publish(broker, desk, [("1", "a")])
     away, subscribe = [2], broker.subscribe
@@ -199,7 +205,7 @@ def test_a_broker_that_is_away_at_the_start_is_waited_for(desk: Desk, broker: Br
     def subscribe_when_there(*args: Any, **options: Any) -> Any:
         if away[0]:
             away[0] -= 1
-            raise PublishError("nobody answers", blame=Blame.BROKER, reason="unreachable")
+            raise PublishError("nobody answers", blame=blame, reason=reason)
         return subscribe(*args, **options)
 
     monkeypatch.setattr(broker, "subscribe", subscribe_when_there)

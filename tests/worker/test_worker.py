@@ -157,6 +157,21 @@ def test_with_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker, m
     assert {reason for (reason,) in desk.rows("reason", "dead_letters")} == {"handler_timeout"}
 
 
+def test_many_timeouts_in_a_row_end_the_process_before_their_threads_count_as_stuck(
+    desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("bothends.worker.worker._ENDS_WITHIN_S", 1000.0)
+    monkeypatch.setattr("bothends.worker.worker._ENDING_MAX", 2)
+    release = threading.Event()
+    exits: list[int] = []
+    desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
+    publish(broker, desk, [(str(n), f"k{n}") for n in range(3)])
+    with working(desk, broker, exit=exits.append):
+        until(lambda: bool(exits))
+    release.set()
+    assert exits == [EXIT_STUCK]
+
+
 def test_stopping_finishes_what_runs_and_leaves_the_rest(desk: Desk, broker: Broker) -> None:
     entered, release = threading.Event(), threading.Event()
 

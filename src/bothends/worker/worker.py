@@ -59,9 +59,13 @@ ROOM = Room()
 THREADS = 4
 """Worker threads if ``concurrency`` is not given; 1 on SQLite, which has one writer at a time."""
 ABANDONED_MAX = 4
-"""With so many abandoned threads that still run, the process exits, to be started again."""
+"""The process exits, to be started again, when this many abandoned threads of one consumer are stuck."""
 _ENDS_WITHIN_S = 5.0
-"""Seconds before an abandoned thread counts. One that only waited for the database ends when its connection is cut."""
+"""Seconds that an abandoned thread gets to end before it counts as stuck. One that waits for the database ends at once."""
+_ENDING_MAX = 32
+"""The process also exits when it has this many more abandoned threads than working ones. Short timeouts add them quickly."""
+_PARTITION_AWAY = frozenset({"no_leader", "unknown_partition"})
+"""Reasons that blame a topic while one node of the broker restarts."""
 EXIT_STUCK = 76
 REVOKE_S = 2.0
 """Seconds for which batches of a revoked partition may still finish."""
@@ -171,7 +175,8 @@ class Worker:
                     outages.back(url, self.group)
                 return done
             except Exception as error:
-                broker_away = isinstance(error, PublishError) and error.blame is Blame.BROKER
+                broker_away = isinstance(error, PublishError) and (
+                    error.blame is Blame.BROKER or error.reason in _PARTITION_AWAY)
                 if not broker_away and not isinstance(error, StoreUnavailable) and fault_of(error) is None:
                     raise
                 outages.lost(self.broker.url if broker_away else self.store.url, self.group, error)
@@ -303,7 +308,8 @@ class Worker:
         """Python cannot end a thread, so only a new process frees what stuck handlers hold."""
         self._abandoned = {thread: stuck_at for thread, stuck_at in self._abandoned.items() if not thread.join(0)}
         now = time.monotonic()
-        if sum(stuck_at <= now for stuck_at in self._abandoned.values()) >= ABANDONED_MAX:
+        stuck = sum(stuck_at <= now for stuck_at in self._abandoned.values())
+        if stuck >= ABANDONED_MAX or len(self._abandoned) >= self._thread_count + _ENDING_MAX:
             _log.critical("too_many_handlers_stuck", abandoned=len(self._abandoned), effect="this process restarts")
             self._abandoned = {}
             self._exit(EXIT_STUCK)
