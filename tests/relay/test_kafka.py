@@ -39,11 +39,12 @@ INSERT = (
 )
 
 
-@pytest.fixture(scope="module", params=[
+@pytest.fixture(params=[
     pytest.param("postgresql_url", marks=pytest.mark.needs("postgresql"), id="15"),
     pytest.param("postgresql18_url", marks=pytest.mark.needs("postgresql18"), id="18"),
 ])
 def store(request: pytest.FixtureRequest) -> Iterator[Store]:
+    """One for each test: what a killed relay has not recorded, the relay of the next test would publish again."""
     with fresh_database(request.getfixturevalue(request.param)) as url:
         found = open_store(url)
         apply(found)
@@ -217,7 +218,6 @@ def test_kafka_refuses_one_large_event_and_the_others_arrive(store: Store, kafka
     }
     with psycopg.connect(store.url, autocommit=True) as connection:
         held = connection.execute("select length(body), state, reason from bothends.held order by seq").fetchall()
-        connection.execute("truncate bothends.held")
     assert held[0] == (1_500_000, "dead", "too_large")
     assert [row[1] for row in held[1:]] == ["behind"]
 
@@ -249,7 +249,6 @@ def test_an_event_above_the_topics_own_limit_is_to_blame_and_not_the_broker(
     assert kafka.by_key() == {b"key %d" % n: [n] for n in range(20) if n != 10}
     with psycopg.connect(store.url, autocommit=True) as connection:
         held = connection.execute("select length(body), state, reason, attempts from bothends.held").fetchall()
-        connection.execute("truncate bothends.held")
     assert held == [(5_000, "dead", "too_large", 1)]
 
 
