@@ -151,6 +151,8 @@ def test_order_is_kept_while_relays_come_and_go_under_load(rig: Rig) -> None:
     rig.until(rig.drained)
     for key in keys:
         assert list(dict.fromkeys(rig.bodies("t", key))) == [b"%d" % n for n in range(count[key])]
+    for each in rig.running:
+        each.stop()  # a relay reports what it has published after the database has it on record
     assert sum(p.records for r in rig.running for p in r.saw(Published)) == sum(count.values())
 
 
