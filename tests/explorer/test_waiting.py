@@ -16,6 +16,7 @@ from bothends.explorer.databases import ExploredDatabase
 from bothends.explorer.simulations import Simulation
 from tests.explorer.planted import connect, say, script
 from tests.explorer.planted.events import ONE, STOCK, Paid
+from tests.explorer.test_scratch import as_role, role
 
 APP = """
 import sys
@@ -82,16 +83,14 @@ def test_a_signal_ends_a_check_whatever_its_handler_waits_for(tmp_path: Path, ha
 
 
 def test_its_scratch_database_goes_as_well(tmp_path: Path, postgresql_url: str) -> None:
-    asked = "select datname from pg_database where datname = any(%s)"
-    with psycopg.connect(postgresql_url, autocommit=True) as server:
-        before = {row[0] for row in server.execute("select datname from pg_database")}
-        with waiting(tmp_path, "a lock", "--database", postgresql_url) as process:
-            named = "select application_name from pg_stat_activity where application_name like 'bothends_explored_%'"
-            made = [row[0] for row in server.execute(named) if row[0] not in before]
-            assert made
+    """It has a role of its own, since other tests explore on the same server at the same time."""
+    asked = "select datname from pg_database where datdba = %s::regrole"
+    with psycopg.connect(postgresql_url, autocommit=True) as server, role(server, "superuser") as owner:
+        with waiting(tmp_path, "a lock", "--database", as_role(postgresql_url, owner)) as process:
+            assert server.execute(asked, [owner]).fetchall()
             process.send_signal(signal.SIGINT)
             assert process.wait(60) == 130
-        assert server.execute(asked, [made]).fetchall() == []
+        assert server.execute(asked, [owner]).fetchall() == []
 
 
 def test_a_wait_for_a_lock_takes_no_time_of_yours(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
