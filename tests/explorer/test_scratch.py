@@ -8,6 +8,7 @@ import subprocess
 import sys
 import uuid
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -149,6 +150,25 @@ def test_what_a_killed_exploration_left_is_swept(postgresql_url: str, server: ps
     with_sweep.close()
     Scratch(postgresql_url, uuid.uuid4().hex[:16]).close()
     assert not left & databases(server)
+
+
+def test_an_exploration_that_begins_during_a_sweep_is_not_swept(
+    postgresql_url: str, server: psycopg.Connection[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A sweep asks two questions, and the other exploration makes its database between them."""
+    begun: list[Scratch] = []
+    order = Scratch._order
+
+    def begin_another(scratch: Scratch, text: str, *names: str) -> list[str]:
+        monkeypatch.setattr(Scratch, "_order", order)
+        answer = order(scratch, text, *names)
+        begun.append(Scratch(postgresql_url, uuid.uuid4().hex[:16]))
+        return answer
+
+    monkeypatch.setattr(Scratch, "_order", begin_another)
+    Scratch(postgresql_url, uuid.uuid4().hex[:16]).close()
+    with closing(begun[0]) as other:
+        assert other.name in databases(server)
 
 
 def test_a_role_that_may_not_make_databases_is_told(postgresql_url: str, server: psycopg.Connection[Any]) -> None:

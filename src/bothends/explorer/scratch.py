@@ -134,10 +134,12 @@ class Scratch:
                 self._order("drop database if exists {}", name)
 
     def _left(self) -> Iterator[str]:
-        alive = set(self._order("select application_name from pg_stat_activity"))
-        for name in self._order(
+        # In this order: an exploration connects before it makes its databases, so whoever is listed and lives is seen.
+        names = self._order(
             f"select datname from pg_database where starts_with(datname, '{PREFIX}') order by 1 limit {_LEFT_MAX}"
-        ):
+        )
+        alive = set(self._order("select application_name from pg_stat_activity"))
+        for name in names:
             match = _OURS.fullmatch(name)
             if match and match[1] not in alive:
                 yield name
