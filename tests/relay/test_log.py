@@ -344,10 +344,11 @@ def test_a_slot_that_was_left_behind_stays_within_the_budget_or_while_somebody_w
         return found
 
     monkeypatch.setattr(LogSteps, "unwanted", counting)
-    poller = pg_log.start(**SOON | {"source": "poll", "wal_budget_mb": 100})
+    ample_mb = 8_000  # a slot also keeps what other tests write to this server meanwhile
+    poller = pg_log.start(**SOON | {"source": "poll", "wal_budget_mb": ample_mb})
     pg_log.until(lambda: len(asked) > 2)
     poller.stop()
-    pg_log.start(**SOON | {"wal_budget_mb": 100})  # it polls beside one that was told to; the slot is its own
+    pg_log.start(**SOON | {"wal_budget_mb": ample_mb})  # it polls beside one that was told to; the slot is its own
     pg_log.until(lambda: pg_log.sql("select count(*) from bothends.relays where wants = 'wal'")[0][0])
     pg_log.start(**SOON | {"source": "poll", "wal_budget_mb": 16}, name="poller")
     asked.clear()
