@@ -41,6 +41,13 @@ def slots(rig: Rig) -> list[tuple[str, int | None]]:
         "select slot_name::text, active_pid from pg_replication_slots where database = current_database()")]
 
 
+def free_slot(rig: Rig) -> str:
+    """The name of the one slot, once nobody has it. The server gives it up a moment after its relay has stopped."""
+    rig.until(lambda: not any(pid for _, pid in slots(rig)))
+    ((name, _),) = slots(rig)
+    return name
+
+
 def reading(rig: Rig, **settings: Any) -> Running:
     running = rig.start(**SOON | settings)
     rig.until(lambda: source(running) == "wal")
@@ -206,7 +213,7 @@ def test_a_slot_that_was_dropped_and_made_again_while_no_relay_ran_skips_nothing
     pg_log.add("t", b"k", b"0")
     pg_log.until(pg_log.drained)
     running.stop()
-    ((name, _),) = slots(pg_log)
+    name = free_slot(pg_log)
     pg_log.sql("select pg_drop_replication_slot(:name)", name=name)
     pg_log.add("t", b"k", b"1", b"2", b"3")
     pg_log.sql("select pg_create_logical_replication_slot(:name, 'pgoutput')::text", name=name)

@@ -20,7 +20,7 @@ from bothends.stores.schema import apply, grants
 from bothends.stores.steps import Result, Sql
 from tests.conftest import fresh_database
 from tests.relay.conftest import Rig
-from tests.relay.test_log import SOON, drop_slot, reading, reason, slots, source
+from tests.relay.test_log import SOON, drop_slot, free_slot, reading, reason, slots, source
 from tests.relay.test_log_messages import reading as hearing
 from tests.relay.test_log_messages import say
 from tests.relay.unruly import Unruly
@@ -77,7 +77,7 @@ def test_a_slot_that_somebody_else_reads_leaves_the_table_to_polling(pg_log: Rig
     """The relay may not end that session. It began anew each time, and neither read nor polled."""
     pg_log.broker.create_topic("t", 1)
     reading(pg_log).stop()
-    ((slot, _),) = slots(pg_log)
+    slot = free_slot(pg_log)
     url = str(pg_log.store.url)
     other = Replication(url, "an operator")
     other.start(slot, 0, "bothends_outbox", PgOutput("bothends", messages=False, covers=None))
@@ -191,6 +191,7 @@ def test_a_publication_of_messages_that_went_is_made_again_and_what_cannot_be_re
 
     pg_log.until(ways_out)
     running.stop()
+    free_slot(pg_log)
     pg_log.sql(ways_out()[-1])
     running = hearing(pg_log)
     say(pg_log, "t", b"k", b"3")
