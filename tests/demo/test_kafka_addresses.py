@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from bothends.demo.kafka_addresses import Rewriter
 from bothends.demo.proxies import Address, Proxies
+from tests.waiting import until
 
 
 def moved(host: str, port: int) -> tuple[str, int]:
@@ -136,6 +137,7 @@ def test_kafkas_clients_stay_behind_the_proxy(kafka_url: str, topic_prefix: str)
     assert {(b.host, b.port) for b in found.values()} == {tuple(here)}
     topic = f"{topic_prefix}proxied"
     admin.create_topics([NewTopic(topic, 2, 1)])[topic].result()
+    until(lambda: topic in admin.list_topics(timeout=10).topics)  # the controller answers before the broker knows of it
     producer = Producer(client | {"enable.idempotence": True})
     consumer = Consumer(client | {"group.id": topic, "auto.offset.reset": "earliest", "group.protocol": "classic"})
     consumer.subscribe([topic])

@@ -5,6 +5,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests.conftest import fresh_database
+from tests.waiting import until
 
 
 @pytest.mark.parametrize("server", [
@@ -44,7 +45,7 @@ def test_the_broker_makes_topics_only_on_request(kafka_url, topic_prefix):
     topic = f"{topic_prefix}made"
     assert admin.list_topics(f"{topic_prefix}unmade", timeout=10).topics[f"{topic_prefix}unmade"].error is not None
     admin.create_topics([NewTopic(topic, 3, 1)])[topic].result(10)
-    assert topic in admin.list_topics(timeout=10).topics
+    until(lambda: topic in admin.list_topics(timeout=10).topics)  # the controller answers before the broker knows of it
     assert f"{topic_prefix}unmade" not in admin.list_topics(timeout=10).topics
 
 
