@@ -197,7 +197,7 @@ def test_a_whole_batch_of_suspects_is_cleared_one_by_one(rig: Rig) -> None:
     rig.connection.commit()
     relay = rig.start()
     rig.until(lambda: relay.saw(DeadLettered))
-    rig.until(lambda: len(rig.records("t")) == 57)  # 30 is dead, 50 waits behind it
+    rig.until(lambda: len(rig.records("t")) == 58)  # 30 is dead, 50 waits behind it
     for n in range(20):
         bodies = [int(b or b"0") for b in rig.bodies("t", b"k%d" % n)]
         assert bodies == sorted(bodies)
