@@ -6,6 +6,7 @@ needed service is not set, the test is deselected and one closing line says what
 it fails instead. Nothing is ever skipped.
 """
 
+import gc
 import logging
 import os
 import uuid
@@ -71,6 +72,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if deselected:
         config.hook.pytest_deselected(items=deselected)
         items[:] = kept
+
+
+def pytest_collection_finish() -> None:
+    """Hides all modules and tests from the garbage collector. Else a full collection stops every thread for half a second,
+    which is longer than the timeouts of some tests."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
