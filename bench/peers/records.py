@@ -11,10 +11,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaException, TopicPartition
+from confluent_kafka import OFFSET_END, Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from bench.peers.peer import NUMBER
+from bothends.brokers.contract import Partition
+from bothends.brokers.kafka.positions import offsets_at
 
 __all__ = ["Arrived", "Records", "number", "records", "watch"]
 
@@ -57,11 +59,10 @@ class Records:
         })
 
     def ends(self) -> list[int]:
-        """Each partition's next offset."""
-        return [
-            self._consumer.get_watermark_offsets(TopicPartition(self.topic, n), timeout=_ANSWER_S)[1]
-            for n in range(PARTITIONS)
-        ]
+        """Each partition's next offset. Waits for a topic that was created a moment ago."""
+        partitions = [Partition(self.topic, n) for n in range(PARTITIONS)]
+        found = offsets_at(self._consumer, partitions, OFFSET_END)
+        return [found[partition] for partition in partitions]
 
     def read(self, start: list[int]) -> Arrived:
         """Everything from ``start`` to what is there now. The order is by the event's number, per key of the event."""

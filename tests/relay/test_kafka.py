@@ -231,6 +231,7 @@ def test_an_event_above_the_topics_own_limit_is_to_blame_and_not_the_broker(
         ConfigEntry("max.message.bytes", "2000", incremental_operation=AlterConfigOpType.SET)])
     admin = AdminClient({"bootstrap.servers": kafka.broker.url.removeprefix("kafka://")})
     admin.incremental_alter_configs([resource])[resource].result(10)
+    until(lambda: admin.describe_configs([resource])[resource].result(10)["max.message.bytes"].value == "2000")
     seen: list[object] = []
     stop = threading.Event()
     relay = Relay(store, kafka.broker, settings=RelaySettings(poll_idle_s=0.01), observe=seen.append)

@@ -32,7 +32,7 @@ def test_a_connection_that_is_cut_costs_duplicates_at_most(pg: Rig) -> None:
     pg.until(pg.drained)
     assert list(dict.fromkeys(pg.bodies("t"))) == [b"%d" % n for n in range(1000)]
     pg.until(lambda: relay.saw(StoreLost))
-    assert len(relay.saw(Registered)) >= 2
+    pg.until(lambda: len(relay.saw(Registered)) >= 2)
     assert not relay.saw(Rejected)
 
 

@@ -106,15 +106,15 @@ def test_attempts_and_order_survive_a_restart(rig: Rig) -> None:
     rig.broker.create_topic("t", 2)
     rig.broker.judge = bad_only
     rig.add("t", b"k", BAD, b"2")
-    first = rig.start(publish=Retry(attempts=5, first_s=0.01, factor=1.0, then="hold"))
+    first = rig.start(publish=Retry(attempts=1000, first_s=0.01, factor=1.0, then="hold"))
     rig.until(lambda: len(first.saw(Rejected)) >= 2)
     first.stop()
     spent = rig.held()[0][2]
     assert rig.held()[0][:2] == (BAD, "retrying")
     rig.add("t", b"k", b"3")
-    second = rig.start(publish=Retry(attempts=5, first_s=0.01, factor=1.0, then="hold"))
+    second = rig.start(publish=Retry(attempts=spent + 3, first_s=0.01, factor=1.0, then="hold"))
     rig.until(lambda: second.saw(DeadLettered))
-    assert [r.attempts for r in second.saw(Rejected)] == list(range(spent + 1, 6))
+    assert [r.attempts for r in second.saw(Rejected)] == [spent + 1, spent + 2, spent + 3]
     rig.until(lambda: [row[:2] for row in rig.held()] == [(BAD, "dead"), (b"2", "behind"), (b"3", "behind")])
     assert rig.bodies("t") == []
 

@@ -109,7 +109,7 @@ def test_a_relay_that_stands_still_does_not_pin_the_database(
     pid = connection.driver.info.backend_pid
     pinned = "select backend_xmin is not null from pg_stat_activity where pid = %s"
     with psycopg.connect(store.url, autocommit=True) as c:
-        assert c.execute(pinned, [pid]).fetchone() == (True,), "this page is too small to show anything"
+        until(lambda: c.execute(pinned, [pid]).fetchone() == (True,))  # never, if the page is too small to show anything
         until(lambda: c.execute(pinned, [pid]).fetchone() is None, 10 * impatient)
 
 
