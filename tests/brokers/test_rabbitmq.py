@@ -227,26 +227,34 @@ def test_of_two_who_create_a_topic_one_makes_it(amqp_url: str, rabbitmq: Broker,
 
 
 def test_what_retention_removes_before_it_is_read_is_reported(amqp_url: str, rabbitmq: Broker, topic_prefix: str) -> None:
-    """A stream loses whole segments, when a new one begins."""
+    """A stream loses whole segments, a moment after another is full. Here only the first can go, so the loss is known."""
     name = f"{topic_prefix}short"
     short = open_broker(amqp_url, retention_days=1 / 86_400, segment_mb=0.02)
     assert short.create_topic(name, 1)
     reader = Reader(rabbitmq, f"{topic_prefix}slow", name)
     publish(rabbitmq, numbered(name, 0, 3))
-    reader.read(3)
+    filling = [Outgoing(name, b"k", b"x" * 30_000, [])]
+    publish(rabbitmq, filling)
+    reader.read(4)
     reader.ack(reader.records[:1])
+    reader.quiet(1.1)  # the first segment is full, and gets older than its retention
     reader.close()
+    publish(rabbitmq, filling)
 
     def cut() -> bool:
-        publish(short, [Outgoing(name, b"k", b"x" * 10_000, []) for _ in range(3)])
-        return short.lag("nobody", [name])[0].low > 1
+        try:
+            return short.lag("nobody", [name])[0].low > 1
+        except PublishError as error:
+            if error.blame is Blame.BROKER and "INTERNAL_ERROR" in str(error):
+                return False  # RabbitMQ 3.10 ends a connection that opens a segment while it is removed
+            raise
 
     until(cut, "the first segment is gone")
-    low = short.lag("nobody", [name])[0].low
+    [left] = log_of(rabbitmq, name)
     again = Reader(rabbitmq, f"{topic_prefix}slow", name)
     with pytest.raises(PositionLost) as loss:
         until(lambda: again.poll() != [], "the loss is reported")
-    assert (loss.value.position, loss.value.low) == (1, low)
+    assert (loss.value.position, loss.value.low) == (1, left.origin.offset)
     again.close()
     short.delete_topic(name)
     short.close()
