@@ -6,6 +6,7 @@ import json
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -258,6 +259,23 @@ def test_what_retention_removes_before_it_is_read_is_reported(amqp_url: str, rab
     again.close()
     short.delete_topic(name)
     short.close()
+
+
+def test_the_border_of_two_segments_is_no_loss(amqp_url: str, rabbitmq: Broker, topic_prefix: str) -> None:
+    """The server begins each segment with notes of its own, which take an offset and are never delivered."""
+    name, bodies = f"{topic_prefix}segments", [b"%d" % n * 12_000 for n in range(7)]
+    with closing(open_broker(amqp_url, segment_mb=0.02)) as small:
+        assert small.create_topic(name, 1)
+    with closing(Reader(rabbitmq, f"{topic_prefix}running", name)) as running:
+        for count, body in enumerate(bodies, 1):
+            publish(rabbitmq, [Outgoing(name, b"k", body, [])])
+            running.read(count)
+            with closing(Reader(rabbitmq, f"{topic_prefix}restarted", name)) as restarted:
+                assert values(restarted.read(1)) == [body]
+                restarted.ack()
+    assert values(running.records) == values(log_of(rabbitmq, name)) == bodies
+    assert [lag.high - lag.position for lag in rabbitmq.lag(f"{topic_prefix}restarted", [name])] == [0]
+    rabbitmq.delete_topic(name)
 
 
 def test_a_stream_that_is_deleted_by_hand_is_named(rabbitmq: Broker, topic: str, plain: Connection, records: Records) -> None:

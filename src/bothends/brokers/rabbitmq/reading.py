@@ -138,18 +138,29 @@ class Receiver:
 
 
 class StreamReader(Receiver):
-    """Reads one partition from ``offset`` on. Raises PositionLost if the log does not have that offset."""
+    """Reads one partition from ``offset`` on. Raises PositionLost if the log does not have that offset.
+
+    Offsets have gaps: the server begins each segment with notes of its own, which take an offset and are never delivered.
+    """
 
     def __init__(self, connection: RabbitConnection, partition: Partition, offset: int, log: str, arrivals: Arrivals) -> None:
         self.next, self.log, self._partition, self._unpaid = offset, log, partition, 0
         low, self._end = ends_of(connection, partition.topic, [partition.number])[0]
         if not low <= offset <= self._end:
             raise PositionLost(*partition, position=offset, low=low, high=self._end)
+        self._has_end = False
+        """Whether the last message has arrived that was in the log when the reading began."""
         super().__init__(connection, arrivals, AHEAD)
         try:
             self._begin(stream(*partition), **{"x-stream-offset": offset + _SHIFT})
         except ChannelClosedByBroker as error:
             raise refusal_of(partition.topic, error) from error
+
+    def _take(self, _: Any, method: Any, properties: Any, body: bytes) -> None:
+        super()._take(_, method, properties, body)
+        if not self._has_end and properties.headers["x-stream-offset"] - _SHIFT + 1 >= self._end:
+            self._has_end = True
+            self._arrivals.wake()  # with gaps, fewer messages come than ``_wait_for`` has counted
 
     def read(self, max_records: int) -> list[Record]:
         """Returns messages that have arrived. Waits for those that were in the log when the reading began."""
@@ -157,11 +168,12 @@ class StreamReader(Receiver):
         records: list[Record] = []
         method = None
         while self._arrived and len(records) < max_records:
-            method, properties, body = self._arrived.popleft()
-            offset = properties.headers["x-stream-offset"] - _SHIFT
+            offset = self._arrived[0][1].headers["x-stream-offset"] - _SHIFT
             if offset != self.next:
-                self.close()
-                raise PositionLost(*self._partition, position=self.next, low=offset, high=max(offset, self._end))
+                if records:
+                    break  # deliver them first: the check may raise
+                self._check_gap(offset)
+            method, properties, body = self._arrived.popleft()
             records.append(record_of(self._partition, offset, properties, method.routing_key, body, self.log))
             self.next = offset + 1
         if method is not None:
@@ -171,9 +183,18 @@ class StreamReader(Receiver):
                 self._acknowledge(method.delivery_tag, multiple=True)
         return records
 
+    def _check_gap(self, offset: int) -> None:
+        """Raises PositionLost if messages before ``offset`` may have been removed. Retention removes the oldest first, so none
+        was if the log still has one from before the gap."""
+        low, high = ends_of(self._connection, self._partition.topic, [self._partition.number])[0]
+        if not low <= self.next < offset:
+            self.close()
+            raise PositionLost(*self._partition, position=self.next, low=max(low, offset), high=high)
+
     def _wait_for(self, count: int) -> None:
-        if len(self._arrived) >= count:
-            return
-        if not self._arrivals.until(lambda: count - len(self._arrived) if self.is_open else 0, ANSWER_S):
+        def missing() -> int:
+            return count - len(self._arrived) if self.is_open and not self._has_end else 0
+
+        if missing() > 0 and not self._arrivals.until(missing, ANSWER_S):
             self.close()
             raise unavailable(f"stream {stream(*self._partition)} sent nothing within {ANSWER_S:g} s")
