@@ -18,8 +18,9 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
 from bothends.brokers import open_broker
+from bothends.brokers.kafka.publisher import KafkaPublisher
 from bothends.relay import Relay, RelaySettings
-from bothends.relay.events import DeadLettered, Published
+from bothends.relay.events import DeadLettered, Published, TopicAway
 from bothends.stores import Store, open_store
 from bothends.stores.schema import apply
 from tests.conftest import fresh_database
@@ -274,3 +275,35 @@ def test_a_topic_that_kafka_does_not_have_holds_only_its_own(store: Store, kafka
     bodies = [r.value for r in kafka.broker.read(missing, partition=0, offset=0, max_records=100)]
     assert bodies == [b"%d" % n for n in range(1, 20, 2)]
     kafka.broker.delete_topic(missing)
+
+
+@pytest.mark.needs("kafka")
+def test_a_failure_whose_report_waits_for_a_missing_topic_holds_back_no_other_topic(
+    store: Store, kafka: Kafka, topic_prefix: str, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The first batch has an event that fails at once, and one that the client keeps for seconds. The second batch is refused
+    because of that failure, whose report the relay does not wait for."""
+    send = KafkaPublisher.send
+
+    def send_after_the_failure(publisher: KafkaPublisher, batch: int, records: Any) -> None:
+        if publisher.pending():
+            until(lambda: publisher._serve(publisher._client(), 0) or publisher._culprit is not None or not publisher.pending())
+        send(publisher, batch, records)
+
+    monkeypatch.setattr(KafkaPublisher, "send", send_after_the_failure)
+    monkeypatch.setattr("bothends.relay.lease.ASK_S", 30.0)  # else a slow machine would find the topics by its silence
+    with psycopg.connect(store.url, autocommit=True) as connection, connection.transaction():
+        for n, topic in enumerate(["no such name", f"{topic_prefix}missing", kafka.topic]):
+            connection.execute(INSERT, [f"event {n}", topic, b"key", b"%d" % n])
+    seen: list[object] = []
+    stop = threading.Event()
+    relay = Relay(store, kafka.broker, settings=RelaySettings(batch_max=2, poll_idle_s=0.01), observe=seen.append)
+    thread = threading.Thread(target=relay.run, args=(stop,))
+    thread.start()
+    try:
+        until(lambda: any(isinstance(event, Published) and event.records for event in seen))
+    finally:
+        stop.set()
+        thread.join(30)
+    assert kafka.by_key() == {b"key": [2]}
+    assert {event.topic for event in seen if isinstance(event, TopicAway)} == {"no such name", f"{topic_prefix}missing"}

@@ -241,8 +241,12 @@ class RelayLease:
 
     def _recover(self) -> None:
         _log.debug("relay_recovers", relay=self.me)
+        unreported = dict.fromkeys(row[TOPIC] for batch in self._pipeline.window if not batch.done for row in batch.rows)
         causes = self._pipeline.recover()
         self._retries.forget()
+        if not causes:
+            # The cause is in a report that still waited for another record. Unless its topic is found, this happens again.
+            self._ask_about([topic for topic in unreported if topic not in self._pipeline.unavailable])
         for topic, error in causes.items():
             if error.blame is Blame.TOPIC:
                 self._retries.topic_failed(topic, error)
@@ -287,10 +291,16 @@ class RelayLease:
                 reason="silent")
             return
         waiting = next((batch.rows for batch in pipeline.window if not batch.done), [])
-        for topic in list(dict.fromkeys(row[TOPIC] for row in waiting))[:_SILENCE_TOPICS_MAX]:
+        if away := self._ask_about(list(dict.fromkeys(row[TOPIC] for row in waiting))[:_SILENCE_TOPICS_MAX]):
+            pipeline.failure = PublishError(str(away), blame=Blame.TOPIC, reason=NOT_SENT)
+
+    def _ask_about(self, topics: list[str]) -> PublishError | None:
+        """Marks the unavailable ones of these topics, and returns the last one's error. Stops if the broker is away."""
+        away = None
+        for topic in topics:
             self._renew_if_due()
-            away = self._retries.ask(topic)
+            error = self._retries.ask(topic)
             if self._retries.trouble is not None:
-                return
-            if away is not None:
-                pipeline.failure = PublishError(str(away), blame=Blame.TOPIC, reason=NOT_SENT)
+                break
+            away = error or away
+        return away
