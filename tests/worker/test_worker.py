@@ -311,7 +311,8 @@ def test_nothing_runs_before_the_start_markers_of_dead_workers_are_read(
         return over(thread)
 
     def open_runs(self: Any, *arguments: Any) -> Any:
-        if looking and looking[0]._in_flight.partitions:
+        until(lambda: bool(looking))  # the thread connects first
+        if looking[0]._in_flight.partitions:
             until(lambda: len(looking[0]._in_flight) == 1)
             looks = len(looking)
             until(lambda: len(looking) > looks + 1)
