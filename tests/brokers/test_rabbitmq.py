@@ -18,6 +18,8 @@ from pika.exceptions import ChannelClosedByBroker
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing, Partition
 from bothends.brokers.log.log import Records
+from bothends.brokers.rabbitmq.connection import RabbitConnection
+from bothends.brokers.rabbitmq.reading import Arrivals, StreamReader, ends_of
 from bothends.brokers.rabbitmq.topics import refusal_of
 from bothends.codecs.cloudevents import from_record
 from bothends.demo.proxies import Address, Proxies
@@ -276,6 +278,23 @@ def test_the_border_of_two_segments_is_no_loss(amqp_url: str, rabbitmq: Broker, 
     assert values(running.records) == values(log_of(rabbitmq, name)) == bodies
     assert [lag.high - lag.position for lag in rabbitmq.lag(f"{topic_prefix}restarted", [name])] == [0]
     rabbitmq.delete_topic(name)
+
+
+def test_a_message_that_is_read_while_it_arrives_breaks_no_connection(amqp_url: str, rabbitmq: Broker, topic: str) -> None:
+    """The connection's thread is held at the point where it has handed over the message."""
+    was_read = threading.Event()
+
+    class Held(Arrivals):
+        def add(self) -> None:
+            super().add()
+            was_read.wait(20.0)
+
+    with closing(RabbitConnection(pika.URLParameters(amqp_url))) as connection:
+        reader = StreamReader(connection, Partition(topic, 1), 0, "log", Held())
+        publish(rabbitmq, [Outgoing(topic, b"k", b"paid", [])])
+        until(lambda: values(reader.read(1)) == [b"paid"], "the message is read")
+        was_read.set()
+        assert ends_of(connection, topic, [1]) == [(0, 1)]
 
 
 def test_a_stream_that_is_deleted_by_hand_is_named(rabbitmq: Broker, topic: str, plain: Connection, records: Records) -> None:

@@ -115,7 +115,7 @@ def _name(name: str | bytes) -> str:
 def record_of(
     partition: Partition, offset: int, properties: pika.BasicProperties, routing_key: str, body: bytes, log: str
 ) -> Record:
-    given: dict[Any, Any] = properties.headers or {}
+    given: dict[Any, Any] = dict(properties.headers or {})  # the connection's thread may still read them
     given.pop("x-stream-offset", None)
     stamp = given.pop("timestamp_in_ms", None)
     by_bothends = given.pop(PARTITION, None) is not None
