@@ -26,6 +26,7 @@ from bothends import AsyncContext, Context, Service
 from bothends.explorer import Report, explore, recorded
 from bothends.explorer.causes import Cause
 from tests.explorer.planted.events import ONE, Paid
+from tests.testing.background import connecting, library_thread
 
 
 class Server:
@@ -114,6 +115,36 @@ def test_a_thread_that_outlives_its_handler_is_found_and_does_nothing(server: Se
     report = explored(action)
     assert {finding.cause for finding in report.findings} == {Cause.REAL_CALL, Cause.LEFT_RUNNING}
     assert {finding.where.function for finding in report.findings if finding.where} == {"action", "post"}
+
+
+@pytest.mark.parametrize("by_child", [False, True], ids=["itself", "a thread that it starts"])
+def test_a_call_of_a_library_s_older_thread_is_refused_and_only_noted(server: Server, by_child: bool) -> None:
+    def action(paid: Paid, ctx: Context[Any]) -> None:
+        child = threading.Thread(target=connecting(server.port))
+        meanwhile(*([child.start, child.join] if by_child else [connecting(server.port)]))
+
+    with library_thread() as meanwhile:
+        report = explored(action)
+    assert report.ok, str(report)
+    assert f"ran before the check began: a call to 127.0.0.1:{server.port}." in report.notes[-1]
+
+
+@pytest.mark.parametrize("way", ["own thread", "older pool", "own code in an older thread"])
+def test_a_call_that_the_handler_hands_to_another_thread_is_found(server: Server, way: str) -> None:
+    def action(paid: Paid, ctx: Context[Any]) -> None:
+        connect = connecting(server.port)
+        if way == "own thread":
+            (thread := threading.Thread(target=connect)).start()
+            thread.join()
+        elif way == "older pool":
+            pool.submit(connect).result()
+        else:
+            meanwhile(lambda: connect())
+
+    with library_thread() as meanwhile, ThreadPoolExecutor(1) as pool:
+        pool.submit(len, "starts its thread").result()
+        report = explored(action)
+    assert [finding.cause for finding in report.findings] == [Cause.REAL_CALL], str(report)
 
 
 def test_a_task_that_outlives_its_handler_is_found_and_does_nothing(server: Server) -> None:

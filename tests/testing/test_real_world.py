@@ -16,6 +16,7 @@ import pytest
 from bothends import AsyncContext, ConfigError, Context, Service
 from bothends.explorer import answering
 from bothends.testing import Harness, Scenario
+from tests.testing.background import connecting, library_thread
 from tests.testing.shops import OrderPlaced
 
 
@@ -104,6 +105,19 @@ def test_a_harness_refuses_a_real_call_and_names_its_line(make: Callable[[str], 
     assert file == __file__
     assert "# here" in Path(file).read_text().splitlines()[int(line) - 1]
     assert bank.calls == []
+
+
+def test_a_call_of_a_library_s_older_thread_is_refused_and_only_logged(bank: Bank, caplog: pytest.LogCaptureFixture) -> None:
+    service = Service("charging")
+
+    @service.consumer("pay").handle(OrderPlaced)
+    def pay(order: OrderPlaced, ctx: Context[Any]) -> None:
+        meanwhile(connecting(int(bank.place.rpartition(":")[2])))
+
+    with library_thread() as meanwhile:
+        settle(service)
+    [line] = [line for line in caplog.text.splitlines() if "background_action_refused" in line]
+    assert f"a call to {bank.place}" in line
 
 
 @pytest.mark.parametrize("make", MAKING)

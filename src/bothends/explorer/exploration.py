@@ -32,7 +32,7 @@ BUDGET = 2_000
 """Default for the largest number of runs of one exploration."""
 FINDINGS_MAX = 20
 OPEN_MAX = 10
-"""Largest number of open files and connections that are listed."""
+"""Largest number of files, connections or calls that a note lists."""
 _REFUSED = {Action.CALL: Cause.REAL_CALL, Action.WRITE: Cause.REAL_WRITE, Action.LEFT: Cause.LEFT_RUNNING}
 REPEAT_FROM = 20
 """Smallest budget with which the explorer also checks that the undisturbed run repeats exactly."""
@@ -142,6 +142,9 @@ class _Exploration:
             if len(findings) < len(self.found) and len(findings) < FINDINGS_MAX:
                 notes.append("a difference that did not show again, from a fresh start, is left out")
             findings += self._refused()
+        if unrelated := list(self.simulation.guard.unrelated)[:OPEN_MAX]:
+            notes.append(f"refused in a library's thread that ran before the check began: {', '.join(unrelated)}. If a handler "
+                         "gives that library work, put recorded(...) around a stand-in for it")
         return Report(
             self.name, len(self.undisturbed.recording.boundaries), self.runs, self.failed, tuple(findings), self.depth,
             self.simulation.seed, self.complete, tuple(notes),

@@ -19,6 +19,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, NoReturn
 from urllib.parse import unquote, urlsplit
+from weakref import WeakSet
 
 from bothends.config.urls import normal_database
 from bothends.stores.sqlite.connection import location
@@ -28,6 +29,7 @@ __all__ = ["GUARDS", "Action", "Attempt", "OutsideGuard", "OutsideRefused", "Whe
 _LIBRARIES = tuple({sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")})
 _PACKAGE = str(Path(__file__).parents[1])
 _DEMO = str(Path(_PACKAGE) / "demo")
+_POOLS = "/concurrent/futures/"
 _FRAMES_MAX = 200
 _ATTEMPTS_MAX = 100
 _JOIN_S = 1.0
@@ -120,6 +122,10 @@ class OutsideGuard:
         self._reachable = set(reachable) | {place for url in self.databases for place in _servers(url)}
         self.psycopg, self._handling = psycopg, handling
         self.attempts: dict[Attempt, None] = {}
+        self.unrelated: dict[str, None] = {}
+        """Refused actions of threads that no handler is known to use, such as an exporter of metrics, in words."""
+        self._threads: WeakSet[threading.Thread] = WeakSet()
+        """The threads that run the handlers, and all that these have started."""
         self._temporary: set[str] = set()
         self._joined: set[threading.Thread] = set()
         self._running: list[tuple[int, list[tuple[threading.Thread | asyncio.Task[Any], Where]]]] = []
@@ -139,6 +145,7 @@ class OutsideGuard:
     @contextmanager
     def up(self) -> Iterator[None]:
         """Refuses actions outside of this process until the end of the block."""
+        self._threads.add(threading.current_thread())
         before, GUARDS.now = GUARDS.now, self
         try:
             yield
@@ -153,14 +160,23 @@ class OutsideGuard:
         return self.is_up() and bool(self._running) and self._running[-1][0] == threading.get_ident()
 
     def refuse(self, action: Action, text: str, advice: str) -> NoReturn:
-        """Raises Refused, and records the action and the line that caused it."""
-        self.note(action, text, advice, _users_line())
+        """Raises OutsideRefused, and records the action and the line that caused it."""
+        if self._works_for_handlers():
+            self.note(action, text, advice, _users_line())
+        elif len(self.unrelated) < _ATTEMPTS_MAX:
+            self.unrelated.setdefault(text.removesuffix(","))
         raise OutsideRefused(f"{text} is refused in a test, where nothing stands in for it: {advice}")
 
     def note(self, action: Action, text: str, advice: str, where: Where | None) -> None:
         consumer, handler = self._handling()
         if len(self.attempts) < _ATTEMPTS_MAX:
             self.attempts.setdefault(Attempt(action, text, advice, consumer, where or handler))
+
+    def _works_for_handlers(self) -> bool:
+        """Returns whether handlers are responsible for what this thread does now. That includes older threads while they run
+        the user's code or a job of a thread pool."""
+        return threading.current_thread() in self._threads or any(
+            is_users(frame.f_code.co_filename) or _POOLS in frame.f_code.co_filename for frame in _frames())
 
     # What is heard
 
@@ -222,7 +238,9 @@ class OutsideGuard:
                 one.cancel()
 
     def started(self, one: threading.Thread | asyncio.Task[Any]) -> None:
-        """Notes that a handler, or code that it calls, has started ``one``."""
+        """Notes that this thread starts ``one``."""
+        if isinstance(one, threading.Thread) and self.is_up() and self._works_for_handlers():
+            self._threads.add(one)
         if self._running and (where := _asking()) is not None:
             self._running[-1][1].append((one, where))
 
@@ -286,7 +304,7 @@ def _asking() -> Where | None:
         if is_users(file):
             return _where(frame)
         ours = file.startswith(_PACKAGE) and not file.endswith("/testing/clients.py")
-        if ours or "site-packages" in file or "/concurrent/futures/" in file:
+        if ours or "site-packages" in file or _POOLS in file:
             return None
     return None
 

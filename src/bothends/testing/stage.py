@@ -13,6 +13,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.errors import ConfigError
 from bothends.service import Service, check_receivers
+from bothends.telemetry import logs
 from bothends.testing.asking import RefusingCaller, asking_through
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import StageDatabase, memory_name
@@ -25,6 +26,8 @@ from bothends.worker.async_runner import AsyncRunner
 from bothends.worker.commands import Commands
 
 __all__ = ["Stage"]
+
+_log = logs.get("testing")
 
 
 class Stage:
@@ -119,6 +122,10 @@ class Stage:
                 yield
             finally:
                 guard.end()
+        while guard.unrelated:
+            _log.warning("background_action_refused", action=guard.unrelated.popitem()[0],
+                         effect="a library's thread tried it while a handler ran; the test goes on",
+                         do="if a handler gives that library work, replace it in the test")
         refused = [one for one in guard.attempts if one.action is not Action.LEFT]
         guard.attempts.clear()
         if refused:

@@ -1,0 +1,36 @@
+"""A library's background thread, such as an exporter of metrics has: it runs no line of the user's."""
+
+from __future__ import annotations
+
+import operator
+import queue
+import threading
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from logging.handlers import SocketHandler
+
+
+def connecting(port: int) -> Callable[[], None]:
+    """A library's function that connects to this port, and ignores errors."""
+    return SocketHandler("127.0.0.1", port).createSocket
+
+
+@contextmanager
+def library_thread() -> Iterator[Callable[..., None]]:
+    """Yields a function that makes the thread do these jobs now, and returns when they are done."""
+    jobs: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
+
+    def now(*given: Callable[[], object]) -> None:
+        done = threading.Event()
+        for job in (*given, done.set):
+            jobs.put(job)
+        done.wait()
+
+    thread = threading.Thread(target=deque, args=(map(operator.call, iter(jobs.get, None)), 0))
+    thread.start()
+    try:
+        yield now
+    finally:
+        jobs.put(None)
+        thread.join()
