@@ -201,3 +201,16 @@ def test_a_broker_that_is_away_costs_no_turns(rig: Rig, monkeypatch: pytest.Monk
     rig.broker.down.clear()
     rig.until(rig.drained)
     assert rig.bodies("t") == [b"1"]
+
+
+@pytest.mark.parametrize(("reason", "lines"), [("not_sent", 1), ("unknown_topic", 0)])
+def test_a_failure_whose_cause_is_not_reported_is_logged(
+    rig: Rig, caplog: pytest.LogCaptureFixture, reason: str, lines: int
+) -> None:
+    once = iter([refuse(Blame.TOPIC, reason)])
+    rig.broker.judge = lambda record: next(once, None)
+    rig.broker.create_topic("t", 1)
+    rig.add("t", b"k", b"1")
+    rig.start()
+    rig.until(lambda: rig.bodies("t") == [b"1"])
+    assert [f"refused: {reason}" in line for line in caplog.messages if "publish_failed" in line] == [True] * lines

@@ -242,11 +242,15 @@ class RelayLease:
     def _recover(self) -> None:
         _log.debug("relay_recovers", relay=self.me)
         unreported = dict.fromkeys(row[TOPIC] for batch in self._pipeline.window if not batch.done for row in batch.rows)
+        failure, unavailable = self._pipeline.failure, self._pipeline.unavailable
         causes = self._pipeline.recover()
         self._retries.forget()
         if not causes:
             # The cause is in a report that still waited for another record. Unless its topic is found, this happens again.
-            self._ask_about([topic for topic in unreported if topic not in self._pipeline.unavailable])
+            self._ask_about([topic for topic in unreported if topic not in unavailable])
+            if self._retries.trouble is None and unavailable.keys().isdisjoint(unreported):
+                _log.warning("publish_failed", relay=self.me, error=failure, effect="unconfirmed events are sent again",
+                             do="if this repeats, look for a partition without a leader")
         for topic, error in causes.items():
             if error.blame is Blame.TOPIC:
                 self._retries.topic_failed(topic, error)

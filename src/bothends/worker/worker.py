@@ -310,7 +310,8 @@ class Worker:
         now = time.monotonic()
         stuck = sum(stuck_at <= now for stuck_at in self._abandoned.values())
         if stuck >= ABANDONED_MAX or len(self._abandoned) >= self._thread_count + _ENDING_MAX:
-            _log.critical("too_many_handlers_stuck", abandoned=len(self._abandoned), effect="this process restarts")
+            _log.critical("too_many_handlers_stuck", abandoned=len(self._abandoned), effect="this process restarts",
+                          do="give the handlers' calls to other systems timeouts of their own")
             self._abandoned = {}
             self._exit(EXIT_STUCK)
 
