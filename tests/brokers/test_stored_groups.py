@@ -10,16 +10,20 @@ import textwrap
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import closing
+from typing import Any
 
 import pytest
 
 from bothends.brokers import open_broker
-from bothends.brokers.contract import Broker, Outgoing
-from bothends.brokers.log.log import LEASE_S
+from bothends.brokers.contract import Broker, Outgoing, StartAt
+from bothends.brokers.log.groups import BackgroundGroups, StoredGroups
+from bothends.brokers.log.log import LEASE_S, Member
 from bothends.stores import Store, open_store
 from bothends.stores.groups import LogPosition
 from bothends.stores.steps import Sql, run
 from bothends.testing.conformance.members import Reader, publish, until
+from tests import waiting
 from tests.stores.conftest import pg15_url, sqlite_url  # noqa: F401
 
 MEMBER = """
@@ -96,6 +100,22 @@ def test_a_member_that_thaws_moves_nothing(broker: Broker, topic: str, process: 
     mine = next(iter(reader.held)).number
     assert {lag.partition: lag.position for lag in broker.lag(topic, [topic])}[mine] == held[mine]
     reader.close()
+
+
+def test_a_member_that_was_replaced_during_its_poll_stores_no_position(broker: Any, store: Store, topic: str) -> None:
+    """With ``at_most_once`` a poll delivers the records whose position is stored, and the successor would deliver them too."""
+    def open_groups() -> StoredGroups:
+        return StoredGroups(broker.open_records(), store)
+
+    member, successor = (Member(topic, "the name", (topic,), StartAt()) for _ in range(2))
+    with closing(BackgroundGroups(open_groups, store.url, at_most_once=True)) as groups, closing(open_groups()) as others:
+        groups.join(member)
+        held = waiting.until(lambda: groups.beat(member, ()).held)
+        assert groups.store(topic, {one: claim._replace(position=1) for one, claim in held.items()}) == set(held)
+        others.join(successor)
+        waiting.until(lambda: groups._ended)
+        assert groups.store(topic, {one: claim._replace(position=2) for one, claim in held.items()}) == set()
+        assert set(others.positions(topic, topic).values()) == {1}
 
 
 def test_polls_do_not_wait_for_a_database_that_does_not_answer(broker: Broker, store: Store, topic: str) -> None:

@@ -198,7 +198,7 @@ class BackgroundGroups:
                 return set(claims)
             if not self._changed.wait_for(lambda: self._all_stored or self._ended, time_left(_STORED_S)):
                 raise StoreUnavailable(f"group {group!r}: its positions are not stored yet")
-            return set(claims) & self._stored
+            return set(claims) & self._stored if self._all_stored else set()  # else ``_stored`` is about earlier positions
 
     def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
         with self._changed:
