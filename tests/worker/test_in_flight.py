@@ -124,6 +124,38 @@ def run_next(flight: inflight.InFlight) -> int:
     return items[0].record.origin.offset
 
 
+def test_a_key_stays_on_its_thread_if_its_partition_goes_while_records_are_handed_out() -> None:
+    """The poll thread takes the partition away just after a worker thread has found that it is still there."""
+    flight = inflight.InFlight(2, 100, lambda record: ("t", record.key or b""))
+    going = [B]
+
+    class Owned(dict[Partition, int]):
+        def get(self, partition: Any, default: Any = None) -> Any:
+            found = super().get(partition, default)
+            if partition in going and flight._threads[0].turn is not None:
+                flight.expire([going.pop()])
+            return found
+
+    def take_in(partition: Partition, offset: int, key: bytes) -> None:
+        flight.take_in([Record(RecordPosition(*partition, offset), key, b"", (), 0)])
+
+    flight._owned = Owned()
+    flight.assign([A, B])
+    flight.checked(1)
+    take_in(A, 0, b"key")
+    take_in(B, 0, b"key")
+    flight.expire([A])
+    running = flight.hand_out(0, 2, lambda: False)
+    assert isinstance(running, list)
+    assert flight.lost(0)
+    flight.assign([B])
+    take_in(B, 0, b"key")
+    flight.settle(0, [], running)
+    take_in(B, 1, b"other")
+    take_in(B, 2, b"key")
+    assert [[item.record.origin.offset for item in flight.queued(thread, 3)] for thread in (0, 1)] == [[0, 2], [1]]
+
+
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     made = SimpleNamespace(now_s=0.0, monotonic=lambda: made.now_s)

@@ -324,7 +324,8 @@ class InFlight:
         owned = self._owned
         kept = [item for item in items if owned.get(item.partition) == item.assignment]
         if len(kept) < len(items):
-            self._dispatcher.leave(index, [item.key for item in items if owned.get(item.partition) != item.assignment])
+            staying = set(kept)  # the poll thread may have taken more partitions away by now
+            self._dispatcher.leave(index, [item.key for item in items if item not in staying])
         return kept
 
 
