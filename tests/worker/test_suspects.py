@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from bothends import Retry
@@ -115,6 +116,19 @@ def test_a_marker_whose_connection_lives_charges_nothing() -> None:
     assert first is not None
     assert second is not None
     assert (first.crashes, second.crashes) == (1, 2)
+
+
+def test_a_suspect_stays_known_while_the_markers_are_loaded_again() -> None:
+    """The maintenance thread loads them at each assignment, while the other threads go on with their batches."""
+    suspects, marker = CrashSuspects(), OpenRun(1, "w", '[["s","1"]]', True, 1, False)
+    suspects.load([marker])
+
+    def markers() -> Iterator[OpenRun]:
+        assert suspects.get(("s", "1")) is not None, "a worker thread that asks now would run it beside other messages"
+        yield marker
+
+    suspects.load(markers())
+    assert len(suspects) == 1
 
 
 def test_a_shared_marker_goes_with_its_last_message() -> None:

@@ -40,17 +40,18 @@ class CrashSuspects:
     def load(self, runs: Iterable[OpenRun]) -> None:
         """Loads the start markers that were left open. A death is only charged if the message ran alone and the worker's
         connection is gone; a worker that still has its connection is alive."""
+        by_name: dict[Name, CrashSuspect] = {}  # ``get`` takes no lock, and must never see a part of them
         with self._lock:
-            self._by_name.clear()
             self._shared.clear()
             for run in runs:
                 for source, id in json.loads(run.messages):
-                    suspect = self._by_name.setdefault((source, id), CrashSuspect())
+                    suspect = by_name.setdefault((source, id), CrashSuspect())
                     if run.alone:
                         suspect.alone.append(run.id)
                         suspect.crashes = max(suspect.crashes, run.crashes + (0 if run.alive else 1))
                     else:
                         self._shared.setdefault(run.id, set()).add((source, id))
+            self._by_name = by_name
 
     def get(self, name: Name) -> CrashSuspect | None:
         return self._by_name.get(name) if self._by_name else None
