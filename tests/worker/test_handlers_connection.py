@@ -5,17 +5,21 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from typing import Any
 
 import psycopg
 import pytest
 
+from bothends.core.states import Outcome
 from bothends.stores import Store, open_store
 from bothends.stores.steps import Result, Sql
 from bothends.worker.async_runner import AsyncRunner
 from bothends.worker.batch import Batch
+from bothends.worker.commands import Command, Control
 from bothends.worker.runner import Runner
 from tests.conftest import fresh_database
+from tests.waiting import until
 from tests.worker.conftest import Desk, Placed, prepared
 
 pytestmark = pytest.mark.needs("postgresql")
@@ -93,6 +97,36 @@ def test_a_sign_of_life_under_way_is_waited_for_and_charged_to_nobody(desk: Desk
     assert desk.deliver(desk.record("1", "a")) == ["processed"]
     assert desk.attempts() == [("1", 1)]
     threads[0].join()
+
+
+def test_a_sign_of_life_that_meets_a_rollback_costs_no_connection(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The database holds back its answer to the sign of life until the worker waits for it."""
+    monkeypatch.setattr("bothends.worker.runner.KEEP_ALIVE", "select pg_advisory_xact_lock(7)")
+    desk.declare(lambda event, ctx: 1 / 0)
+    runner = desk.runner()
+    perform, speaking = runner.perform, threading.Thread(target=runner.keep_alive, args=(-1.0,))
+
+    class Awaited(threading.Event):
+        def wait(self, timeout: float | None = None) -> bool:
+            if speaking.is_alive():
+                holder.close()
+            return super().wait(20.0)
+
+    def late(command: Command) -> Any:
+        if command is Control.ROLLBACK and speaking.ident is None:
+            speaking.start()
+            until(lambda: runner.connection.driver.info.transaction_status == psycopg.pq.TransactionStatus.ACTIVE)
+        return perform(command)
+
+    runner._said = Awaited()
+    runner._said.set()
+    monkeypatch.setattr(runner, "perform", late)
+    with closing(desk.store.connect()) as holder, closing(runner):
+        holder.execute(Sql("select pg_advisory_lock(7)"))
+        batch = Batch(runner.config, desk.read(desk.record("1", "a")))
+        runner.drive(batch.commands())
+        assert [delivery.outcome for delivery in batch.deliveries] == [Outcome.PARKED]
+    speaking.join()
 
 
 @pytest.mark.parametrize("setting", ["set role pg_read_all_data", "set default_transaction_read_only = on"])

@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 
 __all__ = ["Runner"]
 
+_SAID_S = 1.0
+"""Seconds that the end of a transaction waits for a sign of life: one round trip."""
+
 
 class Runner(RunnerCore):
     """Runs synchronous handlers, on the thread that calls ``drive``."""
@@ -35,6 +38,9 @@ class Runner(RunnerCore):
     def __init__(self, config: ConsumerConfig, **options: Any) -> None:
         super().__init__(config, **options)
         self._abandoned = threading.Event()
+        self._said = threading.Event()
+        """Not set while ``keep_alive`` runs."""
+        self._said.set()
 
     def drive(self, commands: Commands[None]) -> None:
         """Carries out ``commands``. Raises StoreUnavailable, Released.
@@ -96,11 +102,21 @@ class Runner(RunnerCore):
     def keep_alive(self, older_than_s: float) -> None:
         """Sends a statement if a transaction has been open for longer than ``older_than_s``, so that the database sees
         that this process is not frozen. Called by another thread. A busy connection needs no such statement."""
-        driver = self._silent(older_than_s)
-        if driver is not None:
-            # The runner's own thread will notice a failed transaction or a lost connection. Or an effects=True handler runs.
-            with contextlib.suppress(driver.Error, EffectNotAllowed, HandlerEndedTransaction):
-                driver.execute(KEEP_ALIVE)
+        self._said.clear()
+        try:
+            driver = self._silent(older_than_s)
+            if driver is not None:
+                # The runner's thread will notice a failed transaction or a lost connection. Or an effects=True handler runs.
+                with contextlib.suppress(driver.Error, EffectNotAllowed, HandlerEndedTransaction):
+                    driver.execute(KEEP_ALIVE)
+        finally:
+            self._said.set()
+
+    def _ending(self, connection: Any, end: Callable[[], Any]) -> Calls[None]:
+        """Waits for a sign of life first. COMMIT and ROLLBACK would take it for a statement that a handler has left running."""
+        self.begun_at = None  # so that no further one begins
+        self._said.wait(_SAID_S)
+        yield from super()._ending(connection, end)
 
     def abandon(self) -> None:
         """Prevents the running handler from ever committing: its statements fail, and the database rolls its transaction
