@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import select
 import threading
 import time
 from collections.abc import Iterator
@@ -20,7 +21,7 @@ from bothends.brokers.contract import Broker, Outgoing, Partition
 from bothends.brokers.log.log import Records
 from bothends.brokers.rabbitmq.connection import RabbitConnection
 from bothends.brokers.rabbitmq.reading import Arrivals, StreamReader, ends_of
-from bothends.brokers.rabbitmq.topics import refusal_of
+from bothends.brokers.rabbitmq.topics import Notes, refusal_of
 from bothends.codecs.cloudevents import from_record
 from bothends.demo.proxies import Address, Proxies
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
@@ -295,6 +296,31 @@ def test_a_message_that_is_read_while_it_arrives_breaks_no_connection(amqp_url: 
         until(lambda: values(reader.read(1)) == [b"paid"], "the message is read")
         was_read.set()
         assert ends_of(connection, topic, [1]) == [(0, 1)]
+
+
+def test_a_note_that_is_removed_as_its_reader_leaves_breaks_no_connection(
+    amqp_url: str, plain: Connection, topic_prefix: str
+) -> None:
+    """The connection's thread is held until the server has told of the removal, and closes the channel before it reads that."""
+    name, closed = f"{topic_prefix}note", threading.Event()
+
+    class Held(RabbitConnection):
+        def close_channel(self, channel: Any) -> None:
+            def close() -> None:
+                plain.channel().queue_delete(name)
+                transport: Any = self._pika._transport
+                select.select([transport._sock], [], [], 20.0)
+                channel.close()
+                closed.set()
+
+            self.soon(close)
+
+    with closing(RabbitConnection(pika.URLParameters(amqp_url), 20.0)) as writer:
+        Notes(writer).write(name, b"text")
+    with closing(Held(pika.URLParameters(amqp_url))) as connection:
+        assert Notes(connection).read(name) == b"text"
+        assert closed.wait(20.0)
+        assert Notes(connection).read(name) is None
 
 
 def test_a_stream_that_is_deleted_by_hand_is_named(rabbitmq: Broker, topic: str, plain: Connection, records: Records) -> None:

@@ -76,7 +76,8 @@ class Notes:
         def cancelled(_: object) -> None:
             if gone is not None:
                 gone()
-            channel.close()
+            if channel.is_open:
+                channel.close()
 
         try:
             connection.run(lambda: channel.add_on_cancel_callback(cancelled))
