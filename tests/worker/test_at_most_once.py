@@ -6,6 +6,7 @@ import threading
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -13,6 +14,8 @@ import pytest
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
 from bothends.worker.batch import Batch
+from bothends.worker.runner import Runner
+from bothends.worker.worker_thread import WorkerThread
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import Run, lag, publish, until, working
 
@@ -109,3 +112,34 @@ def test_so_does_a_worker_that_gives_its_partitions_to_another(desk: Desk, broke
             go_on.set()
             until(lambda: len(desk.effects()) == 20)
     assert sorted(desk.effects(), key=int) == [str(n) for n in range(20)]
+
+
+def test_a_handler_that_ends_just_as_it_is_abandoned_does_not_run_again(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The handler returns, and its thread ends, before its connection is cut and before the next thread begins."""
+    may_return, has_ended, runs = threading.Event(), threading.Event(), list[str]()
+    replace, abandon = WorkerThread.replace, Runner.abandon
+
+    def handler(event: Placed, ctx: Any) -> None:
+        runs.append(ctx.message.id)
+        may_return.wait(20)
+
+    def replace_slowly(thread: WorkerThread, culprits: Any) -> WorkerThread | None:
+        successor = replace(thread, culprits)
+        may_return.set()
+        assert thread.join(20)
+        has_ended.set()
+        return successor
+
+    def abandon_late(runner: Runner) -> None:
+        has_ended.wait(20)
+        abandon(runner)
+
+    monkeypatch.setattr(WorkerThread, "replace", replace_slowly)
+    monkeypatch.setattr(Runner, "abandon", abandon_late)
+    desk.declare(handler, at_most_once=True, timeout_s=0.2)
+    with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, desk, [("1", "a")])
+        with working(desk, broker):
+            until(lambda: len(runs) > 1 or bool(desk.rows("id", "dead_letters")))
+    assert runs == ["1"]

@@ -7,12 +7,12 @@ import os
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from operator import call as make
 from typing import TYPE_CHECKING, Any
 
 from bothends.contexts import BatchContext, Context
-from bothends.errors import EffectNotAllowed, HandlerEndedTransaction
+from bothends.errors import EffectNotAllowed, HandlerEndedTransaction, StoreUnavailable
 from bothends.stores.connection import KEEP_ALIVE, Connection
 from bothends.stores.steps import Calls, Sql, drive, run
 from bothends.worker.commands import Command, Commands, HandlerCall, Released
@@ -23,6 +23,7 @@ from bothends.worker.sessions import Sessions, finish
 
 if TYPE_CHECKING:
     from bothends.worker.consumer_config import ConsumerConfig
+    from bothends.worker.delivery import Delivery
 
 __all__ = ["Runner"]
 
@@ -38,6 +39,8 @@ class Runner(RunnerCore):
     def __init__(self, config: ConsumerConfig, **options: Any) -> None:
         super().__init__(config, **options)
         self._abandoned = threading.Event()
+        self._returning = threading.Lock()
+        """Decides whether a handler has returned before it was given up."""
         self._said = threading.Event()
         """Not set while ``keep_alive`` runs."""
         self._said.set()
@@ -64,6 +67,8 @@ class Runner(RunnerCore):
         connection = self.connection
         if connection is not None:
             if isinstance(command, Sql):
+                if self._abandoned.is_set():  # its start marker and its lease are another thread's now
+                    raise StoreUnavailable("the connection was given up")
                 return connection.execute(command)
             if isinstance(command, HandlerCall):
                 with self._about(command.deliveries):
@@ -83,6 +88,8 @@ class Runner(RunnerCore):
                 finish(scope.opened)
         except BaseException as raised:
             error = raised
+        with self._returning:
+            self.running = None
         if self._abandoned.is_set():
             raise Released("the run took too long and was given up")
         return error
@@ -117,6 +124,16 @@ class Runner(RunnerCore):
         self.begun_at = None  # so that no further one begins
         self._said.wait(_SAID_S)
         yield from super()._ending(connection, end)
+
+    def give_up_on(self, culprits: Sequence[Delivery]) -> bool:
+        """Makes sure that nothing follows the handler that runs ``culprits``. Returns False if it has returned already.
+        Called by another thread, before ``abandon``; never waits for the database."""
+        with self._returning:
+            running = self.running
+            if running is None or running[0] is not culprits:
+                return False
+            self._abandoned.set()
+            return True
 
     def abandon(self) -> None:
         """Prevents the running handler from ever committing: its statements fail, and the database rolls its transaction

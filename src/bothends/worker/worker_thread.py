@@ -116,12 +116,13 @@ class WorkerThread:
     def replace(self, culprits: Sequence[Delivery]) -> WorkerThread | None:
         """Abandons this thread, which is stuck in a handler, and returns a new one that goes on with its work. A message
         that ran alone is charged with a failed run; several run again. Returns None if the handler has ended meanwhile."""
+        runner = self.runner
+        assert isinstance(runner, Runner)
         with self._lock:
-            if self._finishing or self.overdue() is not culprits:
+            if self._finishing or self.overdue() is not culprits or not runner.give_up_on(culprits):
                 return None
             self.abandoned = True
-        runner, work = self.runner, self._work
-        assert isinstance(runner, Runner)
+        work = self._work
         threading.Thread(target=runner.abandon, name="bothends-abandon", daemon=True).start()
         error = HandlerTimeout(f"the handler ran longer than timeout_s={self._config.consumer.timeout_s:g}")
         successor = work.successor(culprits, error) if work is not None else None
@@ -209,8 +210,9 @@ class WorkerThread:
             except Released:
                 break
             except Exception as error:
-                if self.abandoned:
-                    return
+                with self._lock:  # ``replace`` may be under way
+                    if self.abandoned:
+                        return
                 failures += 1
                 # The text of another error may quote a message.
                 self.stall = began, describe_error(error) if isinstance(error, RegistryError) else type(error).__name__
