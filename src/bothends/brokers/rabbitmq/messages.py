@@ -239,6 +239,7 @@ class ConfirmedChannel:
             self._connection.soon(partial(self._write, messages[start:start + _AT_ONCE]))
         if self._confirmed < self._wanted and not self.refused:
             self._answered.wait(timeout_s)
+        missing = self._wanted - self._confirmed  # before ``refused`` is read: the server returns a message, then confirms it
         if isinstance(self.refused, ChannelClosedByBroker):
             raise self.refused
         if self._rejected > self._reported:
@@ -250,9 +251,8 @@ class ConfirmedChannel:
                 blame=Blame.TOPIC, reason="queue_full"))
         if self.refused:
             raise unavailable(self.refused)
-        if self._confirmed < self._wanted:
-            raise unavailable(
-                self._connection.blocked_by or f"{self._wanted - self._confirmed} messages are not confirmed yet")
+        if missing > 0:
+            raise unavailable(self._connection.blocked_by or f"{missing} messages are not confirmed yet")
         for _ in records:
             self._sent.popleft()
         self._reported = self._wanted
