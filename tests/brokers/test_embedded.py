@@ -284,12 +284,17 @@ def test_a_killed_member_is_replaced_within_its_lease(broker: EmbeddedBroker) ->
     reader.close()
 
 
-def test_a_frozen_member_neither_blocks_nor_moves_anything_when_it_thaws(broker: EmbeddedBroker) -> None:
+def test_a_frozen_member_neither_blocks_nor_moves_anything_when_it_thaws(
+    broker: EmbeddedBroker, holder: sqlite3.Connection
+) -> None:
     publish(broker, numbered(0, 40))
     process = run(MEMBER, broker.url, "ack")
     assert process.stdout is not None
     assert process.stdout.readline()
+    holder.execute("begin immediate")  # frozen while it writes, it would keep the file's lock
     process.send_signal(signal.SIGSTOP)
+    os.waitpid(process.pid, os.WUNTRACED)
+    holder.rollback()
     reader = Reader(broker, "g", "t")
     reader.ready(2)
     held = {lag.partition: lag.position for lag in broker.lag("g", ["t"])}

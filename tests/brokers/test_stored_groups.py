@@ -90,8 +90,11 @@ def test_a_killed_member_is_replaced_within_its_lease(broker: Broker, topic: str
     reader.close()
 
 
-def test_a_member_that_thaws_moves_nothing(broker: Broker, topic: str, process: subprocess.Popen[str]) -> None:
-    os.kill(process.pid, signal.SIGSTOP)
+def test_a_member_that_thaws_moves_nothing(broker: Broker, store: Store, topic: str, process: subprocess.Popen[str]) -> None:
+    with closing(store.connect_groups()) as holder:
+        holder.begin()  # takes SQLite's lock: frozen while it writes, the member would keep that
+        os.kill(process.pid, signal.SIGSTOP)
+        os.waitpid(process.pid, os.WUNTRACED)
     reader = Reader(broker, topic, topic)
     reader.ready(2)
     held = {lag.partition: lag.position for lag in broker.lag(topic, [topic])}
