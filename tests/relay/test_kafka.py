@@ -85,6 +85,12 @@ class Kafka:
             found.setdefault(key, {})[int(value)] = None
         return {key: list(bodies) for key, bodies in found.items()}
 
+    def all_by_key(self) -> dict[bytes, list[int]]:
+        """The same, after everything was read that the topic has now."""
+        count = sum(lag.high for lag in self.broker.lag("nobody", [self.topic]))
+        until(lambda: len(self.records()) >= count)
+        return self.by_key()
+
 
 @pytest.fixture
 def kafka(kafka_url: str, topic_prefix: str) -> Iterator[Kafka]:
@@ -213,7 +219,7 @@ def test_kafka_refuses_one_large_event_and_the_others_arrive(store: Store, kafka
     finally:
         stop.set()
         thread.join(10)
-    found = kafka.by_key()
+    found = kafka.all_by_key()
     assert found == {
         b"key %d" % n: [m for m in (n, n + 20, n + 40) if m not in (30, 50)] for n in range(20)
     }
@@ -248,7 +254,7 @@ def test_an_event_above_the_topics_own_limit_is_to_blame_and_not_the_broker(
     finally:
         stop.set()
         thread.join(10)
-    assert kafka.by_key() == {b"key %d" % n: [n] for n in range(20) if n != 10}
+    assert kafka.all_by_key() == {b"key %d" % n: [n] for n in range(20) if n != 10}
     with psycopg.connect(store.url, autocommit=True) as connection:
         held = connection.execute("select length(body), state, reason, attempts from bothends.held").fetchall()
     assert held == [(5_000, "dead", "too_large", 1)]
@@ -305,5 +311,5 @@ def test_a_failure_whose_report_waits_for_a_missing_topic_holds_back_no_other_to
     finally:
         stop.set()
         thread.join(30)
-    assert kafka.by_key() == {b"key": [2]}
+    assert kafka.all_by_key() == {b"key": [2]}
     assert {event.topic for event in seen if isinstance(event, TopicAway)} == {"no such name", f"{topic_prefix}missing"}
