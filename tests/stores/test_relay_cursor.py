@@ -228,9 +228,10 @@ def test_plans_use_the_indexes_on_a_table_that_was_never_analysed(store: Store, 
     assert now is not None
     reader.streams = [Stream((1 << 32) - 1, hwm[0], now[0])]
     reader.page(10)  # warms the catalogue caches
-    before = _blocks(reader)
-    reader.page(50)
-    assert _blocks(reader) - before < 1500
+    with reader.connection.driver.transaction():
+        before = _blocks(reader)
+        reader.page(50)
+        assert 0 < _blocks(reader) - before < 1500
 
 
 def test_a_look_starts_no_parallel_workers_and_compiles_nothing(store: Store, reader: Reader) -> None:
@@ -279,9 +280,9 @@ def test_a_page_is_planned_as_cheap_however_many_wait(store: Store, reader: Read
 
 
 def _blocks(reader: Reader) -> int:
-    reader.connection.driver.execute("select pg_stat_force_next_flush()")
+    """Counts the reader's own blocks, not those of autovacuum or other sessions. The count lasts for one transaction."""
     found = reader.connection.driver.execute(
-        "select sum(heap_blks_read + heap_blks_hit)::bigint from pg_statio_user_tables where relname like 'outbox%'"
+        "select sum(pg_stat_get_xact_blocks_fetched(relid))::bigint from pg_statio_user_tables where relname like 'outbox%'"
     ).fetchone()
     assert found is not None
     return int(found[0])
