@@ -19,6 +19,7 @@ from bothends.demo import wallet as wallet_module
 from bothends.demo.audit import Charge
 from bothends.demo.gateway import Gateway, read_charges
 from bothends.demo.wallet import Wallet
+from tests.waiting import until
 
 
 @contextmanager
@@ -32,6 +33,12 @@ def running(ledger: Path, **options: float) -> Iterator[Gateway]:
         gateway.shutdown()
         gateway.server_close()
         thread.join()
+
+
+@pytest.fixture(autouse=True)
+def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy machine, an answer can take longer than the second that the demo's wallet waits."""
+    monkeypatch.setattr(wallet_module, "TIMEOUT_S", 30.0)
 
 
 @pytest.fixture
@@ -73,12 +80,13 @@ def test_what_became_of_a_charge_can_be_found_out(ledger: Path) -> None:
         assert read_charges(ledger)[0].key == key
 
 
-def test_a_late_answer_comes_after_the_charge(ledger: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wallet_module, "TIMEOUT_S", 0.2)
-    with running(ledger, late_every=1, late_s=30) as gateway:
+def test_a_late_answer_comes_after_the_charge(ledger: Path) -> None:
+    with running(ledger, late_every=1, late_s=100) as gateway:
         wallet = Wallet(gateway.url)
+        wallet._connected().sock.settimeout(0.2)  # for the first call only, after which the wallet connects anew
         with pytest.raises(TimeoutError):
             wallet.charge("charge-1", Decimal(1))
+        until(lambda: wallet.find("charge-1") is not NOT_DONE)
         assert read_charges(ledger) == [Charge("charge-1", Decimal(1))]
         receipt = wallet.find("charge-1")
         assert receipt == wallet.charge("charge-1", Decimal(1))  # only the first answer is late
