@@ -27,7 +27,7 @@ def can_write(file: Path) -> bool:
         db.execute("rollback")
         return True
     except sqlite3.OperationalError as error:
-        if error.sqlite_errorcode != sqlite3.SQLITE_BUSY:
+        if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_BUSY:  # also BUSY_RECOVERY, while the holder opens the file
             raise
         return False
     finally:
