@@ -35,7 +35,7 @@ def can_write(file: Path) -> bool:
 
 
 def test_one_file_after_another_is_away(files: list[Path]) -> None:
-    outage = LockOutage(files, seconds=0.3)
+    outage = LockOutage(files, seconds=2.0)  # a busy machine must get to look while each is held
     for file in files:
         until(lambda file=file: not can_write(file))  # type: ignore[misc]
         db = sqlite3.connect(file)
