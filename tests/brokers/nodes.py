@@ -21,9 +21,11 @@ _TRIES_MAX = 100
 
 
 def free_ports(count: int) -> int:
-    """The first of ``count`` ports in a row that nobody has, below those that the system gives to clients."""
+    """The first of ``count`` ports in a row that nobody has, below those that the system gives to clients. Each process of
+    pytest-xdist has its own range, since the ports stay free until a server has started."""
+    lowest = 27_000 + int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % 10 * 500
     for _ in range(_TRIES_MAX):
-        first = random.randrange(27_000, 32_000)
+        first = random.randrange(lowest, lowest + 500 - count)
         with contextlib.ExitStack() as held:
             try:
                 for port in range(first, first + count):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import signal
-import socket
 import subprocess
 import time
 from collections.abc import Iterator
@@ -23,6 +22,7 @@ from bothends.message import RecordPosition
 from bothends.stores import open_store
 from bothends.testing.conformance.members import Reader, publish, reports_of, until
 from bothends.testing.conformance.topics import log_of, numbered, values
+from tests.brokers.nodes import free_ports
 
 pytestmark = pytest.mark.needs("redis")
 DAY_MS = 86_400_000
@@ -32,9 +32,7 @@ class Server:
     """A server of its own, which a test may ruin."""
 
     def __init__(self, folder: Path) -> None:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
+        self.port = free_ports(1)
         self.url = f"redis://127.0.0.1:{self.port}"
         self._command = ["redis-server", "--port", str(self.port), "--bind", "127.0.0.1", "--dir", str(folder),
                          "--appendonly", "yes", "--save", ""]

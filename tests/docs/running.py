@@ -17,7 +17,6 @@ import os
 import re
 import shlex
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -26,6 +25,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+from tests.brokers.nodes import free_ports
 from tests.docs.pages import ROOT, Block
 
 __all__ = ["PageError", "Reader"]
@@ -127,7 +127,8 @@ class Reader:
         environment: Mapping[str, str] | None = None,
     ) -> None:
         self.directory = directory
-        self._replace = {**(replace or {}), "8000": str(_free_port()), "8001": str(_free_port()), "9465": str(_free_port())}
+        port = free_ports(3)
+        self._replace = {**(replace or {}), "8000": str(port), "8001": str(port + 1), "9465": str(port + 2)}
         self._hide = [*hide]
         own = {k: v for k, v in os.environ.items() if not k.startswith("BOTHENDS_")}
         self._runtime = tempfile.TemporaryDirectory(prefix="bothends-")  # sockets lie there: pytest's paths are too long
@@ -346,10 +347,3 @@ def _check_nothing(words: list[str]) -> str | None:
 _CHECKS: dict[str, Callable[[list[str]], str | None]] = {
     "pip": _check_pip, "make": _check_make, "docker": _check_docker, "git": _check_nothing, "createdb": _check_nothing,
 }
-
-
-def _free_port() -> int:
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        port: int = found.getsockname()[1]
-        return port
