@@ -62,7 +62,7 @@ def test_a_worker_that_starts_while_kafka_is_away_writes_one_line_and_is_not_rea
     thread = threading.Thread(target=worker.run, args=(stop, ready), daemon=True)
     thread.start()
     try:
-        until(lambda: len(failures) >= 2)
+        until(lambda: len(failures) >= 2, 60.0)  # each try waits ten seconds for the broker
         assert not ready.is_set(), "ready, without a broker"
         assert told(caplog) == ["outage_began"]
         proxies.restore("kafka")
