@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from bothends.brokers.contract import Lag, Outgoing
+from bothends.brokers.contract import Lag, Outgoing, TopicState
 from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.records import raw_headers
 from bothends.errors import Blame, ConfigError, PublishError
@@ -46,6 +46,14 @@ def test_a_topic_can_be_used_as_soon_as_it_is_made(kafka: KafkaBroker, topic_pre
         publish(kafka, numbered(name, 0, 3))
         kafka.delete_topic(name)
         assert kafka.topic(name).state == "missing"
+
+
+def test_so_can_one_that_another_client_has_just_made(kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The controller knows of the topic, and the broker learns of it two questions later."""
+    stale, current = [TopicState("missing")] * 2, kafka.topic
+    monkeypatch.setattr(kafka, "topic", lambda name: stale.pop() if stale else current(name))
+    assert not kafka.create_topic(topic, 2)
+    assert kafka.topic(topic).state == "ok"
 
 
 def test_lag_over_several_topics_and_groups(kafka: KafkaBroker, topic: str, topic_prefix: str) -> None:

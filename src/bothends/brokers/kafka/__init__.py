@@ -162,9 +162,10 @@ class KafkaBroker:
             made.result(REQUEST_S + 1)
         except KafkaException as error:
             if error_of(error).code() == KafkaError.TOPIC_ALREADY_EXISTS:
+                self._wait_until(name, lambda state: state != "missing", "still missing")  # it may be only a moment old
                 return False
             raise publish_error(error, f"topic {name!r}") from error
-        self._wait_until(name, there=True)
+        self._wait_until(name, lambda state: state == "ok", "not usable")
         return True
 
     def delete_topic(self, name: str) -> None:
@@ -174,15 +175,15 @@ class KafkaBroker:
         except KafkaException as error:
             if error_of(error).code() != KafkaError.UNKNOWN_TOPIC_OR_PART:
                 raise publish_error(error, f"topic {name!r}") from error
-        self._wait_until(name, there=False)
+        self._wait_until(name, lambda state: state != "ok", "still there")
 
-    def _wait_until(self, name: str, *, there: bool) -> None:
+    def _wait_until(self, name: str, is_done: Callable[[str], bool], otherwise: str) -> None:
         """Waits until every broker knows of a change. The controller answers before that."""
         deadline = time.monotonic() + REQUEST_S
-        while (self.topic(name).state == "ok") is not there:
+        while not is_done(self.topic(name).state):
             if time.monotonic() >= deadline:
-                raise PublishError(f"topic {name!r} is {'not usable' if there else 'still there'} after {REQUEST_S:.0f} s",
-                                   blame=Blame.TOPIC, reason="slow_metadata")
+                raise PublishError(f"topic {name!r} is {otherwise} after {REQUEST_S:.0f} s", blame=Blame.TOPIC,
+                                   reason="slow_metadata")
             time.sleep(0.02)
 
     def window(self, name: str) -> Window:
