@@ -180,8 +180,8 @@ class HandlerTransaction(ABC):
 
     def _unmark_start(self) -> Commands[None]:
         if self.run is not None:
-            run, self.run = self.run, None
-            yield from self.inbox.unmark_start([run])
+            yield from self.inbox.unmark_start([self.run])
+            self.run = None  # not before: an abandoned thread fails here, and leaves the marker to its successor or the stop
 
     def _lock_timeout(self, part: Sequence[Delivery]) -> int | None:
         return BATCH_LOCK_TIMEOUT_MS if len(part) > 1 else None
