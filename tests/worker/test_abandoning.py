@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sqlite3
 import threading
 import uuid
 from collections.abc import Iterator
@@ -11,7 +12,10 @@ from typing import Any
 import pytest
 
 from bothends.brokers.memory import MemoryBroker
+from bothends.errors import StoreUnavailable
 from bothends.worker.batch import Batch
+from bothends.worker.commands import Released
+from bothends.worker.guards import GuardedSqlite
 from bothends.worker.worker_thread import WorkerThread
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import publish, until, working
@@ -68,3 +72,80 @@ def test_a_handler_that_ends_after_a_stop_has_cut_it_off_leaves_no_start_marker(
     with working(desk, broker, stop_timeout_s=0.1):
         assert began.wait(20)
     until(lambda: not desk.run(desk.store.inbox.open_runs(desk.config.number, "the next worker")))
+
+
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+def test_a_write_between_the_rollback_and_the_closing_of_sqlite_is_not_committed(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Without a transaction it would be committed at once, and again by the message's next run."""
+    rolled_back, has_tried = threading.Event(), threading.Event()
+
+    def handler(event: Placed, ctx: Any) -> None:
+        cutting.start()
+        assert rolled_back.wait(20)
+        try:
+            desk.note(ctx)
+        finally:
+            has_tried.set()
+            cutting.join()
+
+    def rollback(driver: GuardedSqlite) -> None:
+        sqlite3.Connection.rollback(driver)
+        rolled_back.set()
+        has_tried.wait(20)
+
+    monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
+    with closing(desk.declare(handler).runner()) as runner, pytest.raises((Released, StoreUnavailable)):
+        cutting = threading.Thread(target=runner.abandon)
+        desk.deliver(desk.record("1"), runner=runner)
+    assert has_tried.is_set()
+    assert desk.effects() == []
+
+
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+def test_nor_is_a_write_that_had_been_allowed_already(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The handler goes on when the other thread waits for its statement, or else when that has rolled back."""
+    may_write, has_tried, before = threading.Event(), threading.Event(), GuardedSqlite.before
+
+    class Awaited:
+        def __init__(self) -> None:
+            self.lock = threading.RLock()
+            self.release = self.lock.release
+
+        def acquire(self, timeout: float = -1) -> bool:
+            if threading.current_thread() is cutting:
+                may_write.set()
+            return self.lock.acquire()
+
+        __enter__ = acquire
+
+        def __exit__(self, *reason: object) -> None:
+            self.release()
+
+    def handler(event: Placed, ctx: Any) -> None:
+        ctx.connection.turn = Awaited()
+        try:
+            desk.note(ctx)
+        finally:
+            has_tried.set()
+            cutting.join()
+
+    def held(driver: GuardedSqlite, text: str) -> None:
+        before(driver, text)
+        if text.startswith("insert into log"):
+            cutting.start()
+            assert may_write.wait(20)
+
+    def rollback(driver: GuardedSqlite) -> None:
+        sqlite3.Connection.rollback(driver)
+        may_write.set()
+        has_tried.wait(20)
+
+    monkeypatch.setattr(GuardedSqlite, "before", held)
+    monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
+    with closing(desk.declare(handler).runner()) as runner, pytest.raises((Released, StoreUnavailable)):
+        cutting = threading.Thread(target=runner.abandon)
+        desk.deliver(desk.record("1"), runner=runner)
+    assert may_write.is_set()
+    assert desk.effects() == []

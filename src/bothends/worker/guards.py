@@ -16,15 +16,16 @@ from __future__ import annotations
 import os
 import re
 import sqlite3
+import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import lru_cache
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, NoReturn
 from weakref import WeakSet
 
 from bothends.contexts import RUNNING
-from bothends.errors import EffectNotAllowed, HandlerEndedTransaction
+from bothends.errors import EffectNotAllowed, HandlerEndedTransaction, StoreUnavailable
 
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow
@@ -34,6 +35,8 @@ __all__ = ["Guard", "GuardedSqlite", "flushes", "guard_of", "guarded_class"]
 _FLUSHES = re.compile(r"\b(savepoint|release|rollback)\b|outbox|pg_logical_emit_message", re.I)
 _READ_CHARS = 2_000
 """Longer statements are not searched for savepoints and events. They are treated as if they had some."""
+_INTERRUPTED_S = 1.0
+"""Seconds to wait for the end of a statement that was interrupted. Python code within it may be stuck."""
 _QUESTIONS = frozenset({
     "foreign_key_check", "foreign_key_list", "index_info", "index_list", "index_xinfo", "integrity_check", "quick_check",
     "table_info", "table_list", "table_xinfo",
@@ -207,6 +210,18 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         self.results: WeakSet[sqlite3.Cursor] = WeakSet()
         """Cursors that may have unread rows. They must be closed when the transaction ends: else each later
         write or COMMIT fails as if the file were locked."""
+        self.turn = threading.RLock()
+        """Held from the check of a statement until it has run."""
+        self._cut = False
+
+    def cut(self) -> None:
+        """Refuses all further statements, and ends one that has been allowed. Another thread must call this before it rolls
+        back, since a write after that would be committed at once."""
+        self._cut = True
+        with suppress(sqlite3.Error):  # it is closed already
+            self.interrupt()
+        if self.turn.acquire(timeout=_INTERRUPTED_S):
+            self.turn.release()
 
     def watch_tasks(self, driver: Any) -> None:
         """Checks each call of aiosqlite's connection ``driver`` in the caller's task, which aiosqlite's thread cannot see."""
@@ -244,6 +259,8 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         return sqlite3.SQLITE_OK
 
     def before(self, text: str) -> None:
+        if self._cut:
+            raise StoreUnavailable("the connection was given up")
         self.admit()
         if self.watching:
             if not self.in_transaction:
@@ -278,19 +295,22 @@ def _watched(base: Any) -> type[sqlite3.Cursor]:
 
     class Watched(base):  # type: ignore[misc]
         def execute(self, sql: str, *parameters: Any) -> Any:
-            self.connection.before(sql)
-            done = super().execute(sql, *parameters)
+            with self.connection.turn:
+                self.connection.before(sql)
+                done = super().execute(sql, *parameters)
             if self.description:
                 self.connection.results.add(self)
             return done
 
         def executemany(self, sql: str, *parameters: Any) -> Any:
-            self.connection.before(sql)
-            return super().executemany(sql, *parameters)
+            with self.connection.turn:
+                self.connection.before(sql)
+                return super().executemany(sql, *parameters)
 
         def executescript(self, sql: str) -> Any:
-            self.connection.before(sql)
-            return super().executescript(sql)
+            with self.connection.turn:
+                self.connection.before(sql)
+                return super().executescript(sql)
 
     return Watched
 

@@ -17,7 +17,7 @@ from bothends.stores.connection import KEEP_ALIVE, Connection
 from bothends.stores.steps import Calls, Sql, drive, run
 from bothends.worker.commands import Command, Commands, HandlerCall, Released
 from bothends.worker.context_scope import HandlerScope
-from bothends.worker.guards import guard_of
+from bothends.worker.guards import GuardedSqlite
 from bothends.worker.runner_core import RunnerCore, end_if_forked
 from bothends.worker.sessions import Sessions, finish
 
@@ -156,10 +156,11 @@ def _cut(connection: Connection) -> None:
                 twin.shutdown(socket.SHUT_WR)
             threading.Thread(target=_hang_up, args=(connection, twin), name="bothends-cancel", daemon=True).start()
         return
-    _cancel(connection)
+    driver: GuardedSqlite = connection.driver
+    driver.cut()
     with contextlib.suppress(Exception):
-        guard_of(connection.driver).guard(False)
-        connection.driver.rollback()
+        driver.guard(False)
+        driver.rollback()
     with contextlib.suppress(Exception):
         connection.close()
 
