@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import socket
 import sqlite3
 import threading
 import uuid
@@ -149,3 +151,22 @@ def test_nor_is_a_write_that_had_been_allowed_already(desk: Desk, monkeypatch: p
         desk.deliver(desk.record("1"), runner=runner)
     assert may_write.is_set()
     assert desk.effects() == []
+
+
+@pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+def test_a_socket_that_got_the_number_of_a_closed_connection_is_not_cut(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The abandoned thread closes its connection just as that is to be cut. The next socket may be its successor's."""
+    runner, dup = desk.declare(lambda event, ctx: None).runner(), os.dup
+    runner.connect()
+    other, peer = socket.socketpair()
+
+    def late(number: int) -> int:
+        runner.close()
+        return dup(other.fileno())
+
+    with other, peer:
+        with monkeypatch.context() as patched:
+            patched.setattr(os, "dup", late)
+            runner.abandon()
+        assert runner.connection is None
+        other.sendall(b"still open")

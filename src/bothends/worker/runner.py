@@ -152,6 +152,9 @@ def _cut(connection: Connection) -> None:
     if fileno is not None:
         with contextlib.suppress(Exception):
             twin = socket.socket(fileno=os.dup(fileno()))
+            if not connection.usable():  # it has ended meanwhile, and its number may have gone to another socket
+                twin.close()
+                return
             with contextlib.suppress(OSError):  # it is lost already
                 twin.shutdown(socket.SHUT_WR)
             threading.Thread(target=_hang_up, args=(connection, twin), name="bothends-cancel", daemon=True).start()
