@@ -129,6 +129,34 @@ def test_a_sign_of_life_that_meets_a_rollback_costs_no_connection(desk: Desk, mo
     speaking.join()
 
 
+def test_a_sign_of_life_just_after_settings_are_reset_is_charged_to_nobody(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The database holds back its answer to the sign of life until the worker waits for it."""
+    monkeypatch.setattr("bothends.worker.runner.KEEP_ALIVE", "select pg_advisory_xact_lock(8)")
+    desk.declare(lambda event, ctx: ctx.connection.execute("set local work_mem = '5MB'"))
+    runner = desk.runner()
+    runner.connect()
+    connection, settings_back, perform = runner.connection, runner._settings_back, runner.perform
+    come_to_rest, speaking = connection.come_to_rest, threading.Thread(target=runner.keep_alive, args=(-1.0,))
+
+    def then_speak(*arguments: Any) -> Any:
+        yield from settings_back(*arguments)
+        speaking.start()
+        until(lambda: connection.driver.info.transaction_status == psycopg.pq.TransactionStatus.ACTIVE)
+
+    def answer() -> None:
+        if speaking.is_alive():
+            holder.close()
+            speaking.join()
+
+    monkeypatch.setattr(runner, "_settings_back", then_speak)
+    monkeypatch.setattr(connection, "come_to_rest", lambda: (answer(), come_to_rest()))
+    monkeypatch.setattr(runner, "perform", lambda command: (answer(), perform(command))[1])
+    with closing(desk.store.connect()) as holder, closing(runner):
+        holder.execute(Sql("select pg_advisory_lock(8)"))
+        assert desk.deliver(desk.record("1", "a"), runner=runner) == ["processed"]
+    speaking.join()
+
+
 @pytest.mark.parametrize("setting", ["set role pg_read_all_data", "set default_transaction_read_only = on"])
 def test_a_setting_that_stays_does_not_stop_the_worker(desk: Desk, setting: str) -> None:
     def handler(event: Placed, ctx: Any) -> None:

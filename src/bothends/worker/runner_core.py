@@ -342,10 +342,7 @@ class RunnerCore(ABC):
             yield from self._closing()
             yield from self._connecting()
             return HandlerResult(error, [], TransactionIs.ENDED, True, scope.begun, guard.tripped, guard.rolled_back)
-        transaction = transaction_of(connection)
-        if transaction is TransactionIs.FAILED:  # or another thread is sending a sign of life
-            yield connection.come_to_rest
-            transaction = transaction_of(connection)
+        transaction = yield from _at_rest(connection)
         guard.put_back()
         if scope.failed is not None:
             error = scope.failed
@@ -356,7 +353,7 @@ class RunnerCore(ABC):
                 yield partial(self.ask, self._settings_back(guard, transaction), connection)
             except Exception as left:  # the settings cannot be reset
                 error = left
-            transaction = transaction_of(connection)
+            transaction = yield from _at_rest(connection)
         usable = transaction is TransactionIs.OPEN or connection.usable()
         return HandlerResult(
             error, guard.emitted, transaction, usable, scope.begun, guard.tripped, guard.rolled_back, guard.contended)
@@ -410,6 +407,15 @@ class RunnerCore(ABC):
         if shared:
             self._loud()
             self.isolation.unshare()
+
+
+def _at_rest(connection: Any) -> Calls[TransactionIs]:
+    """Returns the state of the transaction. While another thread sends a sign of life, it only seems to have failed."""
+    transaction = transaction_of(connection)
+    if transaction is TransactionIs.FAILED:
+        yield connection.come_to_rest
+        transaction = transaction_of(connection)
+    return transaction
 
 
 def end_if_forked(process: int) -> None:
