@@ -157,6 +157,35 @@ def test_a_sign_of_life_just_after_settings_are_reset_is_charged_to_nobody(desk:
     speaking.join()
 
 
+def test_a_sign_of_life_does_not_wait_for_a_statement_that_begins_just_before(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The maintenance thread would renew no lease meanwhile, and speak for no other transaction."""
+    checked, begun, returned = threading.Event(), threading.Event(), list[bool]()
+
+    def handler(event: Placed, ctx: Any) -> None:
+        speaking.start()
+        assert checked.wait(20)
+        with ctx.connection.cursor().copy("copy log (id) from stdin"):
+            begun.set()
+            speaking.join(20)
+            returned.append(not speaking.is_alive())
+
+    runner = desk.declare(handler).runner()
+    silent, speaking = runner._silent, threading.Thread(target=runner.keep_alive, args=(-1.0,))
+
+    def held(older_than_s: float) -> Any:
+        driver = silent(older_than_s)
+        checked.set()
+        begun.wait(20)
+        return driver
+
+    monkeypatch.setattr(runner, "_silent", held)
+    with closing(runner):
+        assert desk.deliver(desk.record("1", "a"), runner=runner) == ["processed"]
+    assert returned == [True]
+
+
 @pytest.mark.parametrize("setting", ["set role pg_read_all_data", "set default_transaction_read_only = on"])
 def test_a_setting_that_stays_does_not_stop_the_worker(desk: Desk, setting: str) -> None:
     def handler(event: Placed, ctx: Any) -> None:

@@ -115,7 +115,7 @@ class Runner(RunnerCore):
             if driver is not None:
                 # The runner's thread will notice a failed transaction or a lost connection. Or an effects=True handler runs.
                 with contextlib.suppress(driver.Error, EffectNotAllowed, HandlerEndedTransaction):
-                    driver.execute(KEEP_ALIVE)
+                    driver.send_if_free(KEEP_ALIVE)
         finally:
             self._said.set()
 
