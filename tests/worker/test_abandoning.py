@@ -170,3 +170,36 @@ def test_a_socket_that_got_the_number_of_a_closed_connection_is_not_cut(desk: De
             runner.abandon()
         assert runner.connection is None
         other.sendall(b"still open")
+
+
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+def test_sqlite_is_not_closed_while_another_thread_rolls_it_back(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The rollback runs without the interpreter's lock, and would use memory that has been freed."""
+    runner, waits_or_has_closed, was_open = desk.declare(lambda event, ctx: None).runner(), threading.Event(), list[bool]()
+    runner.connect()
+    connection, lock = runner.connection, threading.RLock()
+
+    class Awaited:
+        def __enter__(self) -> None:
+            if threading.current_thread() is owner:
+                waits_or_has_closed.set()
+            lock.acquire()
+
+        def __exit__(self, *reason: object) -> None:
+            lock.release()
+
+    def close() -> None:
+        runner.close()
+        waits_or_has_closed.set()
+
+    def rollback(driver: GuardedSqlite) -> None:
+        owner.start()
+        waits_or_has_closed.wait(20)
+        was_open.append(connection.usable())
+
+    owner = threading.Thread(target=close)
+    monkeypatch.setattr(runner, "_cutting", Awaited(), raising=False)
+    monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
+    runner.abandon()
+    owner.join()
+    assert was_open == [True]

@@ -41,6 +41,8 @@ class Runner(RunnerCore):
         self._abandoned = threading.Event()
         self._returning = threading.Lock()
         """Decides whether a handler has returned before it was given up."""
+        self._cutting = threading.RLock()
+        """Keeps the runner's thread from closing the connection while another thread cuts it."""
         self._said = threading.Event()
         """Not set while ``keep_alive`` runs."""
         self._said.set()
@@ -140,9 +142,14 @@ class Runner(RunnerCore):
         back. Called by another thread."""
         self._abandoned.set()
         self._unshare()
-        connection = self.connection
-        if connection is not None:
-            _cut(connection)
+        with self._cutting:
+            connection = self.connection
+            if connection is not None:
+                _cut(connection)
+
+    def _closing(self) -> Calls[None]:
+        with self._cutting:
+            yield from super()._closing()
 
 
 def _cut(connection: Connection) -> None:
