@@ -16,7 +16,7 @@ from bothends.stores import Store, open_store
 from bothends.stores.steps import Result, Sql
 from bothends.worker.async_runner import AsyncRunner
 from bothends.worker.batch import Batch
-from bothends.worker.commands import Command, Control
+from bothends.worker.commands import Command, Control, Released
 from bothends.worker.runner import Runner
 from tests.conftest import fresh_database
 from tests.waiting import until
@@ -184,6 +184,34 @@ def test_a_sign_of_life_does_not_wait_for_a_statement_that_begins_just_before(
     with closing(runner):
         assert desk.deliver(desk.record("1", "a"), runner=runner) == ["processed"]
     assert returned == [True]
+
+
+def test_a_sign_of_life_that_meets_a_cancelled_coroutine_costs_no_connection(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The database answers the sign of life when the cancelled run waits for something. Its start marker must be deleted."""
+    monkeypatch.setattr("bothends.worker.async_runner.KEEP_ALIVE", "select pg_advisory_xact_lock(9)")
+
+    async def handler(event: Placed, ctx: Any) -> None:
+        runner.keep_alive(-1.0)
+        while ctx.connection.info.transaction_status != psycopg.pq.TransactionStatus.ACTIVE:
+            await asyncio.sleep(0)
+        asyncio.get_running_loop().call_soon(holder.close)
+        runner.cancelled = True
+        raise asyncio.CancelledError
+
+    async def work() -> None:
+        try:
+            await runner.drive(Batch(runner.config, desk.read(desk.record("1", "a"))).commands())
+        finally:
+            await runner.close()
+
+    monkeypatch.setattr("bothends.stores.postgresql.connection.REST_S", 20.0)
+    runner = AsyncRunner(desk.declare(handler).config)
+    with closing(desk.store.connect()) as holder, pytest.raises(Released):
+        holder.execute(Sql("select pg_advisory_lock(9)"))
+        asyncio.run(work())
+    assert desk.rows("messages", "runs") == []
 
 
 @pytest.mark.parametrize("setting", ["set role pg_read_all_data", "set default_transaction_read_only = on"])

@@ -39,6 +39,7 @@ class AsyncRunner(RunnerCore):
         self._loop: asyncio.AbstractEventLoop | None = None
         self.cancelled = False
         """Must be set before the run is cancelled from outside, so that the handler is not taken for the cause."""
+        self._speaking = False
 
     async def drive(self, commands: Commands[None]) -> None:
         """Does the same as ``Runner.drive``, but the caller must hold ``sharing``, which may block."""
@@ -119,5 +120,16 @@ class AsyncRunner(RunnerCore):
     async def _speak(self, older_than_s: float) -> None:
         driver = self._silent(older_than_s)
         if driver is not None:
-            with contextlib.suppress(driver.Error, EffectNotAllowed, HandlerEndedTransaction):
-                await driver.execute(KEEP_ALIVE)
+            self._speaking = True
+            try:
+                with contextlib.suppress(driver.Error, EffectNotAllowed, HandlerEndedTransaction):
+                    await driver.execute(KEEP_ALIVE)
+            finally:
+                self._speaking = False
+
+    def _ending(self, connection: Any, end: Callable[[], Any]) -> Calls[None]:
+        """Waits for a sign of life first. ROLLBACK would take it for a statement that a handler has left running."""
+        self.begun_at = None  # so that no further one begins
+        if self._speaking:
+            yield connection.come_to_rest
+        yield from super()._ending(connection, end)
