@@ -203,3 +203,22 @@ def test_sqlite_is_not_closed_while_another_thread_rolls_it_back(desk: Desk, mon
     runner.abandon()
     owner.join()
     assert was_open == [True]
+
+
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+def test_a_handler_that_is_stuck_amid_the_rows_of_a_query_keeps_no_lock_on_sqlite(desk: Desk) -> None:
+    """Its successor could write nothing until the handler ends."""
+    could_write = []
+
+    def handler(event: Placed, ctx: Any) -> None:
+        desk.note(ctx)
+        for _ in ctx.connection.execute("select name from sqlite_master"):
+            runner.abandon()
+            desk.sql("pragma busy_timeout = 0")
+            could_write.append(desk.sql("delete from stock where sku = 'none'") == [])
+            break
+
+    with closing(desk.declare(handler).runner()) as runner, pytest.raises((Released, StoreUnavailable)):
+        desk.deliver(desk.record("1"), runner=runner)
+    assert could_write == [True]
+    assert desk.effects() == []

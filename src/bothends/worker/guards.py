@@ -211,7 +211,7 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         """Cursors that may have unread rows. They must be closed when the transaction ends: else each later
         write or COMMIT fails as if the file were locked."""
         self.turn = threading.RLock()
-        """Held from the check of a statement until it has run."""
+        """Held from the check of a statement until it has run, and while rows are read."""
         self._cut = False
 
     def cut(self) -> None:
@@ -221,7 +221,15 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         with suppress(sqlite3.Error):  # it is closed already
             self.interrupt()
         if self.turn.acquire(timeout=_INTERRUPTED_S):
-            self.turn.release()
+            try:
+                with suppress(sqlite3.Error):
+                    self._close_results()  # while one has unread rows, the interruption lasts and would hit the rollback
+            finally:
+                self.turn.release()
+
+    def _close_results(self) -> None:
+        for cursor in list(self.results):
+            cursor.close()
 
     def watch_tasks(self, driver: Any) -> None:
         """Checks each call of aiosqlite's connection ``driver`` in the caller's task, which aiosqlite's thread cannot see."""
@@ -268,8 +276,7 @@ class GuardedSqlite(Guard, sqlite3.Connection):
             if self.must_write(text):
                 self.write()
         elif text in ("commit", "rollback"):
-            for cursor in list(self.results):
-                cursor.close()
+            self._close_results()
 
     def execute(self, sql: str, *parameters: Any) -> Any:
         return self.cursor().execute(sql, *parameters)
@@ -311,6 +318,22 @@ def _watched(base: Any) -> type[sqlite3.Cursor]:
             with self.connection.turn:
                 self.connection.before(sql)
                 return super().executescript(sql)
+
+        def __next__(self) -> Any:
+            with self.connection.turn:
+                return super().__next__()
+
+        def fetchone(self) -> Any:
+            with self.connection.turn:
+                return super().fetchone()
+
+        def fetchmany(self, *arguments: Any, **options: Any) -> Any:
+            with self.connection.turn:
+                return super().fetchmany(*arguments, **options)
+
+        def fetchall(self) -> Any:
+            with self.connection.turn:
+                return super().fetchall()
 
     return Watched
 
