@@ -98,8 +98,9 @@ def test_a_write_between_the_rollback_and_the_closing_of_sqlite_is_not_committed
         has_tried.wait(20)
 
     monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
-    with closing(desk.declare(handler).runner()) as runner, pytest.raises((Released, StoreUnavailable)):
-        cutting = threading.Thread(target=runner.abandon)
+    runner = desk.declare(handler).runner()
+    cutting = threading.Thread(target=runner.abandon)
+    with closing(runner), pytest.raises((Released, StoreUnavailable)):
         desk.deliver(desk.record("1"), runner=runner)
     assert has_tried.is_set()
     assert desk.effects() == []
@@ -146,8 +147,9 @@ def test_nor_is_a_write_that_had_been_allowed_already(desk: Desk, monkeypatch: p
 
     monkeypatch.setattr(GuardedSqlite, "before", held)
     monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
-    with closing(desk.declare(handler).runner()) as runner, pytest.raises((Released, StoreUnavailable)):
-        cutting = threading.Thread(target=runner.abandon)
+    runner = desk.declare(handler).runner()
+    cutting = threading.Thread(target=runner.abandon)
+    with closing(runner), pytest.raises((Released, StoreUnavailable)):
         desk.deliver(desk.record("1"), runner=runner)
     assert may_write.is_set()
     assert desk.effects() == []

@@ -194,8 +194,7 @@ def test_a_sign_of_life_that_meets_a_cancelled_coroutine_costs_no_connection(
 
     async def handler(event: Placed, ctx: Any) -> None:
         runner.keep_alive(-1.0)
-        while ctx.connection.info.transaction_status != psycopg.pq.TransactionStatus.ACTIVE:
-            await asyncio.sleep(0)
+        await asyncio.to_thread(until, lambda: ctx.connection.info.transaction_status == psycopg.pq.TransactionStatus.ACTIVE)
         asyncio.get_running_loop().call_soon(holder.close)
         runner.cancelled = True
         raise asyncio.CancelledError
@@ -208,9 +207,10 @@ def test_a_sign_of_life_that_meets_a_cancelled_coroutine_costs_no_connection(
 
     monkeypatch.setattr("bothends.stores.postgresql.connection.REST_S", 20.0)
     runner = AsyncRunner(desk.declare(handler).config)
-    with closing(desk.store.connect()) as holder, pytest.raises(Released):
+    with closing(desk.store.connect()) as holder:
         holder.execute(Sql("select pg_advisory_lock(9)"))
-        asyncio.run(work())
+        with pytest.raises(Released):
+            asyncio.run(work())
     assert desk.rows("messages", "runs") == []
 
 
