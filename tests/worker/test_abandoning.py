@@ -224,3 +224,32 @@ def test_a_handler_that_is_stuck_amid_the_rows_of_a_query_keeps_no_lock_on_sqlit
         desk.deliver(desk.record("1"), runner=runner)
     assert could_write == [True]
     assert desk.effects() == []
+
+
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+@pytest.mark.parametrize("where", ["a generator of rows", "a function of SQL"])
+def test_a_handler_that_is_stuck_within_a_statement_commits_nothing(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch, where: str,
+) -> None:
+    """Closing SQLite under that statement crashed the process."""
+    was_open = []
+
+    def hang() -> str:
+        (cutting := threading.Thread(target=runner.abandon)).start()
+        cutting.join(20)
+        was_open.append(runner.connection.usable())
+        return "after"
+
+    def handler(event: Placed, ctx: Any) -> None:
+        desk.note(ctx)
+        if where == "a generator of rows":
+            ctx.connection.executemany("insert into log (id) values (?)", ((make(),) for make in (str, hang)))
+        else:
+            ctx.connection.create_function("hang", 0, hang)
+            ctx.connection.execute("insert into log (id) values (hang())")
+
+    monkeypatch.setattr("bothends.worker.guards._INTERRUPTED_S", 0.0)
+    with closing(desk.declare(handler).runner()) as runner, pytest.raises((Released, StoreUnavailable)):
+        desk.deliver(desk.record("1"), runner=runner)
+    assert was_open == [where == "a function of SQL"], "only a function keeps the file locked until it returns"
+    assert desk.effects() == []

@@ -214,18 +214,20 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         """Held from the check of a statement until it has run, and while rows are read."""
         self._cut = False
 
-    def cut(self) -> None:
+    def cut(self) -> bool:
         """Refuses all further statements, and ends one that has been allowed. Another thread must call this before it rolls
-        back, since a write after that would be committed at once."""
+        back, since a write after that would be committed at once. Returns False if a statement still runs."""
         self._cut = True
         with suppress(sqlite3.Error):  # it is closed already
             self.interrupt()
-        if self.turn.acquire(timeout=_INTERRUPTED_S):
-            try:
-                with suppress(sqlite3.Error):
-                    self._close_results()  # while one has unread rows, the interruption lasts and would hit the rollback
-            finally:
-                self.turn.release()
+        if not self.turn.acquire(timeout=_INTERRUPTED_S):
+            return False
+        try:
+            with suppress(sqlite3.Error):
+                self._close_results()  # while one has unread rows, the interruption lasts and would hit the rollback
+        finally:
+            self.turn.release()
+        return True
 
     def _close_results(self) -> None:
         for cursor in list(self.results):
@@ -305,14 +307,15 @@ def _watched(base: Any) -> type[sqlite3.Cursor]:
             with self.connection.turn:
                 self.connection.before(sql)
                 done = super().execute(sql, *parameters)
-            if self.description:
-                self.connection.results.add(self)
+                if self.description:
+                    self.connection.results.add(self)
             return done
 
-        def executemany(self, sql: str, *parameters: Any) -> Any:
+        def executemany(self, sql: str, rows: Any) -> Any:
+            rows = list(rows)  # a generator that hangs inside the statement would keep the file locked
             with self.connection.turn:
                 self.connection.before(sql)
-                return super().executemany(sql, *parameters)
+                return super().executemany(sql, rows)
 
         def executescript(self, sql: str) -> Any:
             with self.connection.turn:

@@ -167,7 +167,8 @@ def _cut(connection: Connection) -> None:
             threading.Thread(target=_hang_up, args=(connection, twin), name="bothends-cancel", daemon=True).start()
         return
     driver: GuardedSqlite = connection.driver
-    driver.cut()
+    if not driver.cut():
+        return  # a rollback would hang and closing would crash; its own thread closes it when the statement has failed
     with contextlib.suppress(Exception):
         driver.guard(False)
         driver.rollback()
