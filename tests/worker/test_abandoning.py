@@ -54,6 +54,15 @@ def test_a_thread_that_ends_before_its_work_is_copied_leaves_no_start_marker(
     assert desk.rows("messages", "runs") == []
 
 
+def test_the_log_names_the_attempt_that_hung(desk: Desk, broker: MemoryBroker, caplog: pytest.LogCaptureFixture) -> None:
+    may_return = threading.Event()
+    desk.declare(lambda event, ctx: may_return.wait(20), at_most_once=True, timeout_s=0.2)
+    with working(desk, broker):
+        until(lambda: bool(desk.rows("id", "dead_letters")))
+        may_return.set()
+    assert [" attempt=1 " in line for line in caplog.messages if "handler_abandoned" in line] == [True]
+
+
 def test_a_handler_that_ends_after_a_stop_has_cut_it_off_leaves_no_start_marker(
     desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -292,13 +292,13 @@ class Worker:
 
     def _replace_stuck(self) -> None:
         for index, thread in enumerate(self._threads):
-            culprits = thread.overdue()
-            successor = thread.replace(culprits) if culprits is not None else None
-            if culprits is None or successor is None:
+            if (culprits := thread.overdue()) is None:
+                continue
+            fields = log_fields(self.group, culprits)  # before the run is counted as failed
+            if (successor := thread.replace(culprits)) is None:
                 continue
             self._abandoned[thread] = time.monotonic() + _ENDS_WITHIN_S
-            _log.error("handler_abandoned", **log_fields(self.group, culprits), timeout_s=self.consumer.timeout_s,
-                       abandoned=len(self._abandoned))
+            _log.error("handler_abandoned", **fields, timeout_s=self.consumer.timeout_s, abandoned=len(self._abandoned))
             self._threads[index] = successor
             successor.start()
         if self._abandoned:
