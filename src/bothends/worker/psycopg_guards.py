@@ -8,13 +8,12 @@ written before each statement, which is slower but just as correct.
 from __future__ import annotations
 
 import re
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 import psycopg
-from psycopg import generators
 from psycopg.adapt import AdaptersMap
 from psycopg.errors import DeadlockDetected, LockNotAvailable, SerializationFailure
 from psycopg.pq import ConnStatus, TransactionStatus
@@ -71,12 +70,6 @@ def _leaves(text: str) -> tuple[bool, bool, bool]:
 def _is_plain_write(text: str) -> bool:
     """Returns whether ``text`` is one statement that changes rows, returns none, and does nothing that guards look for."""
     return _WRITE.match(text) is not None and not any(_leaves(text)) and not flushes(text)
-
-
-def _sending(pgconn: Any, query: str) -> Generator[Any, Any, None]:
-    """Sends a statement and reads its answer. A generator for the driver's ``wait``."""
-    pgconn.send_query(query.encode())
-    yield from generators.execute(pgconn)
 
 
 class _Adapters(AdaptersMap):
@@ -185,16 +178,6 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
                 unsent = pipeline.add(query, params)
             return unsent or super().execute(query, params, prepare=True)
         return super().execute(query, params, **options)
-
-    def send_if_free(self, query: str) -> None:
-        """Sends a statement and drops its result, unless the connection is busy. ``execute`` would wait for as long as another
-        thread's statement takes."""
-        if self.lock.acquire(blocking=False):
-            try:
-                if not self.pgconn.pipeline_status:
-                    self.wait(_sending(self.pgconn, query))
-            finally:
-                self.lock.release()
 
     def send_pipeline(self) -> None:
         with self.lock:

@@ -113,11 +113,11 @@ class Runner(RunnerCore):
         that this process is not frozen. Called by another thread. A busy connection needs no such statement."""
         self._said.clear()
         try:
-            driver = self._silent(older_than_s)
-            if driver is not None:
+            connection = self.connection
+            if connection is not None and (driver := self._silent(older_than_s)) is not None:
                 # The runner's thread will notice a failed transaction or a lost connection. Or an effects=True handler runs.
                 with contextlib.suppress(driver.Error, EffectNotAllowed, HandlerEndedTransaction):
-                    driver.send_if_free(KEEP_ALIVE)
+                    connection.send_if_free(KEEP_ALIVE)
         finally:
             self._said.set()
 

@@ -223,6 +223,21 @@ class PostgresqlConnection(_Base):
         except psycopg.OperationalError:
             self.driver.close()  # the connection is lost: the server rolls back by itself
 
+    def send_if_free(self, query: str) -> None:
+        """Sends a statement from another thread and drops its result, unless the connection is busy. ``execute`` would wait for
+        as long as the owner's statement takes."""
+        def sending(query: str) -> Generator[Any, Any, None]:
+            driver.pgconn.send_query(query.encode())
+            yield from generators.execute(driver.pgconn)
+
+        driver = self.driver
+        if driver.lock.acquire(blocking=False):
+            try:
+                if not driver.pgconn.pipeline_status:
+                    driver.wait(sending(query))
+            finally:
+                driver.lock.release()
+
     def come_to_rest(self) -> None:
         """Waits for a statement that another thread runs on this connection: a sign of life. A statement that a handler has
         left running does not end in time, and the caller notices it."""
