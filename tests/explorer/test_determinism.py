@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import datetime
 import io
 import os
 import random
 import sqlite3
+import threading
 import time
 import uuid
 from typing import Any
@@ -20,6 +22,8 @@ from bothends.explorer.databases import ExploredDatabase
 from bothends.explorer.simulations import Simulation
 from tests.explorer.planted import identities, marks, outside
 from tests.explorer.planted.events import ONE, TWO, Paid
+from tests.explorer.test_found import shop
+from tests.testing.background import library_thread
 
 PLANTS = [marks.PLANTS[0], outside.PLANTS[1], identities.PLANTS[0], identities.PLANTS[4]]
 
@@ -50,6 +54,26 @@ def test_the_process_has_its_own_clocks_and_dice_back() -> None:
     assert _asked() == before
     assert random.getstate() == state
     assert vars(identities)["datetime"] is datetime.datetime
+
+
+def test_an_older_thread_keeps_the_real_time_and_moves_no_clock() -> None:
+    """An application's thread that reports every ten seconds would spin, and let every lease expire."""
+    began_s, seen_s = time.time(), list[float]()
+    with library_thread() as meanwhile, shop() as simulation:
+        before_s = simulation.clock.passed_s
+        meanwhile(lambda: time.sleep(0.001), lambda: asyncio.run(asyncio.sleep(0.001)), lambda: seen_s.append(time.time()))
+        assert simulation.clock.passed_s == before_s
+    assert began_s <= seen_s[0] <= time.time()
+
+
+def test_waiting_for_an_event_takes_time_only_if_it_is_not_set() -> None:
+    event = threading.Event()
+    with shop() as simulation:
+        before_s = simulation.clock.passed_s
+        assert not event.wait(60)
+        event.set()
+        assert event.wait(60)
+        assert simulation.clock.passed_s == pytest.approx(before_s + 60)
 
 
 def test_two_explorations_at_once_are_refused() -> None:

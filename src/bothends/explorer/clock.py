@@ -72,9 +72,11 @@ class Clock:
 
 
 @contextmanager
-def installed(clock: Clock, chance: random.Random, modules: Iterable[ModuleType]) -> Iterator[None]:
-    """Makes the process use ``clock`` and ``chance`` until the end of the block. Raises RuntimeError if another exploration
-    is running."""
+def installed(
+    clock: Clock, chance: random.Random, modules: Iterable[ModuleType], takes_part: Callable[[], bool] = lambda: True,
+) -> Iterator[None]:
+    """Makes the process use ``clock`` and ``chance`` until the end of the block. Threads in which ``takes_part`` returns False
+    keep the real ``time`` and ``os.urandom``. Raises RuntimeError if another exploration is running."""
     if not _BUSY.acquire(blocking=False):
         raise RuntimeError("an exploration runs in this process already; run one after another")
     undo: list[Callable[[], None]] = []
@@ -84,22 +86,26 @@ def installed(clock: Clock, chance: random.Random, modules: Iterable[ModuleType]
         undo.append(lambda: setattr(owner, name, before))
         setattr(owner, name, value)
 
+    def simulate(owner: Any, name: str, simulated: Callable[..., Any]) -> None:
+        real = getattr(owner, name)
+        put(owner, name, lambda *arguments: (simulated if takes_part() else real)(*arguments))
+
     state = random.getstate()
     levels = {log: log.level for log in map(logging.getLogger, _LOGS)}
     try:
         for log in levels:
             log.setLevel(logging.CRITICAL)  # otherwise logs thousands of simulated outages
-        put(time, "time", clock.now_s)
-        put(time, "time_ns", lambda: int(clock.now_s() * 1e9))
-        put(time, "monotonic", clock.monotonic_s)
-        put(time, "monotonic_ns", lambda: int(clock.monotonic_s() * 1e9))
+        simulate(time, "time", clock.now_s)
+        simulate(time, "time_ns", lambda: int(clock.now_s() * 1e9))
+        simulate(time, "monotonic", clock.monotonic_s)
+        simulate(time, "monotonic_ns", lambda: int(clock.monotonic_s() * 1e9))
         if hasattr(time, "clock_gettime"):  # not on Windows
-            put(time, "clock_gettime", lambda _: clock.monotonic_s())
-        put(time, "sleep", clock.forward)
+            simulate(time, "clock_gettime", lambda _: clock.monotonic_s())
+        simulate(time, "sleep", clock.forward)
         put(threading.Event, "wait", _waiting(clock, threading.Event.wait))
-        _install_sleep(clock, modules, put)
-        put(os, "urandom", chance.randbytes)
-        put(random, "_urandom", chance.randbytes)
+        _install_sleep(clock, modules, put, takes_part)
+        simulate(os, "urandom", chance.randbytes)
+        simulate(random, "_urandom", chance.randbytes)
         put(outages, "_outages", {})  # a remembered outage would read the clock, which moves it
         _install_datetime(clock, modules, put)
         ids._start_afresh()
@@ -118,7 +124,7 @@ def _waiting(clock: Clock, plain: Callable[..., bool]) -> Callable[..., bool]:
     """Makes waiting for an event with a timeout move the clock instead, since no other thread could set the event."""
 
     def wait(event: threading.Event, timeout: float | None = None) -> bool:
-        if timeout is None or threading.current_thread() is not threading.main_thread():
+        if timeout is None or event.is_set() or threading.current_thread() is not threading.main_thread():
             return plain(event, timeout)
         clock.forward(timeout)
         return event.is_set()
@@ -126,10 +132,14 @@ def _waiting(clock: Clock, plain: Callable[..., bool]) -> Callable[..., bool]:
     return wait
 
 
-def _install_sleep(clock: Clock, modules: Iterable[ModuleType], put: Callable[[Any, str, Any], None]) -> None:
+def _install_sleep(
+    clock: Clock, modules: Iterable[ModuleType], put: Callable[[Any, str, Any], None], takes_part: Callable[[], bool],
+) -> None:
     plain = asyncio.sleep
 
     async def sleep(delay: float, result: Any = None) -> Any:
+        if not takes_part():
+            return await plain(delay, result)
         clock.forward(delay)
         return await plain(0, result)
 

@@ -110,7 +110,8 @@ class Simulation:
         if self.own is not None and not databases.is_postgresql(url):
             self._own_sqlite = OwnSqlite(self.services, url, self, self.open_before)
         self.guard = OutsideGuard([url], psycopg=not databases.is_postgresql(url), handling=self._handling)
-        with installed(self.clock, self._chance, found), _quiet(), self.guard.ready(), self.guard.up(), databases.opened(
+        simulated = installed(self.clock, self._chance, found, self.guard.is_own_thread)
+        with simulated, _quiet(), self.guard.ready(), self.guard.up(), databases.opened(
             self.services, url, self, token
         ) as database, self._standing_in(found):
             self._database = database

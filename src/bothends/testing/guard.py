@@ -172,10 +172,14 @@ class OutsideGuard:
         if len(self.attempts) < _ATTEMPTS_MAX:
             self.attempts.setdefault(Attempt(action, text, advice, consumer, where or handler))
 
+    def is_own_thread(self) -> bool:
+        """Returns whether this thread runs the handlers, or was started for them."""
+        return threading.current_thread() in self._threads
+
     def _works_for_handlers(self) -> bool:
         """Returns whether handlers are responsible for what this thread does now. That includes older threads while they run
         the user's code or a job of a thread pool."""
-        return threading.current_thread() in self._threads or any(
+        return self.is_own_thread() or any(
             is_users(frame.f_code.co_filename) or _POOLS in frame.f_code.co_filename for frame in _frames())
 
     # What is heard
