@@ -1,18 +1,37 @@
-"""Waits for facts that other threads and processes bring about."""
+"""The one way in which a test waits for what another thread or process brings about."""
 
+import inspect
 import time
 from collections.abc import Callable
 from typing import TypeVar
 
 T = TypeVar("T")
-_LOOK_AGAIN_S = 0.01
+HANG_S = 90.0
+"""Whatever takes longer hangs. No test chooses a limit of its own: give this one to ``join``, ``wait`` and ``result`` too."""
+_LOOK_AGAIN_S = 0.005
 
 
-def until(what: Callable[[], T], within_s: float = 30.0, said: Callable[[], object] = lambda: "") -> T:
-    """The first true answer of ``what``, which is asked again and again. Fails after ``within_s`` seconds, with what ``said``
-    has to say."""
-    deadline = time.monotonic() + within_s
+def _pause() -> None:
+    time.sleep(_LOOK_AGAIN_S)
+
+
+def until(what: Callable[[], T], *, said: Callable[[], object] | None = None, meanwhile: Callable[[], object] = _pause) -> T:
+    """Returns the first true answer of ``what``.
+
+    ``meanwhile`` runs between two questions, in place of a short pause: it may move a simulation on, or poll a client. After
+    ``HANG_S`` the test fails with the source of ``what``, its last answer and what ``said`` returns, a process's output say.
+    """
+    deadline = time.monotonic() + HANG_S
     while not (found := what()):
-        assert time.monotonic() < deadline, f"not within {within_s:.0f} s: {said()}"
-        time.sleep(_LOOK_AGAIN_S)
+        if time.monotonic() > deadline:
+            more = f"\n{said()}" if said else ""
+            raise AssertionError(f"waited {HANG_S:.0f} s for {_named(what)}; its last answer was {found!r}{more}")
+        meanwhile()
     return found
+
+
+def _named(what: Callable[[], object]) -> str:
+    try:
+        return f"`{' '.join(inspect.getsource(what).split())}`" if what.__name__ == "<lambda>" else what.__qualname__
+    except (AttributeError, OSError):
+        return repr(what)
