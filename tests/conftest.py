@@ -1,12 +1,5 @@
-"""Where the tests get their services from, and what happens when one is missing.
+"""The fixtures that tests in every folder use. How the tests are run is in ``tests/suite``."""
 
-A test needs a service when it uses one of the fixtures in `VARIABLES` (directly or through another fixture), or when it
-is marked `needs("kafka")`, which is for tests that choose their fixture while they run. Where the variable of a
-needed service is not set, the test is deselected and one closing line says what could not be tested; with `CI=true`
-it fails instead. Nothing is ever skipped.
-"""
-
-import gc
 import logging
 import os
 import uuid
@@ -15,95 +8,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import hypothesis
 import pytest
 
-VARIABLES = {
-    "postgresql_url": "BOTHENDS_TEST_POSTGRESQL_URL",
-    "postgresql18_url": "BOTHENDS_TEST_POSTGRESQL18_URL",
-    "kafka_url": "BOTHENDS_TEST_KAFKA_URL",
-    "kafka_proxied_url": "BOTHENDS_TEST_KAFKA_PROXIED_URL",
-    "amqp_url": "BOTHENDS_TEST_AMQP_URL",
-    "redis_url": "BOTHENDS_TEST_REDIS_URL",
-    "registry_url": "BOTHENDS_TEST_REGISTRY_URL",
-    "pgbouncer_url": "BOTHENDS_TEST_PGBOUNCER",
-    "prometheus_url": "BOTHENDS_TEST_PROMETHEUS",  # a program's path; only for `needs`
-    "chromium_url": "BOTHENDS_TEST_CHROMIUM",
-}
-ORDERS = Path(
-    os.environ.get("BOTHENDS_TEST_ORDERS") or Path(__file__).parents[1] / ".." / "shared" / "data" / "online-retail"
-).resolve()
-UNTESTED = pytest.StashKey[set[str]]()
+pytest.register_assert_rewrite("tests.suite")
 
-# Two cores with three servers on them say nothing about how fast an example ran.
-hypothesis.settings.register_profile("bothends", deadline=None, print_blob=True)
-hypothesis.settings.load_profile("bothends")
+from tests.suite.services import ORDERS, VARIABLES  # noqa: E402
 
-
-def in_ci() -> bool:
-    return os.environ.get("CI", "").lower() in {"1", "true"}
-
-
-def missing_services(item: pytest.Item) -> set[str]:
-    """The services that the test needs and the environment does not name."""
-    needed = set(VARIABLES).intersection(getattr(item, "fixturenames", ()))
-    for marker in item.iter_markers("needs"):
-        for service in marker.args:
-            if f"{service}_url" not in VARIABLES:
-                known = ", ".join(sorted(name.removesuffix("_url") for name in VARIABLES))
-                raise pytest.UsageError(f"{item.nodeid}: needs({service!r}) is unknown; there are: {known}")
-            needed.add(f"{service}_url")
-    return {fixture.removesuffix("_url") for fixture in needed if not os.environ.get(VARIABLES[fixture])}
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    config.stash[UNTESTED] = set()
-    config.addinivalue_line("markers", "needs(*services): needs these services; see tests/conftest.py")
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    kept, deselected = [], []
-    for item in items:
-        missing = set() if in_ci() else missing_services(item)
-        if item.get_closest_marker("orders") and not ORDERS.is_dir():
-            missing.add("the order data")
-        config.stash[UNTESTED] |= missing
-        (deselected if missing else kept).append(item)
-    if deselected:
-        config.hook.pytest_deselected(items=deselected)
-        items[:] = kept
-
-
-def pytest_collection_finish() -> None:
-    """Hides all modules and tests from the garbage collector. Else a full collection stops every thread for half a second,
-    which is longer than the timeouts of some tests."""
-    gc.collect()
-    gc.freeze()
-
-
-def pytest_runtest_setup(item: pytest.Item) -> None:
-    if missing := missing_services(item):
-        variables = ", ".join(VARIABLES[f"{service}_url"] for service in sorted(missing))
-        pytest.fail(f"{variables} not set: with CI=true a missing service is a failure", pytrace=False)
-
-
-def pytest_sessionfinish(session: pytest.Session) -> None:
-    if (output := getattr(session.config, "workeroutput", None)) is not None:  # a process of pytest-xdist
-        output["untested"] = sorted(session.config.stash[UNTESTED])
-
-
-@pytest.hookimpl(optionalhook=True)
-def pytest_testnodedown(node: pytest.Session) -> None:
-    node.config.stash[UNTESTED] |= set(getattr(node, "workeroutput", {}).get("untested", ()))
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    if terminalreporter.stats.get("failed") and (seed := config.getoption("randomly_seed", None)) is not None:
-        terminalreporter.write_line(f"the order of this run: --randomly-seed={seed}")
-    if untested := config.stash[UNTESTED]:
-        names = ", ".join(sorted(untested))
-        terminalreporter.write_line(f'not tested, because missing: {names} (eval "$(scripts/services up)" helps)')
+pytest_plugins = [f"tests.suite.{name}" for name in ("services", "postgresql", "tiers", "inputs", "leftovers")]
 
 
 @pytest.fixture(autouse=True)
@@ -129,18 +40,6 @@ def process_logging(_logging_stays: None) -> Iterator[None]:
     root.handlers[:] = before[0]
     root.setLevel(before[1])
     ours.setLevel(before[2])
-
-
-@pytest.fixture(scope="session")
-def postgresql_url() -> str:
-    """A superuser's URL of PostgreSQL 15 with wal_level=logical."""
-    return os.environ[VARIABLES["postgresql_url"]]
-
-
-@pytest.fixture(scope="session")
-def postgresql18_url() -> str:
-    """The same, PostgreSQL 18."""
-    return os.environ[VARIABLES["postgresql18_url"]]
 
 
 @pytest.fixture(scope="session")

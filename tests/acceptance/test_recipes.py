@@ -15,8 +15,6 @@ from bothends import PayloadConflict
 from tests.acceptance import documents, imports, loops
 from tests.acceptance.recipes import invoices, write_files
 
-pytestmark = pytest.mark.timeout(300)  # several processes, one after the other
-
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))])
 def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:

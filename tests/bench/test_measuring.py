@@ -83,7 +83,6 @@ SMALLER: dict[str, dict[str, Any]] = {
 
 
 @pytest.mark.needs("postgresql", "kafka", "amqp", "redis")
-@pytest.mark.timeout(400)
 @pytest.mark.parametrize("name", NAMES)
 def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bench = importlib.import_module(f"bench.{name}")

@@ -51,8 +51,6 @@ def ask_everything_at_once(broker: KafkaBroker, round: int) -> None:
 
 
 @pytest.mark.needs("kafka")
-@pytest.mark.slow
-@pytest.mark.timeout(400)
 def test_a_new_kafka_and_a_restarted_one_answer_every_request_about_groups(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.REQUEST_S", 40.0)  # a busy machine may load them for long
     monkeypatch.setattr("bothends.brokers.kafka.positions._REQUEST_S", 40.0)

@@ -16,7 +16,7 @@ from bothends.testing.conformance.members import Reader, until
 from bothends.testing.conformance.topics import log_of, numbered
 from tests.brokers.nodes import Node, RabbitMQNode
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.needs("amqp")]  # a node takes ten seconds to start, or more
+pytestmark = pytest.mark.needs("amqp")
 
 
 @pytest.fixture(scope="module")

@@ -87,8 +87,6 @@ def script(fingerprint: str) -> str:
     return f"set -euo pipefail\n{text}\npids=$(jobs -p)\nkill -TERM $pids\nfor pid in $pids; do wait $pid; done\n"
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_the_script_runs_line_by_line(shop: Shop) -> None:
     shop.run("bothends", "schema", "apply")
     shop.run("bothends", "topics", "create")

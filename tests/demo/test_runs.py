@@ -24,8 +24,6 @@ from bothends.stores import open_store
 from bothends.stores.postgresql.wal.slots import SlotSteps
 from bothends.stores.steps import run
 
-pytestmark = pytest.mark.timeout(300)  # ten seconds on two free cores; a crowded machine takes its time
-
 ZEROS = (
     "lost", "double_effects", "order_violations", "conflicts", "parked", "dead", "unexpected", "wrong_sums",
 )  # fmt: skip
@@ -85,7 +83,6 @@ def test_lost_acknowledgements_on_files_with_orders_from_a_file(tmp_path: Path) 
     assert result["kills"] == 0
 
 
-@pytest.mark.slow
 def test_outages_of_files(tmp_path: Path) -> None:
     result = demo("--events", "100", "--faults", "outage", folder=tmp_path)
     assert_good(result, 100)
@@ -104,7 +101,6 @@ def test_the_log_is_read_while_relays_are_killed(tmp_path: Path, pg_database: st
         assert db.execute("select pubname from pg_publication").fetchall() == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("source", ["poll", "wal", "message"])
 def test_everything_on_servers(tmp_path: Path, pg_database: str, kafka_url: str, source: str) -> None:
     export = tmp_path / "sums.csv"
@@ -121,7 +117,6 @@ def test_everything_on_servers(tmp_path: Path, pg_database: str, kafka_url: str,
         assert db.execute("select nspname from pg_namespace where nspname like 'demo%'").fetchall() == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("broker", [
     pytest.param("amqp_url", marks=pytest.mark.needs("amqp")), pytest.param("redis_url", marks=pytest.mark.needs("redis"))])
 def test_everything_with_a_broker_that_keeps_no_groups(

@@ -17,8 +17,6 @@ import pytest
 from bothends import cli
 from tests.waiting import until
 
-pytestmark = pytest.mark.timeout(300)
-
 
 @contextmanager
 def demo(folder: Path, port: int) -> Iterator[Any]:

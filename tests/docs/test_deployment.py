@@ -20,7 +20,6 @@ CHECKS = {
 }
 
 
-@pytest.mark.timeout(600)  # the first time it installs the checkers
 @pytest.mark.parametrize("file", CHECKS)
 def test_a_file_to_deploy_with_is_as_it_should_be(file: str, tmp_path: Path) -> None:
     subprocess.run([ROOT / "scripts/environment", "docs"], check=True)

@@ -12,8 +12,6 @@ from bothends.brokers import open_broker
 from tests.docs.pages import ROOT, Block, blocks, pages
 from tests.docs.running import Reader
 
-pytestmark = pytest.mark.timeout(300)  # dozens of commands, one after the other
-
 ELSEWHERE = {
     "docs/how-to/test-your-handlers.md": "tests/programs/test_programs.py",  # needs the users' programs around it
 }

@@ -3,14 +3,11 @@
 import re
 import subprocess
 
-import pytest
-
 from tests.docs.pages import ROOT
 
 LOADED = re.compile(r'<(?:script|img|iframe|source|link)\s[^>]*(?:src|href)="([^"]+)"')
 
 
-@pytest.mark.timeout(600)  # the first time it installs its tools
 def test_the_site_is_built_and_loads_nothing_from_other_hosts() -> None:
     done = subprocess.run(["make", "docs"], cwd=ROOT, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
     assert done.returncode == 0, done.stdout

@@ -21,13 +21,11 @@ def play(*arguments: str) -> None:
     assert len(result["cases"]) > 20
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_on_files_under_kills() -> None:
     play("--kill")
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_on_servers(postgresql_url: str, amqp_url: str) -> None:
     play("--database", postgresql_url, "--broker", amqp_url)

@@ -58,10 +58,7 @@ def explored(name: str, which: str) -> Any:
     return explore(getattr(module, which), module.EVENTS, start=start, modules=[__name__], budget=200)
 
 
-SLOW = {"swallowed_outage"}
-
-
-@pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.slow] * (name in SLOW)) for name in VERDICTS])
+@pytest.mark.parametrize("name", VERDICTS)
 def test_the_bug_gets_its_verdict_and_the_twin_none(name: str) -> None:
     report = explored(name, "buggy")
     assert {finding.cause.name for finding in report.findings} == VERDICTS[name], str(report)

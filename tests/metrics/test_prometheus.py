@@ -111,7 +111,6 @@ def prometheus(folder: Path, urls: list[str]) -> Iterator[Callable[[str], list[f
 
 
 @pytest.mark.needs("prometheus")
-@pytest.mark.timeout(400)
 def test_a_backlog_is_counted_once_however_many_processes_live(project: Project) -> None:
     """120 events wait for a topic that is missing, and 120 more for a consumer without a worker."""
     (project.folder / "shop.py").write_text(APP + 'shop.consumer("audit").handle(OrderPlaced)(lambda order, ctx: None)\n')

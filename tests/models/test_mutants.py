@@ -14,7 +14,6 @@ from tests.models.running import settings_for
 from tests.models.workers import Workers
 
 
-@pytest.mark.timeout(600)  # up to 150 histories, on a machine that may be busy
 @pytest.mark.parametrize(
     ("machine", "mutant"), [(Relays, mutant) for mutant in OF_RELAYS] + [(Workers, mutant) for mutant in OF_WORKERS],
     ids=lambda value: str(value) if isinstance(value, Mutant) else value.__name__,

@@ -75,7 +75,6 @@ def macos(monkeypatch: pytest.MonkeyPatch) -> Iterator[Project]:
     shutil.rmtree(tmp_path, ignore_errors=True)
 
 
-@pytest.mark.timeout(240)
 def test_relays_and_workers_run_on_macos_and_do_not_take_one_another_for_dead(macos: Project) -> None:
     one, two = macos.start("run"), macos.start("relay")
     one.ready(2)

@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-CONFTEST = (Path(__file__).parents[1] / "conftest.py").read_text()
+ROOT = Path(__file__).parents[2]
+CONFTEST = (ROOT / "tests" / "conftest.py").read_text()
 TESTS = """
     import pytest
 
@@ -26,7 +27,7 @@ def project(pytester, monkeypatch, tmp_path):
         monkeypatch.delenv(f"BOTHENDS_TEST_{name}_URL", raising=False)
     monkeypatch.delenv("CI", raising=False)
     monkeypatch.setenv("BOTHENDS_TEST_ORDERS", str(tmp_path / "absent"))
-    pytester.makeini("[pytest]\nmarkers = orders: needs the order data\naddopts = --strict-markers\n")
+    pytester.makeini(f"[pytest]\npythonpath = {ROOT}\naddopts = --strict-markers\n")
     pytester.makeconftest(CONFTEST)
     pytester.makepyfile(TESTS)
     return pytester

@@ -81,8 +81,6 @@ def below_its_decorator(number: int, lines: list[str]) -> int:
     return number
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(600)
 def test_right_programs_pass_and_wrong_ones_are_refused_where_they_say(checked: Problems) -> None:
     for name, count in ((WRONG, 5), (WRONG_BATCHES, 7)):
         lines = (PROGRAMS / name).read_text().splitlines()

@@ -16,7 +16,7 @@ from bothends.web.routes import ROUTES
 from tests.web.conftest import one_store
 from tests.web.shop import EVIL, OPERATOR, STOCK, Shop, served
 
-pytestmark = [one_store, pytest.mark.needs("chromium"), pytest.mark.timeout(400)]
+pytestmark = [one_store, pytest.mark.needs("chromium")]
 expect.set_options(timeout=60_000)
 PAGES = [route for route in ROUTES if route.template]
 DESKTOP, PHONE = {"width": 1280, "height": 800}, {"width": 375, "height": 740}

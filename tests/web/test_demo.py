@@ -6,9 +6,7 @@ from tests.docs.pages import ROOT
 from tests.docs.pictures import demo, mend
 
 
-@pytest.mark.slow
 @pytest.mark.needs("chromium")
-@pytest.mark.timeout(400)
 def test_an_operator_mends_the_demo_and_the_docs_show_each_page() -> None:
     seen: list[str] = []
     with demo() as page:
