@@ -6,8 +6,11 @@ MAKEFLAGS += --no-print-directory
 
 STAMP := .venv/.stamp
 BIN := .venv/bin
-# A service that cannot be started leaves its variable unset: tests/conftest.py decides what that means.
+# A service that cannot be started leaves its variable unset: tests/suite/services.py decides what that means.
 SERVICES := eval "$$(scripts/services up)"
+PYTEST = PYTHONHASHSEED=$(or $(SEED),0) $(BIN)/pytest -q --start-services --durations=15
+# Side by side, one process for each lane of tests/suite/tiers.py.
+LANES = $(PYTEST) -n auto --dist loadgroup
 TYPED := src scripts/services scripts/serving $(wildcard tests/typing)
 PG ?= 15
 MINUTES ?= 10
@@ -18,7 +21,7 @@ CASES := kills freezes overlap outage handlers failing-key drop delay half-close
 PRIVATE := tests/explorer tests/stores/test_joining.py tests/stores/test_outbox_handles.py tests/stores/test_pipeline.py \
 	$(addprefix tests/worker/test_,guards.py handlers_connection.py pipeline.py sessions.py) tests/test_traces.py
 
-.PHONY: help env demo marketplace test newest models lint types imports docs pictures check bench bench-peers prove soak services services-down lock clean
+.PHONY: help env demo marketplace test test-all newest models lint types imports docs pictures check bench bench-peers prove soak services services-down lock clean
 
 help: ## list the tasks
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -34,11 +37,24 @@ demo: $(STAMP) ## run a thousand orders under kills and audit them
 marketplace: $(STAMP) ## play the example of six services [ARGS="--kill --database postgresql://... --broker kafka://..."]
 	@$(BIN)/python -m examples.marketplace.play $(ARGS)
 
-test: $(STAMP) ## start the services, check style, types and imports, run every test (ARGS="-k name")
-	@$(SERVICES)
-	$(MAKE) check
-	$(BIN)/pytest -q -n 2 $(ARGS)
-	$(if $(ARGS),,$(MAKE) newest)
+test: $(STAMP) ## the static, logic, contract and smoke tiers; with ARGS="tests/core" or "-k name": those tests, of any tier
+ifdef ARGS
+	@$(LANES) $(ARGS)
+else
+	@scripts/services up >/dev/null & $(MAKE) check
+	wait
+	$(LANES) --tier logic,contract
+	$(PYTEST) --tier smoke
+endif
+
+test-all: SEED := $(or $(SEED),$(shell echo $$RANDOM))
+test-all: $(STAMP) ## every tier in a fresh order with fresh inputs, then other versions of servers and packages [SEED=N]
+	@echo "test-all: SEED=$(SEED)"
+	scripts/services up >/dev/null & $(MAKE) check
+	wait
+	$(LANES) --seed $(SEED) --tier logic,contract,long
+	$(PYTEST) --seed $(SEED) --tier smoke,alone
+	$(MAKE) versions
 
 newest: $(STAMP) ## test with the newest versions of all dependencies what relies on their insides (part of make test)
 	@scripts/environment newest
