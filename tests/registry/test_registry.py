@@ -42,8 +42,9 @@ from bothends.stores.rows import unpack_headers
 from bothends.testing import Harness, context
 from tests.registry.conftest import CODECS, Line, Proxy, paid
 from tests.relay.conftest import Rig
+from tests.waiting import until
 from tests.worker.conftest import Desk, prepared
-from tests.worker.working import until, working
+from tests.worker.working import working
 
 VALUES = ("o1", "CASH", [Line(Decimal("14.50"), 2**62)], None)
 PLAIN = {"order": "o1", "method": "CASH", "lines": [{"price": "14.50", "pieces": 2**62}], "note": None}

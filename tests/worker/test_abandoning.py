@@ -19,8 +19,9 @@ from bothends.worker.batch import Batch
 from bothends.worker.commands import Released
 from bothends.worker.guards import GuardedSqlite
 from bothends.worker.worker_thread import WorkerThread
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed
-from tests.worker.working import publish, until, working
+from tests.worker.working import publish, working
 
 
 @pytest.fixture

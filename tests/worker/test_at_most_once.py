@@ -16,8 +16,9 @@ from bothends.errors import StoreUnavailable
 from bothends.worker.batch import Batch
 from bothends.worker.runner import Runner
 from bothends.worker.worker_thread import WorkerThread
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed
-from tests.worker.working import Run, lag, publish, until, working
+from tests.worker.working import Run, lag, publish, working
 
 POSTGRESQL = pytest.mark.parametrize(
     "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)

@@ -15,8 +15,9 @@ from bothends.brokers.contract import Broker
 from bothends.demo.proxies import Address, Proxies
 from bothends.telemetry import outages
 from bothends.worker import Worker
+from tests.waiting import until
 from tests.worker.conftest import Desk
-from tests.worker.working import publish, until
+from tests.worker.working import publish
 
 only_sqlite = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 

@@ -16,8 +16,8 @@ from psycopg.types.string import TextLoader
 from bothends import Retry
 from bothends.worker.async_runner import AsyncRunner
 from bothends.worker.batch import Batch
+from tests.waiting import until
 from tests.worker.conftest import Desk, Placed
-from tests.worker.working import until
 
 SQLITE = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 POSTGRESQL = pytest.mark.parametrize(

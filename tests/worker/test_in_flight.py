@@ -20,8 +20,9 @@ from bothends.stores.rows import OrderingKey
 from bothends.worker import in_flight as inflight
 from bothends.worker import worker_thread
 from bothends.worker.in_flight import FetchedRecords
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed
-from tests.worker.working import publish, until, working
+from tests.worker.working import publish, working
 
 A, B, C = Partition("t", 0), Partition("t", 1), Partition("u", 0)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 
 from bothends.worker.crash_isolation import Isolation
-from tests.worker.working import until
+from tests.waiting import until
 
 
 def never() -> bool:

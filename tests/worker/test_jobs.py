@@ -22,8 +22,9 @@ from bothends.brokers import open_broker
 from bothends.stores.consumers import by_name, recorded
 from bothends.testing import Harness
 from bothends.worker.planning import plan
+from tests.waiting import until
 from tests.worker.conftest import Booked, Desk
-from tests.worker.working import until, working
+from tests.worker.working import working
 
 HOUR = timedelta(hours=1)
 DYING = """

@@ -13,8 +13,9 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.message import Record
 from bothends.relay import Relay, RelaySettings
+from tests.waiting import until
 from tests.worker.conftest import Desk, Placed
-from tests.worker.working import Run, publish, until
+from tests.worker.working import Run, publish
 
 
 @pytest.fixture

@@ -20,8 +20,9 @@ from bothends.stores import Store
 from bothends.stores.steps import run
 from bothends.testing.conformance.members import publish
 from bothends.worker.identity import application_of
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
-from tests.worker.working import lag, until, working
+from tests.worker.working import lag, working
 
 ORDERS = "def reserve(event, ctx): ctx.connection.execute('delete from stock')"
 

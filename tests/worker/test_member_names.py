@@ -9,8 +9,9 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.errors import Blame, PublishError
 from bothends.message import Record
+from tests.waiting import until
 from tests.worker.conftest import Desk
-from tests.worker.working import Run, publish, until
+from tests.worker.working import Run, publish
 
 
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)

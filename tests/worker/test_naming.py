@@ -12,8 +12,9 @@ from bothends import ConfigError, Retry, Service, Transient
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.ids import derived_id
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
-from tests.worker.working import Run, publish, until, working
+from tests.worker.working import Run, publish, working
 
 
 @pytest.fixture

@@ -19,10 +19,11 @@ from bothends.brokers.contract import Broker
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.worker.in_flight import InFlight
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.test_sessions import deliver_async
 from tests.worker.test_wrapped_errors import POSTGRESQL
-from tests.worker.working import Run, publish, until, working
+from tests.worker.working import Run, publish, working
 
 SQLITE = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 

@@ -23,8 +23,9 @@ from bothends.stores import open_store
 from bothends.stores.steps import Sql, run
 from bothends.worker.batch import Batch
 from bothends.worker.commands import Commit
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed, go_on
-from tests.worker.working import lag, publish, until, working
+from tests.worker.working import lag, publish, working
 
 only_postgresql = pytest.mark.parametrize(
     "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True

@@ -16,8 +16,9 @@ from bothends import Retry
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Lag, Subscription
 from bothends.stores import Store
+from tests.waiting import until
 from tests.worker.conftest import Desk, Placed
-from tests.worker.working import Run, publish, until
+from tests.worker.working import Run, publish
 
 MESSAGES, KEYS, FAILING = 1_500, 40, 0.03
 

@@ -17,8 +17,9 @@ from bothends.worker.async_runner import AsyncRunner
 from bothends.worker.batch import Batch
 from bothends.worker.commands import Control, Released
 from bothends.worker.pace import Pace
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
-from tests.worker.working import publish, until, working
+from tests.worker.working import publish, working
 
 NOTE = "insert into log (consumer, id, attempt) values (%s, %s, %s)"
 DIVIDE = "insert into log (consumer, id, attempt) values (%s, %s, 1 / %s)"

@@ -15,9 +15,10 @@ from bothends.errors import StoreUnavailable
 from bothends.stores import Store
 from bothends.stores.postgresql.pipeline import Pipeline
 from bothends.worker.batch import Batch
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.test_pipeline import BAD, DIVIDE, IDS, SLEEP, declare, deliver, fails
-from tests.worker.working import publish, until, working
+from tests.worker.working import publish, working
 
 
 @pytest.fixture

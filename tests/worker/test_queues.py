@@ -21,8 +21,9 @@ from bothends.brokers.contract import Broker, Partition, StartAt
 from bothends.brokers.rabbitmq.queues import QueueSubscription
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
+from tests.waiting import until
 from tests.worker.conftest import Desk
-from tests.worker.working import Run, until, working
+from tests.worker.working import Run, working
 
 WORKER = """
     import os, signal, sys, threading

@@ -14,8 +14,9 @@ from bothends.admin import health, status
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.capacity import Room
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk
-from tests.worker.working import lag, publish, until, working
+from tests.worker.working import lag, publish, working
 
 
 @pytest.fixture

@@ -23,8 +23,9 @@ from bothends.explorer import explore
 from bothends.message import Record
 from bothends.stores import Store
 from bothends.testing import Harness
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk
-from tests.worker.working import until, working
+from tests.worker.working import working
 
 ANNA = Actor("anna", "a test")
 kinds = pytest.mark.parametrize("kind", ["plain", "batch", "effects"])

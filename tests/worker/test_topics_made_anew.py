@@ -12,8 +12,9 @@ from bothends.admin.health import of_consumer
 from bothends.admin.status import consumer_status
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
+from tests.waiting import until
 from tests.worker.conftest import Desk
-from tests.worker.working import publish, until, working
+from tests.worker.working import publish, working
 
 
 @pytest.fixture(params=[pytest.param("kafka", marks=pytest.mark.needs("kafka")), "embedded", "memory"])

@@ -26,9 +26,10 @@ from bothends.worker.delivery import Delivery
 from bothends.worker.events import Delivered
 from bothends.worker.pace import Pace
 from bothends.worker.runner import Runner
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.test_crashes import each_death
-from tests.worker.working import publish, until, working
+from tests.worker.working import publish, working
 
 
 class Clock:

@@ -17,8 +17,9 @@ from bothends.brokers.contract import Broker, DatabaseId
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
+from tests.waiting import until
 from tests.worker.conftest import Desk, prepared
-from tests.worker.working import Run, publish, until
+from tests.worker.working import Run, publish
 
 
 @pytest.fixture

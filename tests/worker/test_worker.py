@@ -19,8 +19,9 @@ from bothends.worker import Worker
 from bothends.worker.events import Failed
 from bothends.worker.worker import ABANDONED_MAX, EXIT_STUCK
 from bothends.worker.worker_thread import WorkerThread
+from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed
-from tests.worker.working import Run, lag, publish, set_back, until, working
+from tests.worker.working import Run, lag, publish, set_back, working
 
 
 @pytest.fixture
