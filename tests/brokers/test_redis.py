@@ -22,7 +22,7 @@ from bothends.message import RecordPosition
 from bothends.stores import open_store
 from bothends.testing.conformance.members import Reader, publish, reports_of, until
 from bothends.testing.conformance.topics import log_of, numbered, values
-from tests.brokers.nodes import free_ports
+from tests.ports import reserved_port
 
 pytestmark = pytest.mark.needs("redis")
 DAY_MS = 86_400_000
@@ -31,8 +31,8 @@ DAY_MS = 86_400_000
 class Server:
     """A server of its own, which a test may ruin."""
 
-    def __init__(self, folder: Path) -> None:
-        self.port = free_ports(1)
+    def __init__(self, folder: Path, port: int) -> None:
+        self.port = port
         self.url = f"redis://127.0.0.1:{self.port}"
         self._command = ["redis-server", "--port", str(self.port), "--bind", "127.0.0.1", "--dir", str(folder),
                          "--appendonly", "yes", "--save", ""]
@@ -56,10 +56,11 @@ class Server:
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[Server]:
-    server = Server(tmp_path)
-    yield server
-    server.client.close()
-    server.kill()
+    with reserved_port() as port:
+        server = Server(tmp_path, port)
+        yield server
+        server.client.close()
+        server.kill()
 
 
 @pytest.fixture
