@@ -23,10 +23,11 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 
-from tests.brokers.nodes import free_ports
 from tests.docs.pages import ROOT, Block
+from tests.ports import reserved_port
 
 __all__ = ["PageError", "Reader"]
 
@@ -127,8 +128,9 @@ class Reader:
         environment: Mapping[str, str] | None = None,
     ) -> None:
         self.directory = directory
-        port = free_ports(3)
-        self._replace = {**(replace or {}), "8000": str(port), "8001": str(port + 1), "9465": str(port + 2)}
+        self._held = ExitStack()
+        ports = {written: str(self._held.enter_context(reserved_port())) for written in ("8000", "8001", "9465")}
+        self._replace = {**(replace or {}), **ports}
         self._hide = [*hide]
         own = {k: v for k, v in os.environ.items() if not k.startswith("BOTHENDS_")}
         self._runtime = tempfile.TemporaryDirectory(prefix="bothends-")  # sockets lie there: pytest's paths are too long
@@ -152,6 +154,7 @@ class Reader:
             self._session.kill()
             self._session.communicate()
         self._runtime.cleanup()
+        self._held.close()
 
     def read(self, page: Sequence[Block]) -> None:
         """Follows the page to its end. Raises PageError at the first thing that is not as it says."""
