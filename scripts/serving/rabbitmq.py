@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 from serving.machine import HOST, alive, ask, install_package, read_pid
@@ -9,12 +10,12 @@ from serving.service import Service
 
 
 class RabbitMQ(Service):
-    """``port`` is for clients; the two behind it are for Erlang's own daemon and for the node's commands. Tests have nodes of
-    their own where they kill them."""
+    """``ports`` are for clients, for Erlang's name daemon (epmd) and for the node's commands."""
 
-    def __init__(self, name: str = "rabbitmq", port: int = 25672, variable: str = "BOTHENDS_TEST_AMQP_URL") -> None:
-        self.name, self.ports = name, (port, port + 2)
-        self.urls = {variable: f"amqp://guest:guest@{HOST}:{port}"}
+    def __init__(self, name: str = "rabbitmq", ports: Sequence[int] = (25672, 25673, 25674)) -> None:
+        port, self._epmd_port, commands = ports
+        self.name, self.ports = name, (port, commands)
+        self.urls = {"BOTHENDS_TEST_AMQP_URL": f"amqp://guest:guest@{HOST}:{port}"}
         self.programs = Path("/usr/lib/rabbitmq/bin")
 
     def install(self) -> None:
@@ -26,10 +27,11 @@ class RabbitMQ(Service):
 
     def environment(self) -> dict[str, str]:
         """What the node and its commands are told. ``detached`` makes the start script become the server."""
-        port, home = self.ports[0], self.home
+        home = self.home
         return {name: value for name, value in os.environ.items() if not name.startswith("RABBITMQ_")} | {
             "HOME": str(home), "LC_ALL": "C.UTF-8", "detached": "true", "ERL_CRASH_DUMP_BYTES": "0",
-            "ERL_EPMD_PORT": str(port + 1), "ERL_EPMD_ADDRESS": HOST, "RABBITMQ_DIST_PORT": str(port + 2),
+            "ERL_EPMD_PORT": str(self._epmd_port), "ERL_EPMD_ADDRESS": HOST, "RABBITMQ_DIST_PORT": str(self.ports[1]),
+            "RABBITMQ_CTL_DIST_PORT_MIN": "0", "RABBITMQ_CTL_DIST_PORT_MAX": "0",
             "RABBITMQ_NODENAME": f"{self.name}@localhost", "RABBITMQ_CONFIG_FILE": str(home / "rabbitmq.conf"),
             "RABBITMQ_MNESIA_BASE": str(home / "data"), "RABBITMQ_LOG_BASE": str(home / "logs"),
             "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "plugins"), "RABBITMQ_CONF_ENV_FILE": "/dev/null",

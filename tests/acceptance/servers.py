@@ -6,7 +6,6 @@ import contextlib
 import os
 import shutil
 import signal
-import socket
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -17,25 +16,26 @@ from types import MappingProxyType
 from bothends.demo.processes import children_of
 from bothends.demo.proxies import Address
 from tests.acceptance.ground import ROOT
+from tests.ports import reserved_port
+from tests.waiting import until
 
 sys.path.append(str(ROOT / "scripts"))
 
-from serving.machine import HOST, alive, read_pid, wait_until
+from serving.machine import HOST, alive, read_pid
 from serving.postgresql import PostgreSQL, PostgreSQL18
 
-GONE_S = 10.0
 _INSTALLED = {15: PostgreSQL("postgresql", 0, ""), 18: PostgreSQL18("postgresql18", 0, "")}
 """Where their programs are."""
+_PORTS: dict[Path, contextlib.ExitStack] = {}
+"""For each folder of ``servers``, what holds the ports of the servers in it."""
 
 
 class Server(PostgreSQL):
-    """``settings`` are added to those of the tests' server."""
+    """``folder`` comes from ``servers``. ``settings`` are added to those of the tests' server."""
 
     def __init__(self, pg: int, folder: Path, name: str, **settings: str) -> None:
         self._pg, self._folder = pg, folder
-        with socket.create_server((HOST, 0)) as free:
-            port = free.getsockname()[1]
-        super().__init__(name, port, "BOTHENDS_PROVE_URL")
+        super().__init__(name, _PORTS[folder].enter_context(reserved_port()), "BOTHENDS_PROVE_URL")
         self.settings = MappingProxyType({**PostgreSQL.settings, "shared_buffers": "128MB", **settings})
 
     @property
@@ -66,8 +66,7 @@ class Server(PostgreSQL):
         for one in everybody:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(one, signal.SIGKILL)
-        if not wait_until(lambda: not any(map(_lives, everybody)), GONE_S):
-            raise RuntimeError(f"{self.name} was killed, and lives")
+        until(lambda: not any(map(_lives, everybody)))
 
     def copy(self, name: str, **settings: str) -> Server:
         """A stand-by of this server, which is not started yet. It keeps its place with a slot, both of its ``name``."""
@@ -96,13 +95,15 @@ def servers() -> Iterator[Path]:
     """A folder for servers; those that are in it at the end are stopped, and it is deleted."""
     folder = Path(tempfile.mkdtemp(prefix="bothends-servers-", dir="/var/tmp"))
     folder.chmod(0o755)  # who runs them is not who proves
+    _PORTS[folder] = contextlib.ExitStack()
     try:
         yield folder
     finally:
         living = [pid for data in folder.glob("*/data") if alive(pid := read_pid(data / "postmaster.pid"), str(data))]
         for pid in living:
             os.kill(pid, signal.SIGQUIT)  # at once
-        wait_until(lambda: not any(map(_lives, living)), GONE_S)
+        with _PORTS.pop(folder):
+            until(lambda: not any(map(_lives, living)))
         shutil.rmtree(folder, ignore_errors=True)
 
 

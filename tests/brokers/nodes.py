@@ -9,11 +9,15 @@ import signal
 import socket
 import sys
 from pathlib import Path
+from typing import Self
+
+from tests.ports import reserved_port
+from tests.waiting import until
 
 sys.path.append(str(Path(__file__).parents[2] / "scripts"))
 
 from serving.kafka import Kafka
-from serving.machine import HOST, port_taken, wait_until
+from serving.machine import HOST, port_taken
 from serving.rabbitmq import RabbitMQ
 from serving.service import Service
 
@@ -37,7 +41,20 @@ def free_ports(count: int) -> int:
 
 
 class Node(Service):
-    folder: Path
+    """A context manager. It holds its three ports from its creation until ``close``, also while it is down."""
+
+    def _settle_in(self, folder: Path) -> list[int]:
+        """Takes the folder, and returns the ports."""
+        self.folder, self._held = folder, contextlib.ExitStack()
+        ports = [self._held.enter_context(reserved_port()) for _ in range(3)]
+        self._held.callback(self._end, ports)
+        return ports
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
     @property
     def home(self) -> Path:
@@ -53,22 +70,30 @@ class Node(Service):
         pid = self.pid()
         assert pid is not None
         os.kill(pid, signal.SIGKILL)
-        assert wait_until(lambda: not self.pid() and not any(map(port_taken, self.ports)), 30)
+        until(lambda: not self.pid() and not any(map(port_taken, self.ports)))
+
+    def close(self) -> None:
+        """Ends all its processes, and gives the ports back."""
+        self._held.close()
+
+    def _end(self, ports: list[int]) -> None:
+        if self.pid():
+            self.kill()
+        until(lambda: not any(map(port_taken, ports)), meanwhile=self.stop)  # `stop` also ends Erlang's daemon
 
 
 class RabbitMQNode(Node, RabbitMQ):
     def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        super().__init__("node", free_ports(3), "BOTHENDS_TEST_NODE_URL")
+        super().__init__("node", self._settle_in(folder))
 
 
 class KafkaNode(Node, Kafka):
     """``settings`` are more lines of ``server.properties``."""
 
     def __init__(self, folder: Path, settings: str = "") -> None:
-        self.folder, self._settings, first = folder, settings, free_ports(3)
-        self.ports, self.client_ports = range(first, first + 3), (first,)
-        self.urls = {"BOTHENDS_TEST_NODE_URL": f"kafka://{HOST}:{first}"}
+        self.ports, self._settings = self._settle_in(folder), settings
+        self.client_ports = self.ports[:1]
+        self.urls = {"BOTHENDS_TEST_NODE_URL": f"kafka://{HOST}:{self.ports[0]}"}
 
     def configuration(self) -> str:
         text = super().configuration()
