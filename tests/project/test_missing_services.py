@@ -1,11 +1,7 @@
-"""tests/conftest.py: a missing service deselects with one closing line, and fails with CI=true."""
-
-from pathlib import Path
+"""tests/suite/services.py: a missing service deselects with one closing line, and fails with CI=true."""
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-CONFTEST = (ROOT / "tests" / "conftest.py").read_text()
 TESTS = """
     import pytest
 
@@ -22,15 +18,9 @@ TESTS = """
 
 
 @pytest.fixture
-def project(pytester, monkeypatch, tmp_path):
-    for name in ("POSTGRESQL", "POSTGRESQL18", "KAFKA", "KAFKA_PROXIED", "AMQP", "REDIS", "REGISTRY"):
-        monkeypatch.delenv(f"BOTHENDS_TEST_{name}_URL", raising=False)
-    monkeypatch.delenv("CI", raising=False)
-    monkeypatch.setenv("BOTHENDS_TEST_ORDERS", str(tmp_path / "absent"))
-    pytester.makeini(f"[pytest]\npythonpath = {ROOT}\naddopts = --strict-markers\n")
-    pytester.makeconftest(CONFTEST)
-    pytester.makepyfile(TESTS)
-    return pytester
+def project(suite):
+    suite.makepyfile(TESTS)
+    return suite
 
 
 @pytest.mark.parametrize("processes", [[], ["-n", "1"]], ids=["one process", "xdist"])
@@ -57,3 +47,15 @@ def test_an_unknown_service_in_a_marker_is_an_error(project):
     result = project.runpytest_subprocess("-q")
     assert result.ret == pytest.ExitCode.USAGE_ERROR
     assert "kafka_proxied" in result.stderr.str() + result.stdout.str()
+
+
+@pytest.mark.parametrize(("chosen", "asked"), [("plain", []), ("marker", ["up kafka"]), ("test_by", ["up kafka postgresql"])])
+def test_only_what_the_chosen_tests_need_is_started(project, chosen, asked):
+    script = project.path / "services"
+    script.write_text(f'#!/bin/sh\necho "$@" >> {project.path}/asked\necho "export BOTHENDS_TEST_KAFKA_URL=\'kafka://a b\'"\n')
+    script.chmod(0o755)
+    (project.path / "asked").touch()
+    project.makepyfile(here=f"import tests.suite.services\ntests.suite.services.SCRIPT = {str(script)!r}")
+    result = project.runpytest_subprocess("-q", "-p", "here", "--collect-only", "--start-services", "-k", chosen)
+    assert (project.path / "asked").read_text().splitlines() == asked
+    assert any(line.endswith("::test_by_marker") for line in result.outlines) == bool(asked)

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
+SCRIPT = ROOT / "scripts" / "services"
 VARIABLES = {
     "postgresql_url": "BOTHENDS_TEST_POSTGRESQL_URL",
     "postgresql18_url": "BOTHENDS_TEST_POSTGRESQL18_URL",
@@ -51,7 +52,7 @@ def _missing(item: pytest.Item) -> set[str]:
 def _start(services: set[str]) -> None:
     """A service that cannot be started says why on stderr, and its variable stays unset."""
     names = sorted({_SERVED_BY.get(service, service) for service in services})
-    printed = subprocess.run([ROOT / "scripts" / "services", "up", *names], stdout=subprocess.PIPE, text=True, check=False)
+    printed = subprocess.run([SCRIPT, "up", *names], stdout=subprocess.PIPE, text=True, check=False)
     for line in printed.stdout.splitlines():
         variable, _, value = shlex.split(line)[1].partition("=")
         os.environ[variable] = value

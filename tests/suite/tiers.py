@@ -33,17 +33,20 @@ def _compiled(pattern: str) -> re.Pattern[str]:
     return re.compile(fnmatch.translate(f"{pattern.replace('[', '[[]')}*"))
 
 
-def tier_of(item: pytest.Item) -> str:
-    def listed(name: str) -> bool:
-        return any(matches(pattern, item.nodeid) for pattern in TABLE[name])
+def listed_tier(nodeid: str) -> str | None:
+    """Returns the tier that the table gives to a test, if any."""
 
-    if listed("smoke"):
-        return "smoke"
-    if listed("alone"):
-        return "alone"
-    if listed("long") and not listed("not_long"):
-        return "long"
-    return "contract" if needed_by(item) else "logic"
+    def listed(name: str) -> bool:
+        return any(matches(pattern, nodeid) for pattern in TABLE[name])
+
+    for tier in ("smoke", "alone"):
+        if listed(tier):
+            return tier
+    return "long" if listed("long") and not listed("not_long") else None
+
+
+def tier_of(item: pytest.Item) -> str:
+    return listed_tier(item.nodeid) or ("contract" if needed_by(item) else "logic")
 
 
 def lane_of(item: pytest.Item) -> str:

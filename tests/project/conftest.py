@@ -1,0 +1,18 @@
+import os
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+
+
+@pytest.fixture
+def suite(pytester, monkeypatch, tmp_path):
+    """An empty suite with our ``conftest.py``, on a machine without services."""
+    for name in list(os.environ):
+        if name.startswith(("BOTHENDS_TEST_", "PYTEST_XDIST_")) or name == "CI":
+            monkeypatch.delenv(name)
+    monkeypatch.setenv("BOTHENDS_TEST_ORDERS", str(tmp_path / "absent"))
+    pytester.makeini(f"[pytest]\npythonpath = {ROOT}\naddopts = --strict-markers\n")
+    pytester.makeconftest((ROOT / "tests" / "conftest.py").read_text())
+    return pytester
