@@ -13,6 +13,9 @@ import pytest
 from bothends import Service, event, upcast
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
+from bothends.brokers.embedded import EmbeddedBroker
+from bothends.brokers.memory import MemoryBroker
+from bothends.core.backoff import Backoff
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores import Store, open_store
@@ -27,8 +30,17 @@ from bothends.worker.delivery import Delivery, read
 from bothends.worker.key_retry import KeyRetry
 from bothends.worker.runner import Runner
 from tests.conftest import fresh_database
+from tests.waiting import HANG_S
+from tests.worker.simulated import staged
 
 TOPIC = "orders.events"
+LEASE_S = HANG_S
+"""Runs out only where a test moves the clock."""
+_SHORT_PAUSES = {
+    "brokers.log.subscription.STORE_EVERY_S": 0.05, "brokers.kafka.subscription.STORE_EVERY_S": 0.05,
+    "worker.worker._IDLE_POLL_S": 0.03, "worker.worker._START_AGAIN_S": 0.05, "worker.maintenance._IDLE_S": 0.1,
+    "worker.maintenance._REPORT_S": 0.2, "worker.worker_thread._DATABASE_AGAIN": Backoff(0.01, 0.1),
+}
 
 
 @event("order.placed", version=2, key="order", topic=TOPIC)
@@ -133,8 +145,8 @@ class Desk:
 
     def new_config(self, number: int, worker: str | None = None) -> ConsumerConfig:
         return ConsumerConfig(
-            self.consumer, number, self.consumer.name, self.store, worker or self.worker, 4.0, lambda: "2026-01-01T00:00:00Z",
-            lambda: 0.0, pipeline=self.store.dialect.has_server,
+            self.consumer, number, self.consumer.name, self.store, worker or self.worker, LEASE_S,
+            lambda: "2026-01-01T00:00:00Z", lambda: 0.0, pipeline=self.store.dialect.has_server,
         )
 
     def runner(self, config: ConsumerConfig | None = None, **options: Any) -> Runner:
@@ -172,7 +184,7 @@ class Desk:
         at = runner or self.runner()
         done: list[tuple[str, str]] = []
         try:
-            for lease in self.run(self.store.inbox.lease_due(self.config.number, "worker", lease_s=4.0, most=100)):
+            for lease in self.run(self.store.inbox.lease_due(self.config.number, "worker", lease_s=LEASE_S, most=100)):
                 retry = KeyRetry(self.config, lease)
                 at.drive(retry.commands())
                 done += [(d.name[1], d.outcome.value) for d in retry.done if d.outcome]
@@ -234,11 +246,39 @@ def desk(store: Store) -> Iterator[Desk]:
     desk.close()
 
 
+def attentive(kafka_url: str) -> str:
+    """Members learn of a rebalance with their next heartbeat."""
+    return f"{kafka_url}/?heartbeat.interval.ms=100"
+
+
 @pytest.fixture(params=[pytest.param("kafka", marks=pytest.mark.needs("kafka")), "embedded", "memory"])
 def each_broker(request: pytest.FixtureRequest, tmp_path: Path, topic_prefix: str) -> Iterator[Broker]:
     url = {"embedded": f"embedded:///{tmp_path}/events.db", "memory": f"memory://{uuid.uuid4().hex}"}
-    broker = open_broker(request.getfixturevalue("kafka_url") if request.param == "kafka" else url[request.param])
+    broker = open_broker(url.get(request.param) or attentive(request.getfixturevalue("kafka_url")))
     broker.create_topic(f"{topic_prefix}orders", 4)
     yield broker
     broker.delete_topic(f"{topic_prefix}orders")
     broker.close()
+
+
+@pytest.fixture
+def _real_time() -> None:
+    """See ``working.real_time``."""
+
+
+@pytest.fixture
+def _fast_time(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """See ``working.fast_time``."""
+    def asked_for(*names: str) -> list[Any]:
+        return [request.getfixturevalue(name) for name in names if name in request.fixturenames]
+
+    if "_real_time" in request.fixturenames:
+        yield
+    elif (any(store.dialect.has_server for store in asked_for("store", "pg_store")) or asked_for("pg_database")
+          or not all(isinstance(broker, MemoryBroker | EmbeddedBroker) for broker in asked_for("broker", "each_broker"))):
+        for name, value in _SHORT_PAUSES.items():
+            monkeypatch.setattr(f"bothends.{name}", value)
+        yield
+    else:
+        with staged():
+            yield

@@ -1,10 +1,11 @@
-"""A process whose handler forks, run by ``test_forks``: prints what its worker has done, once."""
+"""Processes whose handler forks, run by ``test_forks``: each prints what its worker has done, once."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import sys
+from pathlib import Path
 from typing import Any
 
 from bothends.stores import open_store
@@ -62,5 +63,18 @@ async def _drive(desk: Desk, deliveries: Any) -> None:
     await runner.close()
 
 
+def each(url: str, folder: str, *cases: str) -> None:
+    """One process for each ``how,kind``, with files for its output. They share the time that imports take."""
+    for case in cases:
+        if child := os.fork():
+            os.waitpid(child, 0)
+            continue
+        for number, name in enumerate(("out", "err"), 1):
+            with Path(folder, f"{case}.{name}").open("w") as file:
+                os.dup2(file.fileno(), number)
+        main(url, *case.split(","))
+        return
+
+
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    each(*sys.argv[1:])

@@ -16,9 +16,9 @@ from bothends.errors import StoreUnavailable
 from bothends.worker.batch import Batch
 from bothends.worker.runner import Runner
 from bothends.worker.worker_thread import WorkerThread
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
-from tests.worker.working import Run, lag, publish, working
+from tests.worker.working import Run, fast_time, lag, publish, working
 
 POSTGRESQL = pytest.mark.parametrize(
     "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
@@ -86,24 +86,28 @@ def gated(desk: Desk, broker: MemoryBroker) -> threading.Event:
     go_on = threading.Event()
 
     def handler(event: Placed, ctx: Any) -> None:
-        assert go_on.wait(30)
+        assert go_on.wait(HANG_S)
         desk.note(ctx)
 
-    desk.declare(handler, at_most_once=True, concurrency=1)
+    desk.declare(handler, at_most_once=True, concurrency=1, timeout_s=HANG_S)
     publish(broker, desk, [(str(n), f"k{n}") for n in range(20)])
     return go_on
 
 
+@fast_time
 def test_a_stop_works_off_what_is_acknowledged_already(desk: Desk, broker: MemoryBroker) -> None:
     go_on = gated(desk, broker)
     run = Run(desk, broker)
     until(lambda: lag(desk, broker) == 0)
-    threading.Thread(target=lambda: (run._stop.wait(), go_on.set())).start()
+    run.ask_to_stop()
+    until(lambda: "stopping" in run.worker.in_flight._halts)
+    go_on.set()
     run.stop()
     assert sorted(desk.effects(), key=int) == [str(n) for n in range(20)]
 
 
 @POSTGRESQL  # on SQLite the other one waits for the handler
+@fast_time
 def test_so_does_a_worker_that_gives_its_partitions_to_another(desk: Desk, broker: MemoryBroker) -> None:
     go_on = gated(desk, broker)
     with working(desk, broker, member="one"):

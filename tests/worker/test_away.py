@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import logging
+import math
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -12,12 +14,13 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
+from bothends.brokers.memory import MemoryBroker
 from bothends.demo.proxies import Address, Proxies
 from bothends.telemetry import outages
 from bothends.worker import Worker
-from tests.waiting import until
-from tests.worker.conftest import Desk
-from tests.worker.working import publish
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import TOPIC, Desk
+from tests.worker.working import fast_time, join, publish, working
 
 only_sqlite = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 
@@ -39,6 +42,15 @@ def broker(kafka_url: str, topic_prefix: str) -> Iterator[Broker]:
     broker.close()
 
 
+@pytest.fixture(autouse=True)
+def _no_lines_for_slowness(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nor for an outage that lasts, or for a server that is lost once more while it comes back."""
+    monkeypatch.setattr(outages, "_outages", {})
+    monkeypatch.setattr(outages, "AGAIN_S", math.inf)
+    monkeypatch.setattr(outages, "APART_S", math.inf)
+    monkeypatch.setattr("bothends.worker.worker_thread._HOLDS_S", math.inf)
+
+
 def told(caplog: pytest.LogCaptureFixture) -> list[str]:
     """All lines from info on, whoever wrote them."""
     return [getattr(r, "event", r.getMessage()) for r in caplog.records if r.levelno >= logging.INFO]
@@ -54,18 +66,20 @@ def test_a_worker_that_starts_while_kafka_is_away_writes_one_line_and_is_not_rea
     failures: list[Any] = []
     plain = outages.lost
     monkeypatch.setattr(outages, "lost", lambda *said: (failures.append(said), plain(*said)))
+    monkeypatch.setattr("bothends.worker.worker._PING_S", 0.2)
     proxies.cut("kafka")
     there = proxies.addresses["kafka"]
-    proxied = open_broker(f"kafka://{there.host}:{there.port}")
+    proxied = open_broker(f"kafka://{there.host}:{there.port}/?session.timeout.ms={int(HANG_S * 1000)}")
     desk.declare(lambda event, ctx: desk.note(ctx), topic=topic)
     stop, ready = threading.Event(), threading.Event()
     worker = Worker(desk.consumer, desk.store, proxied)
     thread = threading.Thread(target=worker.run, args=(stop, ready), daemon=True)
     thread.start()
     try:
-        until(lambda: len(failures) >= 2, 60.0)  # each try waits ten seconds for the broker
+        until(lambda: len(failures) >= 2)
         assert not ready.is_set(), "ready, without a broker"
         assert told(caplog) == ["outage_began"]
+        monkeypatch.setattr("bothends.worker.worker._PING_S", HANG_S)
         proxies.restore("kafka")
         publish(broker, desk, [("1", "a")], topic)
         until(lambda: desk.effects() == ["1"])
@@ -77,34 +91,28 @@ def test_a_worker_that_starts_while_kafka_is_away_writes_one_line_and_is_not_rea
         proxies.cut("kafka")
         until(lambda: "outage_began" in told(caplog))
         proxies.restore("kafka")
-        until(lambda: "outage_ended" in told(caplog))
-        assert told(caplog) == ["outage_began", "outage_ended"]
+        lines = until(lambda: (lines := told(caplog))[-1] == "outage_ended" and lines)
+        assert lines == ["outage_began", "outage_ended"] * (len(lines) // 2), "a pair for each time that it was lost"
     finally:
         stop.set()
-        thread.join(20)
+        join(thread)
         proxied.close()
-    assert not thread.is_alive()
     assert capfd.readouterr().err == "", "the client wrote lines of its own"
 
 
 @only_sqlite
+@fast_time
 def test_a_locked_file_is_an_outage_with_a_line_for_its_beginning_and_its_end(
-    desk: Desk, broker: Broker, topic_prefix: str, caplog: pytest.LogCaptureFixture
+    desk: Desk, caplog: pytest.LogCaptureFixture
 ) -> None:
-    topic = f"{topic_prefix}orders"
-    desk.declare(lambda event, ctx: desk.note(ctx), topic=topic)
-    stop, ready = threading.Event(), threading.Event()
-    thread = threading.Thread(target=Worker(desk.consumer, desk.store, broker).run, args=(stop, ready), daemon=True)
-    thread.start()
-    try:
-        assert ready.wait(20)
-        caplog.set_level("INFO")
-        desk.connection.begin()
-        publish(broker, desk, [("1", "a")], topic)
-        until(lambda: told(caplog) == ["outage_began"])
-        desk.connection.rollback()
-        until(lambda: told(caplog) == ["outage_began", "outage_ended"])
-        until(lambda: desk.effects() == ["1"])
-    finally:
-        stop.set()
-        thread.join(20)
+    desk.declare(lambda event, ctx: desk.note(ctx))
+    with closing(MemoryBroker(f"memory://{desk.service.name}")) as broker:
+        broker.create_topic(TOPIC, 2)
+        with working(desk, broker):
+            caplog.set_level("INFO")
+            desk.connection.begin()
+            publish(broker, desk, [("1", "a")])
+            assert until(lambda: told(caplog)) == ["outage_began"]
+            desk.connection.rollback()
+            until(lambda: "outage_ended" in told(caplog) and desk.effects() == ["1"])
+            assert told(caplog) == ["outage_began", "outage_ended"]

@@ -15,7 +15,9 @@ from bothends.stores.steps import Result, Sql
 from bothends.worker.batch import Batch
 from bothends.worker.commands import HandlerCall, Released
 from bothends.worker.runner import Runner
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import Booked, Desk, Placed, go_on
+from tests.worker.working import join, session_is_over
 
 only_postgresql = pytest.mark.parametrize(
     "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True
@@ -83,9 +85,9 @@ def test_a_batch_that_meets_a_lock_goes_on_one_by_one_and_counts_nothing(desk: D
     batch._contention = contention  # type: ignore[method-assign]
     thread = threading.Thread(target=runner.drive, args=(batch.commands(),))
     thread.start()
-    assert met.wait(10)
+    assert met.wait(HANG_S)
     other.rollback()
-    thread.join(10)
+    join(thread)
     other.close()
     runner.close()
     assert batch.contended
@@ -152,10 +154,10 @@ def test_when_the_first_of_two_copies_rolls_back_the_second_is_handled(desk: Des
     outcome: list[list[str]] = []
     thread = threading.Thread(target=lambda: outcome.append(desk_deliver(desk, record, second)))
     thread.start()
-    thread.join(0.3)
-    assert thread.is_alive()  # it waits for the first
+    [pid] = first.backend()
+    until(lambda: desk.sql("select pid from pg_stat_activity where :pid = any(pg_blocking_pids(pid))", pid=pid))
     first.close()
-    thread.join(10)
+    join(thread)
     second.close()
     assert outcome == [["processed"]]
     assert desk.effects() == ["1"]
@@ -200,7 +202,7 @@ def test_a_transaction_that_the_server_ended_for_silence_counts_as_a_timeout(des
         if silent[0]:
             silent[0] -= 1
             ctx.connection.execute("set local idle_in_transaction_session_timeout = '50ms'")
-            threading.Event().wait(0.3)
+            until(lambda: session_is_over(desk, ctx.connection.info.backend_pid))
             ctx.connection.execute("select 1")
 
     desk.declare(handler)
@@ -220,7 +222,7 @@ def test_it_counts_as_one_also_where_the_handler_asked_nothing_more(desk: Desk) 
         desk.note(ctx)
         # Within a block, where it does not show: else the worker would meet it when it puts the handler's settings back.
         ctx.connection.execute("do $$ begin execute 'set local idle_in_transaction_session_timeout = 50'; end $$")
-        threading.Event().wait(0.3)
+        until(lambda: session_is_over(desk, ctx.connection.info.backend_pid))
 
     desk.declare(handler, retry=Retry(attempts=1))
     runner = desk.runner()

@@ -18,6 +18,7 @@ from bothends.stores.rows import unpack_headers
 from bothends.testing import Harness
 from bothends.testing.clock import table
 from bothends.testing.publishing import records_of
+from tests.waiting import HANG_S
 from tests.worker.conftest import Desk
 from tests.worker.working import Run
 
@@ -65,8 +66,8 @@ class Shop:
         """As a tool does that knows nothing of bothends: key, value and headers as they are."""
         publisher = self.harness.broker.publisher("tool")
         publisher.send(1, [Outgoing(TOPIC, r.key, r.value, list(r.headers)) for r in records])
-        assert publisher.poll(1)[0].failures == {}
-        publisher.close(1)
+        assert publisher.poll(HANG_S)[0].failures == {}
+        publisher.close(HANG_S)
         self.harness.settle()
 
     def states(self) -> list[tuple[Any, ...]]:

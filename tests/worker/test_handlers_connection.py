@@ -90,8 +90,7 @@ def test_a_sign_of_life_under_way_is_waited_for_and_charged_to_nobody(desk: Desk
         driver = ctx.connection
         threads.append(threading.Thread(target=lambda: driver.execute("select pg_sleep(0.2)")))
         threads[-1].start()
-        while driver.info.transaction_status != psycopg.pq.TransactionStatus.ACTIVE:
-            threads[-1].join(0.001)
+        until(lambda: driver.info.transaction_status == psycopg.pq.TransactionStatus.ACTIVE)
 
     desk.declare(handler)
     assert desk.deliver(desk.record("1", "a")) == ["processed"]

@@ -20,9 +20,9 @@ from bothends.stores.rows import OrderingKey
 from bothends.worker import in_flight as inflight
 from bothends.worker import worker_thread
 from bothends.worker.in_flight import FetchedRecords
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
-from tests.worker.working import publish, working
+from tests.worker.working import fast_time, publish, working
 
 A, B, C = Partition("t", 0), Partition("t", 1), Partition("u", 0)
 
@@ -53,6 +53,7 @@ def test_a_poll_asks_for_what_there_is_room_for(monkeypatch: pytest.MonkeyPatch)
     assert flight.poll_max() == 1
 
 
+@fast_time
 def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inflight, "BYTES_MAX", 1024 * 1024)
     broker = MemoryBroker(f"memory://{uuid.uuid4().hex}")
@@ -60,14 +61,14 @@ def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.Monkey
     publisher = broker.publisher("test")
     large = [desk.record(str(n), f"k{n}", headers=[("filler", b"x" * 100_000)]) for n in range(100)]
     publisher.send(1, [Outgoing(TOPIC, r.key, r.value, list(r.headers)) for r in large])
-    until(lambda: bool(publisher.poll(1)))
+    assert publisher.close(HANG_S)
     go_on = threading.Event()
 
     def handler(event: Placed, ctx: Any) -> None:
-        assert go_on.wait(30)
+        assert go_on.wait(HANG_S)
         desk.note(ctx)
 
-    desk.declare(handler, concurrency=1)
+    desk.declare(handler, concurrency=1, timeout_s=HANG_S)
     with working(desk, broker) as worker:
         until(lambda: bool(worker.in_flight._paused))
         assert len(worker.in_flight) == 16
@@ -89,6 +90,7 @@ def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed()
 
 
 @pytest.mark.needs("postgresql")
+@fast_time
 def test_records_that_are_read_ahead_run_once_and_in_order(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.stores.postgresql.connection._is_busy", lambda pgconn: True)
     decoded: list[Record] = []
@@ -183,6 +185,7 @@ def test_time_without_work_does_not_use_up_a_turn(clock: SimpleNamespace) -> Non
 
 
 @pytest.mark.needs("postgresql")
+@fast_time
 def test_one_thread_connects_before_the_first_message(pg_store: Store) -> None:
     with closing(Desk(pg_store)) as desk, closing(open_broker(f"memory://{desk.service.name}")) as broker:
         backends: list[int] = []

@@ -6,6 +6,7 @@ import threading
 
 from bothends.worker.crash_isolation import Isolation
 from tests.waiting import until
+from tests.worker.working import join
 
 
 def never() -> bool:
@@ -36,7 +37,7 @@ def test_work_that_waited_for_one_suspect_goes_before_the_next() -> None:
     until(lambda: isolation._held_up == 1)
     isolation.unseclude()
     for thread in [*threads, other]:
-        thread.join(20)
+        join(thread)
     assert order[0] == "quick"
     assert len(order) == 21
 
@@ -50,7 +51,7 @@ def test_work_that_gives_up_waiting_holds_up_no_suspect() -> None:
     thread.start()
     until(lambda: isolation._held_up == 1)
     stop.set()
-    thread.join(20)
+    join(thread)
     isolation.unseclude()
     assert answers == [False]
     assert isolation.seclude(never)

@@ -22,7 +22,7 @@ from bothends.brokers import open_broker
 from bothends.stores.consumers import by_name, recorded
 from bothends.testing import Harness
 from bothends.worker.planning import plan
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import Booked, Desk
 from tests.worker.working import working
 
@@ -78,11 +78,11 @@ def test_two_workers_take_over_from_a_killed_one(desk: Desk) -> None:
 
     declare(desk, tick, every=timedelta(seconds=1), missed="all", effects=True)
     plan_at(desk, 1)
-    died = subprocess.run([sys.executable, "-c", DYING, desk.store.url, desk.service.name], check=False)
+    died = subprocess.run([sys.executable, "-c", DYING, desk.store.url, desk.service.name], check=False, timeout=HANG_S)
     assert (died.returncode, desk.effects()) == (-signal.SIGKILL, [])
     desk.forward(10.0)
-    with closing(open_broker("memory://")) as broker, working(desk, broker, lease_s=60), working(desk, broker, lease_s=60):
-        until(lambda: len(desk.effects()) >= 10, 90.0)
+    with closing(open_broker("memory://")) as broker, working(desk, broker), working(desk, broker):
+        until(lambda: len(desk.effects()) >= 10)
     assert desk.effects()[:10] == [f"1970-01-01T01:00:{second:02}Z" for second in range(1, 11)]
     assert not any(overlaps)
 

@@ -13,9 +13,11 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.message import Record
 from bothends.relay import Relay, RelaySettings
-from tests.waiting import until
-from tests.worker.conftest import Desk, Placed
-from tests.worker.working import Run, publish
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import Desk, Placed, attentive
+from tests.worker.working import Run, fast_time, join, publish
+
+pytestmark = fast_time
 
 
 @pytest.fixture
@@ -25,7 +27,7 @@ def topic(topic_prefix: str) -> str:
 
 @pytest.fixture
 def broker(kafka_url: str, topic: str) -> Iterator[Broker]:
-    broker = open_broker(kafka_url)
+    broker = open_broker(attentive(kafka_url))
     broker.create_topic(topic, 4)
     yield broker
     broker.delete_topic(topic)
@@ -46,7 +48,7 @@ def test_members_come_and_go_and_every_effect_is_there_once_and_in_order(desk: D
     until(lambda: bool(second.worker.in_flight.partitions))
     first.stop()
     publish(broker, desk, [(str(n), f"k{n % 31}") for n in range(800, 1000)], topic)
-    until(lambda: len(desk.effects()) >= 1000, 40)
+    until(lambda: len(desk.effects()) >= 1000)
     until(lambda: lag(desk, broker, topic) == 0)
     second.stop()
     effects = desk.effects()
@@ -64,19 +66,17 @@ def test_a_partition_that_is_taken_from_a_slow_handler_doubles_nothing(desk: Des
         desk.note(ctx)
         if event.order == "slow" and not release.is_set():
             entered.set()
-            release.wait(20)
+            release.wait(2 * HANG_S)  # a stop that waited for it would hang
 
-    desk.declare(handler, topic=topic, concurrency=2)
-    first = Run(desk, broker, member="m-0", stop_timeout_s=3.0)
+    desk.declare(handler, topic=topic, concurrency=2, timeout_s=2 * HANG_S)
+    first = Run(desk, broker, member="m-0", stop_timeout_s=1.0)
     publish(broker, desk, [("0", "slow"), *((str(n), f"k{n}") for n in range(1, 40))], topic)
-    assert entered.wait(20)
-    stopping = threading.Thread(target=first.stop)
-    stopping.start()
+    assert entered.wait(HANG_S)
+    first.ask_to_stop()
     second = Run(desk, broker, member="m-1")
-    stopping.join(15)
-    assert not stopping.is_alive()
+    first.stop()
     release.set()
-    until(lambda: lag(desk, broker, topic) == 0, 40)
+    until(lambda: lag(desk, broker, topic) == 0)
     second.stop()
     assert sorted(map(int, desk.effects())) == list(range(40))
     assert {attempt for _, attempt in desk.attempts()} == {1}
@@ -103,17 +103,17 @@ def test_a_dead_letter_goes_to_its_topic_and_comes_back(desk: Desk, broker: Brok
     relaying = threading.Thread(target=relay.run, args=(stop, threading.Event()), daemon=True)
     relaying.start()
     run = Run(desk, broker)
-    until(lambda: bool(copies()), 40)
+    until(lambda: bool(copies()))
     [copy] = copies()
     broken[0] = False
     publisher = broker.publisher("tool")
     publisher.send(1, [Outgoing(topic, copy.key, copy.value, list(copy.headers))] * 2)
-    until(lambda: bool(publisher.poll(1)))
-    publisher.close(1)
-    until(lambda: lag(desk, broker, topic) == 0 and not desk.rows("id", "parked"), 40)
+    until(lambda: publisher.poll(HANG_S))
+    publisher.close(HANG_S)
+    until(lambda: lag(desk, broker, topic) == 0 and not desk.rows("id", "parked"))
     run.stop()
     stop.set()
-    relaying.join(20)
+    join(relaying)
     assert sorted(desk.effects()) == ["1", "2"]
     assert desk.rows("message_id, state", "dead_letters") == [("1", "done")]
     broker.delete_topic(dead)

@@ -22,7 +22,9 @@ from bothends.testing.conformance.members import publish
 from bothends.worker.identity import application_of
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
-from tests.worker.working import lag, working
+from tests.worker.working import fast_time, lag, working
+
+pytestmark = fast_time
 
 ORDERS = "def reserve(event, ctx): ctx.connection.execute('delete from stock')"
 

@@ -11,7 +11,9 @@ from bothends.errors import Blame, PublishError
 from bothends.message import Record
 from tests.waiting import until
 from tests.worker.conftest import Desk
-from tests.worker.working import Run, publish
+from tests.worker.working import Run, fast_time, publish
+
+pytestmark = fast_time
 
 
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)

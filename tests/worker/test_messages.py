@@ -20,6 +20,7 @@ from bothends.codecs.cloudevents import unpack_attributes
 from bothends.ids import derived_id
 from bothends.stores import Store
 from tests.stores.logs import Log
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 
 pytestmark = pytest.mark.needs("postgresql")
@@ -107,9 +108,8 @@ def broker_url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
         publisher.send(1, [Outgoing(TOPIC, b"o1", b'{"order":"o1"}', [
             ("ce_specversion", b"1.0"), ("ce_id", b"1"), ("ce_source", b"orders"), ("ce_type", b"order.placed"),
             ("ce_dataversion", b"2")])])
-        while not publisher.poll(1.0):
-            pass
-        publisher.close(1.0)
+        until(lambda: publisher.poll(HANG_S))
+        publisher.close(HANG_S)
     return url
 
 
@@ -125,7 +125,7 @@ async def test_a_process_emits_as_its_settings_say(
         ctx.emit(Booked(event.order))
         loop.call_soon_threadsafe(done.set)
 
-    async with running(shop, relay=False), asyncio.timeout(30):
+    async with running(shop, relay=False), asyncio.timeout(HANG_S):
         await done.wait()
     [row] = log.read()  # drained: it is committed
     assert (row[0].decode(), row[1]) == (derived_id("orders", "1", f"{shop.name}.emitter", 0), shop.name)

@@ -13,8 +13,10 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.ids import derived_id
 from tests.waiting import until
-from tests.worker.conftest import TOPIC, Booked, Desk, Placed
-from tests.worker.working import Run, publish, working
+from tests.worker.conftest import LEASE_S, TOPIC, Booked, Desk, Placed
+from tests.worker.working import Run, fast_time, publish, working
+
+pytestmark = fast_time
 
 
 @pytest.fixture
@@ -160,12 +162,13 @@ def test_what_once_has_done_before_a_rename_is_found_after_it(desk: Desk, broker
         ctx.begin()
         desk.note(ctx)
 
-    retry = Retry(attempts=50, first_s=0.05, cap_s=0.1)
+    retry = Retry(attempts=None, first_s=0.05, cap_s=0.1)
     release(desk, "stock", charge, effects=True, retry=retry)
     publish(broker, desk, [("1", "k")])
     with working(desk, broker):
         until(lambda: len(calls) == 1)
         until(lambda: settled(desk, broker))
+    desk.forward(2 * LEASE_S)  # the old release may have stopped with the key leased
     release(desk, "shelf", charge, effects=True, retry=retry, aliases=["stock"])
     with working(desk, broker):
         until(lambda: desk.effects() == ["1"])

@@ -23,7 +23,7 @@ from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.test_sessions import deliver_async
 from tests.worker.test_wrapped_errors import POSTGRESQL
-from tests.worker.working import Run, publish, working
+from tests.worker.working import Run, fast_time, publish, working
 
 SQLITE = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 
@@ -37,6 +37,7 @@ def broker() -> Iterator[Broker]:
 
 
 @SQLITE
+@fast_time
 def test_a_slow_handler_may_be_a_partial(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.worker.worker_thread._HOLDS_S", 0.0)
     desk.declare(functools.partial(lambda at, placed, ctx: at.note(ctx), desk), batch_max=1)
@@ -46,6 +47,7 @@ def test_a_slow_handler_may_be_a_partial(desk: Desk, broker: Broker, monkeypatch
 
 
 @SQLITE
+@fast_time
 def test_a_worker_ends_when_one_of_its_threads_breaks(desk: Desk, broker: Broker) -> None:
     desk.declare(lambda placed: None)
     publish(broker, desk, [("1", "a")])
@@ -126,6 +128,7 @@ def test_unread_rows_of_reading_lock_nothing(desk: Desk) -> None:
 
 
 @SQLITE
+@fast_time
 def test_a_newer_event_runs_when_the_old_release_has_left(desk: Desk, broker: Broker) -> None:
     """The old release parks it after the new one has started."""
     @event("order.placed", version=3, oldest=True, key="order", topic=TOPIC)

@@ -23,9 +23,12 @@ from bothends.stores import open_store
 from bothends.stores.steps import Sql, run
 from bothends.worker.batch import Batch
 from bothends.worker.commands import Commit
-from tests.waiting import until
-from tests.worker.conftest import TOPIC, Desk, Placed, go_on
-from tests.worker.working import lag, publish, working
+from tests.ports import reserved_port
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed, go_on
+from tests.worker.working import fast_time, join, lag, publish, real_time, session_is_over, working
+
+pytestmark = fast_time
 
 only_postgresql = pytest.mark.parametrize(
     "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True
@@ -44,14 +47,14 @@ def broker() -> Iterator[Broker]:
 @only_postgresql
 def test_connections_ended_again_and_again_cost_nothing(desk: Desk, broker: Broker) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx), retry=Retry(attempts=1), batch_max=10)
-    publish(broker, desk, [(str(n), f"k{n % 13}") for n in range(300)])
     with working(desk, broker):
-        for _ in range(5):
-            desk.sql(
+        for first in range(0, 300, 60):
+            publish(broker, desk, [(str(n), f"k{n % 13}") for n in range(first, first + 60)])
+            until(lambda done=first: len(desk.effects()) > done)
+            until(lambda: desk.sql(
                 "select pg_terminate_backend(pid) from pg_stat_activity where application_name = :name",
                 name=f"bothends {desk.consumer.name}",
-            )
-            threading.Event().wait(0.05)
+            ))
         until(lambda: lag(desk, broker) == 0)
     effects = desk.effects()
     assert sorted(map(int, effects)) == list(range(300))
@@ -64,6 +67,7 @@ def test_connections_ended_again_and_again_cost_nothing(desk: Desk, broker: Brok
 
 @only_postgresql
 @pytest.mark.parametrize("broker_too", [False, True])
+@real_time
 def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys_fault(
     desk: Desk, broker: Broker, broker_too: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -115,6 +119,7 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
 
 
 @only_postgresql
+@real_time
 def test_a_handler_that_freezes_the_whole_process_is_charged(desk: Desk, broker: Broker) -> None:
     def handler(event: Placed, ctx: Any) -> None:
         ctypes.PyDLL(None).sleep(2)  # the work itself: a C function that keeps the interpreter's lock for two leases
@@ -160,10 +165,11 @@ def test_a_full_disk_under_a_handler_pauses_consumption_and_charges_nobody(desk:
 @only_postgresql
 def test_another_database_that_is_away_is_the_handlers_affair(desk: Desk, broker: Broker) -> None:
     def handler(event: Placed, ctx: Any) -> None:
-        psycopg.connect("postgresql://127.0.0.1:9/nobody", connect_timeout=1)
+        psycopg.connect(f"postgresql://127.0.0.1:{port}/nobody")
 
     desk.declare(handler, retry=Retry(attempts=1))
-    assert desk.deliver(desk.record("1", "a")) == ["dead"]
+    with reserved_port() as port:
+        assert desk.deliver(desk.record("1", "a")) == ["dead"]
 
 
 @only_postgresql
@@ -179,8 +185,7 @@ def test_a_database_that_lets_nobody_in_pauses_consumption(desk: Desk, broker: B
         server.execute(f'alter database "{name}" allow_connections false')
         server.execute("select pg_terminate_backend(pid) from pg_stat_activity where datname = %s", [name])
         publish(broker, desk, [(str(n), f"k{n}") for n in range(2, 30)])
-        until(lambda: any(thread._work is not None for thread in worker._threads))
-        threading.Event().wait(0.5)
+        until(lambda: any(thread.stall is not None for thread in worker._threads))
         assert lag(desk, broker) == 28
         server.execute(f'alter database "{name}" allow_connections true')
         until(lambda: lag(desk, broker) == 0)
@@ -258,10 +263,11 @@ def test_the_server_ends_a_transaction_whose_worker_says_nothing(desk: Desk) -> 
     found = runner.connection.execute(Sql(
         "select current_setting('idle_in_transaction_session_timeout'), current_setting('tcp_user_timeout')"
     ))
-    assert found.rows == [("4s", "4s")] or found.rows == [("4s", "4000")]
+    lease = f"{LEASE_S:.0f}"
+    assert found.rows in ([(f"{lease}s", f"{lease}s")], [(f"{lease}s", f"{lease}000")])
     runner.connection.execute(Sql("select set_config('idle_in_transaction_session_timeout', '100ms', true)"))
     pid = runner.connection.driver.info.backend_pid
-    until(lambda: desk.sql("select count(*) from pg_stat_activity where pid = :pid", pid=pid) == [(0,)])
+    until(lambda: session_is_over(desk, pid))
     assert desk.deliver(desk.record("1")) == ["processed"]  # somebody else goes on
     with pytest.raises(StoreUnavailable):
         go_on(commands, command, runner)
@@ -285,16 +291,16 @@ def test_who_waits_for_a_frozen_worker_ends_its_transaction(desk: Desk) -> None:
     thread = threading.Thread(target=wait)
     thread.start()
     until(lambda: desk.sql("select cardinality(pg_blocking_pids(:pid))", pid=pid) == [(1,)])
-    assert desk.run(inbox.end_frozen([pid], "me", 60.0)) == 0  # not silent for long enough
+    assert desk.run(inbox.end_frozen([pid], "me", HANG_S)) == 0  # not silent for long enough
     assert desk.run(inbox.end_frozen([pid], "elsewhere:1:1", 0.0)) == 0  # never our own
     until(lambda: desk.run(inbox.end_frozen([pid], "me", 0.05)) == 1)
-    thread.join(10)
-    assert not thread.is_alive()
+    join(thread)
     waiting.close()
     frozen.close()
 
 
 @only_postgresql
+@real_time
 def test_a_slow_handler_that_lives_is_not_taken_for_frozen(desk: Desk, broker: Broker) -> None:
     def handler(event: Placed, ctx: Any) -> None:
         time.sleep(2.5)  # the work itself: longer than two leases

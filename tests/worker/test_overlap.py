@@ -18,7 +18,9 @@ from bothends.brokers.contract import Broker, Lag, Subscription
 from bothends.stores import Store
 from tests.waiting import until
 from tests.worker.conftest import Desk, Placed
-from tests.worker.working import Run, publish
+from tests.worker.working import Run, fast_time, publish
+
+pytestmark = fast_time
 
 MESSAGES, KEYS, FAILING = 1_500, 40, 0.03
 
@@ -80,7 +82,7 @@ def test_three_workers_that_each_read_everything(desk: Desk, broker: Broker, top
         for behind in (0, MESSAGES // 10, MESSAGES // 5):  # the later ones begin at the start, where the first has been
             until(lambda least=behind: len(desk.effects()) >= least)
             runs.append(Run(desk, overlapping))
-        until(lambda: len(desk.effects()) >= MESSAGES, 100)
+        until(lambda: len(desk.effects()) >= MESSAGES)
     finally:
         for run in runs:
             run.stop()

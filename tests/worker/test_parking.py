@@ -13,12 +13,13 @@ from bothends.stores.steps import Sql
 from bothends.worker.batch import Batch
 from bothends.worker.commands import Released
 from bothends.worker.key_retry import KeyRetry
-from tests.worker.conftest import TOPIC, Desk, Placed
+from tests.waiting import HANG_S
+from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed
 
 KEY = OrderingKey(TOPIC, True, b"k")
 
 
-def lease(desk: Desk, worker: str = "d", lease_s: float = 4.0) -> list[Lease]:
+def lease(desk: Desk, worker: str = "d", lease_s: float = LEASE_S) -> list[Lease]:
     found: list[Lease] = desk.run(desk.store.inbox.lease_due(desk.config.number, worker, lease_s=lease_s, most=10))
     return found
 
@@ -98,7 +99,7 @@ def test_a_worker_whose_lease_was_taken_commits_nothing(desk: Desk) -> None:
     desk.forward(10)
     (first,) = lease(desk, "first")
     assert lease(desk, "second") == []  # one worker at a time
-    desk.forward(60)
+    desk.forward(2 * LEASE_S)
     (second,) = lease(desk, "second")
     assert second.epoch == first.epoch + 1
     runner = desk.runner()
@@ -115,19 +116,20 @@ def test_leases_are_renewed_given_up_and_distrusted_when_they_end_too_late(desk:
     failing_once(desk, "1", first_s=0.0)
     desk.deliver(desk.record("1", "k"))
     inbox, number = desk.store.inbox, desk.config.number
-    (mine,) = lease(desk)
-    desk.forward(3)
-    desk.run(inbox.renew(number, [mine], lease_s=4.0))
-    desk.forward(3)
-    assert lease(desk) == []
+    lease_s = 4 * HANG_S
+    (mine,) = lease(desk, lease_s=lease_s)
+    desk.forward(0.75 * lease_s)
+    desk.run(inbox.renew(number, [mine], lease_s=lease_s))
+    desk.forward(0.75 * lease_s)
+    assert lease(desk, lease_s=lease_s) == []
     desk.run(inbox.give_up(number, mine))
-    (again,) = lease(desk)
+    (again,) = lease(desk, lease_s=lease_s)
     assert again.epoch == mine.epoch + 1
-    desk.forward(-1000)  # the clock was set back: a lease that ends so late is none
-    assert [x.epoch for x in lease(desk)] in ([again.epoch + 1], [])
-    desk.forward(1000)
-    desk.forward(100)
-    assert len(lease(desk)) == 1
+    desk.forward(-250 * lease_s)  # the clock was set back: a lease that ends so late is none
+    assert [x.epoch for x in lease(desk, lease_s=lease_s)] in ([again.epoch + 1], [])
+    desk.forward(250 * lease_s)
+    desk.forward(25 * lease_s)
+    assert len(lease(desk, lease_s=lease_s)) == 1
 
 
 def test_a_drain_takes_what_waited_behind_together(desk: Desk) -> None:

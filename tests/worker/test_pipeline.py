@@ -1,5 +1,6 @@
 """``pipeline=True`` saves round trips and changes nothing else: each handler has the same outcomes and rows without it."""
 
+import asyncio
 import contextlib
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -17,9 +18,9 @@ from bothends.worker.async_runner import AsyncRunner
 from bothends.worker.batch import Batch
 from bothends.worker.commands import Control, Released
 from bothends.worker.pace import Pace
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
-from tests.worker.working import publish, working
+from tests.worker.working import move_loop_clock, publish, working
 
 NOTE = "insert into log (consumer, id, attempt) values (%s, %s, %s)"
 DIVIDE = "insert into log (consumer, id, attempt) values (%s, %s, 1 / %s)"
@@ -180,14 +181,23 @@ async def test_coroutines(pg: Desk, slow: bool) -> None:
     went_on: list[str] = []
 
     async def handler(event: Placed, ctx: Any) -> None:
-        text, value = (SLEEP, 100 * (event.order == BAD)) if slow else (DIVIDE, int(event.order != BAD))
+        text, value = (SLEEP, 2 * HANG_S * (event.order == BAD)) if slow else (DIVIDE, int(event.order != BAD))
         await ctx.connection.execute(text, (pg.service.name, event.order, value))
         went_on.append(event.order)
 
-    declare(pg, handler, timeout_s=2 if slow else 30)
-    runner = AsyncRunner(pg.config)
+    def sleeping() -> set[Any]:
+        return set(pg.sql(
+            "select pid, query_start from pg_stat_activity where wait_event = 'PgSleep' and application_name = :name",
+            name=f"bothends {pg.consumer.name}"))
+
+    declare(pg, handler, timeout_s=HANG_S)
+    runner, timed_out = AsyncRunner(pg.config), set[Any]()
     with runner.sharing():
-        await runner.drive(Batch(pg.config, pg.read(*[pg.record(id, id) for id in IDS])).commands())
+        driving = asyncio.create_task(runner.drive(Batch(pg.config, pg.read(*[pg.record(id, id) for id in IDS])).commands()))
+        while (found := await asyncio.to_thread(until, lambda: sleeping() - timed_out or driving.done())) is not True:
+            timed_out.update(found)
+            move_loop_clock(HANG_S)
+        await driving
     await runner.close()
     assert went_on[:len(IDS)] == IDS
     assert pg.effects() == [id for id in IDS if id != BAD]

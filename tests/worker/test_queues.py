@@ -21,7 +21,8 @@ from bothends.brokers.contract import Broker, Partition, StartAt
 from bothends.brokers.rabbitmq.queues import QueueSubscription
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
-from tests.waiting import until
+from bothends.worker.events import Delivered
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk
 from tests.worker.working import Run, working
 
@@ -105,14 +106,25 @@ def is_empty(channel: Any, queue: str) -> bool:
     return bool(channel.queue_declare(queue, passive=True).method.message_count == 0)
 
 
-def read_out(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
-    """Workers read until nothing comes back when they end."""
-    def read() -> bool:
-        with working(desk, broker):
-            until(lambda: is_empty(channel, queue))
-        return is_empty(channel, queue)
+def left_in(channel: Any, queue: str) -> int:
+    """The number of messages once the server has noticed that all readers are gone, and has taken back what they held."""
+    def found() -> Any:
+        state = channel.queue_declare(queue, passive=True).method
+        return state.consumer_count == 0 and state
 
-    until(read)
+    return int(until(found).message_count)
+
+
+def read_out(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
+    """Workers settle all that is left, until nothing comes back when they end."""
+    def nothing_was_left() -> bool:
+        left, told = left_in(channel, queue), list[object]()
+        if left:
+            with working(desk, broker, observe=told.append):
+                until(lambda: sum(sum(one.outcomes.values()) for one in told if isinstance(one, Delivered)) >= left)
+        return not left
+
+    until(nothing_was_left)
 
 
 def test_a_killed_worker_loses_nothing_and_repeats_nothing(
@@ -125,7 +137,7 @@ def test_a_killed_worker_loses_nothing_and_repeats_nothing(
     command = [sys.executable, "-c", textwrap.dedent(WORKER), amqp_url, desk.store.url, desk.service.name, topic, "70"]
     with subprocess.Popen(command) as dying:
         try:
-            assert dying.wait(60) == -signal.SIGKILL
+            assert dying.wait(HANG_S) == -signal.SIGKILL
         finally:
             dying.kill()
     assert len(desk.effects()) < count
@@ -144,7 +156,7 @@ def test_what_was_not_acknowledged_comes_again_and_has_no_second_effect(
         lost.setattr(QueueSubscription, "ack", lambda *_: None)
         with working(desk, broker):
             until(lambda: len(desk.effects()) == 20)
-    until(lambda: not is_empty(channel, queue))  # the server has them back
+    until(lambda: left_in(channel, queue) == 20)  # the server has them back
     read_out(desk, broker, channel, queue)
     assert sorted(desk.effects()) == ids(range(20))
 
@@ -279,7 +291,7 @@ def test_a_worker_that_is_paused_takes_no_messages(broker: Broker, channel: Any,
     topic = f"queue:{queue}"
     reader, other = Reader(broker, topic), Reader(broker, topic)
     reader.subscription.pause([Partition(topic, 0)])
-    reader.poll()
+    until(lambda: reader.poll() == 0 and reader.calls)
     send(channel, queue, range(20))
     until(lambda: other.poll() == 20)
     assert reader.poll() == 0

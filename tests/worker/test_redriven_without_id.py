@@ -17,6 +17,7 @@ from bothends.stores import open_store
 from bothends.stores.steps import Sql, run
 from bothends.testing import Harness
 from bothends.testing.clock import table
+from tests.waiting import HANG_S
 
 TOPIC = "foreign.things"
 
@@ -42,8 +43,8 @@ def reading(id: str, done: list[str], *, effects: bool = False) -> Service:
 def publish(h: Harness, *bodies: dict[str, str]) -> None:
     publisher = h.broker.publisher("foreign")
     publisher.send(1, [Outgoing(TOPIC, b"7", json.dumps(body).encode(), []) for body in bodies])
-    assert publisher.poll(1)[0].failures == {}
-    publisher.close(1)
+    assert publisher.poll(HANG_S)[0].failures == {}
+    publisher.close(HANG_S)
 
 
 @pytest.fixture(params=["sqlite", "postgresql"])

@@ -16,7 +16,9 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.core.capacity import Room
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk
-from tests.worker.working import lag, publish, working
+from tests.worker.working import fast_time, lag, publish, working
+
+pytestmark = fast_time
 
 
 @pytest.fixture
@@ -49,10 +51,13 @@ def test_a_consumer_pauses_while_too_much_is_parked_and_goes_on_by_itself(
     with working(desk, broker, room=room) as worker:
         until(lambda: worker.in_flight.partitions == worker.in_flight._paused != set())
         assert findings()
+        until(lambda: not worker.in_flight)
+        taken = len(desk.rows("id", "parked"))
+        until(lambda: lag(desk, broker) == 25 - taken)
         publish(broker, desk, [(str(n), f"k{n}") for n in range(25, 60)])
-        tries = len(desk.rows("attempts", "parked"))
-        until(lambda: min(attempts for (attempts,) in desk.rows("attempts", "parked")) > 2)
-        assert (lag(desk, broker), len(desk.rows("id", "parked"))) == (35, tries), "what is parked is tried, nothing comes in"
+        tried = max(attempts for (attempts,) in desk.rows("attempts", "parked"))
+        until(lambda: min(attempts for (attempts,) in desk.rows("attempts", "parked")) > tried + 1)
+        assert (lag(desk, broker), len(desk.rows("id", "parked"))) == (60 - taken, taken), "nothing comes in"
 
         broken[0] = False
         until(lambda: lag(desk, broker) == 0 and not desk.rows("id", "parked"))

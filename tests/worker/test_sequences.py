@@ -23,7 +23,7 @@ from bothends.explorer import explore
 from bothends.message import Record
 from bothends.stores import Store
 from bothends.testing import Harness
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import working
 
@@ -147,7 +147,7 @@ def test_batch_handlers_of_two_types_keep_the_order_without_keys(desk: Desk) -> 
 def test_a_version_that_is_overtaken_during_its_outside_call_writes_nothing(desk: Desk) -> None:
     def handler(change: Changed, ctx: Any) -> None:
         if change.version == 1:
-            pool.submit(desk.deliver, *records(desk, "a2")).result()
+            pool.submit(desk.deliver, *records(desk, "a2")).result(HANG_S)
         ctx.begin()
         desk.note(ctx)
 
@@ -204,7 +204,7 @@ def test_workers_that_compete_for_a_queue(pg_store: Store, amqp_url: str, topic_
         with working(desk, grouped), working(desk, grouped):
             for id in random.Random(1).sample(ids * 2, 2 * len(ids)):
                 channel.basic_publish("", queue, body(id), pika.BasicProperties(message_id=id, type="changed"))
-            until(lambda: len(desk.effects()) >= len(ids), 90.0)
+            until(lambda: len(desk.effects()) >= len(ids))
         channel.queue_delete(queue)
         grouped.forget(desk.consumer.name)
         assert sorted(desk.effects(), key=lambda id: id[0]) == ids

@@ -16,7 +16,9 @@ from bothends.worker.async_runner import AsyncRunner
 from bothends.worker.batch import Batch
 from bothends.worker.middleware import check_middleware
 from bothends.worker.sessions import check_factory
+from tests.waiting import HANG_S
 from tests.worker.conftest import Booked, Desk, Placed
+from tests.worker.working import move_loop_clock
 
 
 class Base(DeclarativeBase): ...
@@ -248,9 +250,10 @@ async def test_what_a_coroutine_raises_is_its_own_failure(desk: Desk, error: typ
 async def test_a_coroutine_that_takes_too_long_is_cancelled(desk: Desk) -> None:
     async def handler(event: Placed, ctx: AsyncContext[Any]) -> None:
         if event.order == "slow":
+            move_loop_clock(HANG_S)
             await asyncio.Event().wait()
 
-    desk.declare(handler, timeout_s=0.1)
+    desk.declare(handler, timeout_s=HANG_S)
     assert await deliver_async(desk, desk.record("1", "a"), desk.record("2", "slow")) == ["processed", "parked"]
     assert desk.rows("id, attempts, reason", "parked") == [("2", 1, "handler_timeout")]
 

@@ -12,14 +12,16 @@ from bothends.admin.health import of_consumer
 from bothends.admin.status import consumer_status
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
-from tests.waiting import until
-from tests.worker.conftest import Desk
-from tests.worker.working import publish, working
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import Desk, attentive
+from tests.worker.working import fast_time, publish, working
+
+pytestmark = fast_time
 
 
 @pytest.fixture(params=[pytest.param("kafka", marks=pytest.mark.needs("kafka")), "embedded", "memory"])
 def broker(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Broker]:
-    url = request.getfixturevalue("kafka_url") if request.param == "kafka" else {
+    url = attentive(request.getfixturevalue("kafka_url")) if request.param == "kafka" else {
         "embedded": f"embedded:///{tmp_path}/events.db", "memory": f"memory://{uuid.uuid4().hex}"}[request.param]
     broker = open_broker(url)
     yield broker
@@ -80,7 +82,7 @@ def test_an_unreadable_message_where_an_old_one_lay_is_kept(desk: Desk, broker: 
     def publish_unreadable(body: bytes) -> None:
         publisher = broker.publisher("test")
         publisher.send(1, [Outgoing(topic, b"k", body, [])])
-        assert not [report for report in publisher.close(10) if report.failures]
+        assert not [report for report in publisher.close(HANG_S) if report.failures]
 
     def dead() -> list[Any]:
         return desk.rows("body, record_offset, record_log", "dead_letters", "id")

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
-import multiprocessing
 import os
 import signal
+import subprocess
+import sys
 import uuid
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -26,10 +28,10 @@ from bothends.worker.delivery import Delivery
 from bothends.worker.events import Delivered
 from bothends.worker.pace import Pace
 from bothends.worker.runner import Runner
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.test_crashes import each_death
-from tests.worker.working import publish, working
+from tests.worker.working import fast_time, publish, working
 
 
 class Clock:
@@ -137,22 +139,24 @@ class _Killed(Runner):
         return answer
 
 
-def _live_until_killed(url: str, service: str, records: list[Record]) -> None:
+def _four_records(desk: Desk) -> list[Record]:
+    return [desk.record(str(n), f"k{n}") for n in range(4)]
+
+
+def _live_until_killed(url: str, service: str) -> None:
     desk = Desk(open_store(url))
     desk.service.name = service
     timed(desk, 0.06)
     runner = _Killed(desk.config)
-    runner.drive(Batch(runner.config, desk.read(*records)).commands())
+    runner.drive(Batch(runner.config, desk.read(*_four_records(desk))).commands())
 
 
 def test_a_process_that_is_killed_between_the_end_and_its_commit(desk: Desk) -> None:
     timed(desk, 0.06)
-    records = [desk.record(str(n), f"k{n}") for n in range(4)]
-    process = multiprocessing.get_context("spawn").Process(
-        target=_live_until_killed, args=(desk.store.url, desk.service.name, records))
-    process.start()
-    process.join(60)
-    assert process.exitcode == -signal.SIGKILL
+    records = _four_records(desk)
+    script = f"from {__name__} import _live_until_killed as live; live({desk.store.url!r}, {desk.service.name!r})"
+    died = subprocess.run([sys.executable, "-c", script], cwd=Path(__file__).parents[2], timeout=HANG_S, check=False)
+    assert died.returncode == -signal.SIGKILL
     until(lambda: desk.rows("id", "inbox") == [])
     while "open" in desk.deliver(*records):
         pass
@@ -204,6 +208,7 @@ def broker() -> Iterator[MemoryBroker]:
     broker.close()
 
 
+@fast_time
 def test_a_worker_commits_what_a_slow_handler_has_done_before_the_next_one(desk: Desk, broker: MemoryBroker) -> None:
     seen: list[int] = []
     marked: list[int] = []
@@ -226,6 +231,7 @@ def test_a_worker_commits_what_a_slow_handler_has_done_before_the_next_one(desk:
 
 
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+@fast_time
 def test_a_handler_that_holds_the_sqlite_file_for_long_is_named(
     desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -257,11 +263,13 @@ def replay(desk: Desk) -> list[dict[str, int]]:
     return [dict(one.outcomes) for one in seen if isinstance(one, Delivered)]
 
 
+@fast_time
 def test_duplicates_after_a_restart_share_batches_and_slow_messages_do_not(desk: Desk) -> None:
     assert replay(desk) == [
         {"duplicate": 1}, {"duplicate": 100}, {"duplicate": 20, "processed": 1}, {"processed": 1}, {"processed": 1}]
 
 
+@fast_time
 def test_the_work_goes_on_if_the_search_for_duplicates_fails(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     known = type(desk.store.inbox).known
 
@@ -274,11 +282,13 @@ def test_the_work_goes_on_if_the_search_for_duplicates_fails(desk: Desk, monkeyp
     assert replay(desk)[:4] == [{"duplicate": 1}] * 3 + [{"duplicate": 100}]
 
 
+@fast_time
 def test_a_message_that_was_wrongly_expected_to_be_a_duplicate_runs(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(threads.WorkerThread, "_in_inbox", lambda thread, envelopes: {one.name for one in envelopes})
     assert sum(batch.get("processed", 0) for batch in replay(desk)) == 3
 
 
+@fast_time
 def test_a_crash_does_not_make_suspects_of_known_duplicates(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     mark_start, marked = type(desk.store.inbox).mark_start, []
 

@@ -19,7 +19,9 @@ from bothends.stores.schema import apply
 from bothends.stores.steps import run
 from tests.waiting import until
 from tests.worker.conftest import Desk, prepared
-from tests.worker.working import Run, publish
+from tests.worker.working import Run, fast_time, publish
+
+pytestmark = fast_time
 
 
 @pytest.fixture

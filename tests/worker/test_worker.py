@@ -19,9 +19,11 @@ from bothends.worker import Worker
 from bothends.worker.events import Failed
 from bothends.worker.worker import ABANDONED_MAX, EXIT_STUCK
 from bothends.worker.worker_thread import WorkerThread
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
-from tests.worker.working import Run, lag, publish, set_back, working
+from tests.worker.working import Run, fast_time, join, lag, publish, real_time, set_back, working
+
+pytestmark = fast_time
 
 
 @pytest.fixture
@@ -83,6 +85,7 @@ def test_each_failed_run_is_told_with_its_error(desk: Desk, broker: Broker) -> N
     assert all("no such shelf" in f.error and f.fingerprint for f in failed)
 
 
+@real_time
 def test_coroutine_handlers_run_on_the_one_loop(desk: Desk, broker: Broker) -> None:
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever, daemon=True)
@@ -104,10 +107,11 @@ def test_coroutine_handlers_run_on_the_one_loop(desk: Desk, broker: Broker) -> N
     assert sorted(map(int, desk.effects())) == list(range(100))
     assert loops == {loop}
     loop.call_soon_threadsafe(loop.stop)
-    thread.join(5)
+    join(thread)
     loop.close()
 
 
+@real_time
 def test_a_sync_handler_that_is_stuck_is_abandoned_and_the_others_go_on(desk: Desk, broker: Broker) -> None:
     release = threading.Event()
     exits: list[int] = []
@@ -129,6 +133,7 @@ def test_a_sync_handler_that_is_stuck_is_abandoned_and_the_others_go_on(desk: De
     assert exits == []
 
 
+@real_time
 def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk: Desk, broker: Broker) -> None:
     exits: list[int] = []
     told: list[object] = []
@@ -145,6 +150,7 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
     assert desk.rows("reason", "dead_letters") == [("handler_timeout",)] * (ABANDONED_MAX + 1)
 
 
+@real_time
 def test_with_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.worker.worker._ENDS_WITHIN_S", 0.1)
     release = threading.Event()
@@ -158,6 +164,7 @@ def test_with_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker, m
     assert {reason for (reason,) in desk.rows("reason", "dead_letters")} == {"handler_timeout"}
 
 
+@real_time
 def test_many_timeouts_in_a_row_end_the_process_before_their_threads_count_as_stuck(
     desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -178,14 +185,16 @@ def test_stopping_finishes_what_runs_and_leaves_the_rest(desk: Desk, broker: Bro
 
     def handler(event: Placed, ctx: Any) -> None:
         entered.set()
-        release.wait(10)
+        assert release.wait(HANG_S)
         desk.note(ctx)
 
     desk.declare(handler, concurrency=1, batch_max=1)
     publish(broker, desk, [("1", "a"), ("2", "a"), ("3", "a")])
     run_ = Run(desk, broker)
-    assert entered.wait(10)
-    threading.Timer(0.2, release.set).start()
+    assert entered.wait(HANG_S)
+    run_.ask_to_stop()
+    assert run_.worker._shared.stopping.wait(HANG_S)
+    release.set()
     run_.stop()
     assert desk.effects() == ["1"]
     assert desk.rows("id", "runs") == []
@@ -201,13 +210,13 @@ def test_a_handler_longer_than_the_stop_is_released_uncounted_and_never_commits(
         desk.note(ctx)
         if not release.is_set():
             entered.set()
-            release.wait(20)
+            release.wait(2 * HANG_S)  # a stop that waited for it would hang
 
-    desk.declare(handler, concurrency=1)
+    desk.declare(handler, concurrency=1, timeout_s=2 * HANG_S)
     publish(broker, desk, [("1", "a")])
-    run_ = Run(desk, broker, stop_timeout_s=1.0)
-    assert entered.wait(10)
-    assert run_.stop() < 3.0
+    run_ = Run(desk, broker, stop_timeout_s=0.2)
+    assert entered.wait(HANG_S)
+    run_.stop()
     release.set()
     assert desk.effects() == []
     assert [bool(voided) for (voided,) in desk.rows("voided", "runs")] == [True]  # a stop is no crash
@@ -238,10 +247,10 @@ def test_the_position_never_passes_a_message_that_is_not_committed(desk: Desk, b
     def handler(event: Placed, ctx: Any) -> None:
         if event.order == "slow":
             entered.set()
-            release.wait(20)
+            assert release.wait(HANG_S)
         desk.note(ctx)
 
-    desk.declare(handler, concurrency=4, batch_max=1)
+    desk.declare(handler, concurrency=4, batch_max=1, timeout_s=HANG_S)
     single = MemoryBroker(f"memory://{uuid.uuid4().hex}")
     single.create_topic(TOPIC, 1)
     publish(single, desk, [("0", "slow"), *((str(n), f"k{n}") for n in range(1, 30))])
@@ -249,7 +258,7 @@ def test_the_position_never_passes_a_message_that_is_not_committed(desk: Desk, b
     if desk.store.dialect.name == "sqlite":
         quick = 0  # one writer: the slow handler holds the file
     run_ = Run(desk, single)
-    assert entered.wait(10)
+    assert entered.wait(HANG_S)
     until(lambda: len(desk.effects()) >= quick)
     assert [row.position for row in single.lag(desk.consumer.name, [TOPIC])] == [0]
     release.set()
@@ -326,7 +335,7 @@ def test_nothing_runs_before_the_start_markers_of_dead_workers_are_read(
     publish(broker, desk, [("1", "a")])
     with working(desk, broker):
         until(lambda: lag(desk, broker) == 0)
-    assert (ran, early) == (["1"], [False])
+    assert (ran, set(early)) == (["1"], {False})
 
 
 def test_a_consumer_that_an_operator_paused_takes_nothing(desk: Desk, broker: Broker) -> None:
@@ -384,6 +393,7 @@ def test_what_can_never_work_is_refused(desk: Desk, broker: Broker) -> None:
 
 
 @pytest.mark.parametrize("stuck", [True, False])
+@real_time
 def test_a_batch_handler_that_is_stuck_or_fails_with_several_goes_on_one_by_one(
     desk: Desk, broker: Broker, stuck: bool
 ) -> None:

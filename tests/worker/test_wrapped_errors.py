@@ -17,7 +17,9 @@ from bothends.stores.connection import Connection
 from bothends.stores.steps import Sql
 from bothends.worker.async_runner import AsyncRunner
 from bothends.worker.batch import Batch
+from tests.waiting import HANG_S
 from tests.worker.conftest import Desk, Placed
+from tests.worker.working import join
 
 POSTGRESQL = pytest.mark.parametrize(
     "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
@@ -64,13 +66,13 @@ def locked(desk: Desk, seen: threading.Event) -> Iterator[Connection]:
     other.execute(Sql("update stock set amount = 10 where sku = 'a'", rows=False))
 
     def let_go() -> None:
-        seen.wait(10)
+        assert seen.wait(HANG_S)
         other.commit()
 
     thread = threading.Thread(target=let_go)
     thread.start()
     yield other
-    thread.join()
+    join(thread)
     other.close()
 
 

@@ -2,49 +2,73 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+import pytest
+
 from bothends.brokers.contract import Broker, Outgoing
+from bothends.explorer.clock import lend_to_sqlite
 from bothends.message import RecordPosition
 from bothends.worker import Worker
-from tests.worker.conftest import TOPIC, Desk
+from bothends.worker.crash_isolation import Isolation
+from tests.models.simulation import SimulatedStore
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import LEASE_S, TOPIC, Desk
+from tests.worker.simulated import Stage
+
+fast_time = pytest.mark.usefixtures("_fast_time")
+"""Workers run on simulated time if the test needs no server, and with short pauses if it does."""
+real_time = pytest.mark.usefixtures("_real_time")
+"""Takes a test out of its module's ``fast_time``."""
 
 
-def until(what: Callable[[], bool], timeout_s: float = 25.0) -> None:
-    """Waits for a fact that another thread brings about; the wait ends as soon as it is one."""
-    deadline = time.monotonic() + timeout_s
-    while not what():
-        if time.monotonic() > deadline:
-            raise AssertionError("it did not happen in time")
-        threading.Event().wait(0.01)
+def join(thread: threading.Thread) -> None:
+    thread.join(HANG_S)
+    assert not thread.is_alive()
+
+
+def session_is_over(desk: Desk, pid: int) -> bool:
+    return not desk.sql("select pid from pg_stat_activity where pid = :pid", pid=pid)
+
+
+def move_loop_clock(seconds: float) -> None:
+    """The running event loop's timeouts come so much nearer."""
+    loop = asyncio.get_running_loop()
+    before = loop.time
+    loop.time = lambda: before() + seconds
 
 
 def publish(broker: Broker, desk: Desk, messages: Sequence[tuple[str, str | None]], topic: str = TOPIC) -> None:
     publisher = broker.publisher("test")
     records = [desk.record(id, order, body=f'{{"order":"{order}"}}'.encode()) for id, order in messages]
     publisher.send(1, [Outgoing(topic, r.key, r.value, list(r.headers)) for r in records])
-    reports = publisher.poll(5)
-    while not reports:
-        reports = publisher.poll(5)
+    reports = until(lambda: publisher.poll(HANG_S))
     assert reports[0].failures == {}
-    publisher.close(1)
+    publisher.close(HANG_S)
 
 
 class Run:
-    """One ``Worker.run`` on a thread of its own."""
+    """One ``Worker.run``: a simulated process if the test has simulated time, else a thread. Neither its lease nor its time
+    to stop runs out, unless the test gives a shorter one."""
 
-    def __init__(self, desk: Desk, broker: Broker, *, stop_timeout_s: float = 10.0, **options: Any) -> None:
-        self.worker = Worker(desk.consumer, desk.store, broker, **options)
+    def __init__(self, desk: Desk, broker: Broker, *, stop_timeout_s: float = HANG_S, **options: Any) -> None:
         self._stop, self._ready = threading.Event(), threading.Event()
         self._stop_timeout_s = stop_timeout_s
         self.error: BaseException | None = None
-        self._thread = threading.Thread(target=self._target, daemon=True)
-        self._thread.start()
-        assert self._ready.wait(10)
+        options.setdefault("lease_s", LEASE_S)
+        if (stage := Stage.current) is None:
+            self.worker = Worker(desk.consumer, desk.store, broker, **options)
+            self._thread = threading.Thread(target=self._target, daemon=True)
+            self._thread.start()
+        else:
+            lend_to_sqlite(desk.connection.driver, stage.clock)
+            self.worker = Worker(desk.consumer, SimulatedStore(desk.store, stage), broker, isolation=Isolation(), **options)
+            [self._thread] = stage.start("worker", lambda _: self._target()).threads
+        assert self._ready.wait(HANG_S)
 
     def _target(self) -> None:
         try:
@@ -53,15 +77,17 @@ class Run:
             self.error = error
             self._ready.set()
 
-    def stop(self) -> float:
-        """Stops and joins; the seconds that it took. Raises what the worker raised."""
-        began = time.monotonic()
+    def ask_to_stop(self) -> None:
         self._stop.set()
-        self._thread.join(20)
-        assert not self._thread.is_alive()
+
+    def stop(self) -> None:
+        """Returns when the worker has ended and has written its last report. Raises what the worker raised."""
+        self.ask_to_stop()
+        join(self._thread)
+        if maintenance := getattr(self.worker, "_maintenance", None):  # the worker waits only a second for it
+            join(maintenance._thread)
         if self.error is not None:
             raise self.error
-        return time.monotonic() - began
 
     def failed(self) -> bool:
         return self.error is not None
