@@ -19,7 +19,6 @@ import psycopg
 from psycopg import pq
 from psycopg._connection_base import BaseConnection
 from psycopg._cursor_base import BaseCursor
-from psycopg._server_cursor_base import ServerCursorMixin
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from bothends.errors import ConfigError
@@ -33,9 +32,11 @@ from bothends.testing.replacing import replacing
 
 __all__ = ["ConnectionState", "Seam", "link_of", "lost"]
 
+_SERVER_CURSORS = psycopg.ServerCursor.__mro__[1]
+"""What synchronous and asynchronous server cursors share. Its module differs between versions of psycopg."""
 _CURSORS: tuple[tuple[Any, str], ...] = (
     (BaseCursor, "_execute_gen"), (BaseCursor, "_executemany_gen_pipeline"), (BaseCursor, "_executemany_gen_no_pipeline"),
-    (BaseCursor, "_stream_send_gen"), (BaseCursor, "_start_copy_gen"), (ServerCursorMixin, "_declare_gen"),
+    (BaseCursor, "_stream_send_gen"), (BaseCursor, "_start_copy_gen"), (_SERVER_CURSORS, "_declare_gen"),
 )
 _COMMANDS = (BaseConnection, "_exec_command")
 _SETTINGS = frozenset({"autocommit", "prepare_threshold", "context", "row_factory", "cursor_factory"})
