@@ -11,17 +11,15 @@ SERVICES := eval "$$(scripts/services up)"
 PYTEST = PYTHONHASHSEED=$(or $(SEED),0) $(BIN)/pytest -q --start-services --durations=15
 # Side by side, one process for each lane of tests/suite/tiers.py.
 LANES = $(PYTEST) -n auto --dist loadgroup
-TYPED := src scripts/services scripts/serving $(wildcard tests/typing)
+TYPED := src scripts/services scripts/versions scripts/serving $(wildcard tests/typing)
+# What the demo's options can ask for.
+DEMO_EXTRAS := postgresql,kafka,redis,rabbitmq,web
 PG ?= 15
 MINUTES ?= 10
 CASES := kills freezes overlap outage handlers failing-key drop delay half-close stop leader full-disk clock slot server \
 	promote requests loops imports documents
 
-# Tests of code that relies on what other packages keep to themselves.
-PRIVATE := tests/explorer tests/stores/test_joining.py tests/stores/test_outbox_handles.py tests/stores/test_pipeline.py \
-	$(addprefix tests/worker/test_,guards.py handlers_connection.py pipeline.py sessions.py) tests/test_traces.py
-
-.PHONY: help env demo marketplace test test-all newest models lint types imports docs pictures check bench bench-peers prove soak services services-down lock clean
+.PHONY: help env demo marketplace test test-all versions newest models lint types imports docs pictures check bench bench-peers prove soak services services-down lock clean
 
 help: ## list the tasks
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -31,8 +29,9 @@ env: $(STAMP) ## make .venv from requirements.lock (instant when nothing changed
 $(STAMP): requirements.lock pyproject.toml
 	@scripts/environment
 
-demo: $(STAMP) ## run a thousand orders under kills and audit them
-	@$(BIN)/bothends demo $(ARGS)
+demo: ## run a thousand orders under kills and audit them; installs only what that needs
+	@home=$$(scripts/environment demo $(if $(ARGS),$(DEMO_EXTRAS)))
+	"$$home/bin/bothends" demo $(ARGS)
 
 marketplace: $(STAMP) ## play the example of six services [ARGS="--kill --database postgresql://... --broker kafka://..."]
 	@$(BIN)/python -m examples.marketplace.play $(ARGS)
@@ -56,16 +55,13 @@ test-all: $(STAMP) ## every tier in a fresh order with fresh inputs, then other 
 	$(PYTEST) --seed $(SEED) --tier smoke,alone
 	$(MAKE) versions
 
-newest: $(STAMP) ## test with the newest versions of all dependencies what relies on their insides (part of make test)
-	@scripts/environment newest
-	newer=$$(.venv-newest/bin/pip freeze --exclude-editable | grep -vixFf requirements.lock || true)
-	if [[ -z "$$newer" ]]; then
-		echo "newest: the locked versions are the newest, and are tested already"
-		exit 0
-	fi
-	echo "newest:" $$newer
-	$(SERVICES)
-	.venv-newest/bin/pytest -q -n 2 $(PRIVATE) $(ARGS)
+versions: $(STAMP) ## test with other versions of servers, Python and packages (part of make test-all)
+	@scripts/versions -- $(ARGS)
+
+versions-%: $(STAMP) ## one leg of that: versions-rabbitmq, -valkey, -postgresql, -python, -lowest or -newest
+	@scripts/versions $* -- $(ARGS)
+
+newest: versions-newest ## test with the newest versions of all dependencies what relies on their insides
 
 models: $(STAMP) ## let hypothesis look for histories of several relays and workers, new ones each time (about 15 minutes)
 	@$(SERVICES)
@@ -122,7 +118,7 @@ lock: ## resolve all dependencies anew into requirements.lock
 	@scripts/lock
 
 clean: ## remove what can be made again (not the services' data: scripts/services down --wipe)
-	@rm -rf .venv .venv-newest .env.* .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis build dist
+	@rm -rf .venv .venv-* .env.* .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis build dist
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 .ONESHELL:

@@ -1,4 +1,4 @@
-"""PostgreSQL 15 from Debian's package, 18 from a wheel."""
+"""PostgreSQL 15 from Debian's package, 18 from a wheel, 14 from conda-forge."""
 
 import contextlib
 import os
@@ -10,6 +10,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
+from serving.conda import Conda
 from serving.machine import HOST, SCRIPTS, START_S, STOP_S, Unavailable, alive, ask, install_package, read_pid, run, say
 from serving.service import Service
 
@@ -98,6 +99,23 @@ class PostgreSQL(Service):
         """Whether a session can begin: `R` is AuthenticationOk, `E` is what a starting server says."""
         body = struct.pack("!i", 196608) + b"user\0postgres\0database\0postgres\0\0"
         return ask(self.ports[0], struct.pack("!i", len(body) + 4) + body, 1) == b"R"
+
+
+class PostgreSQL14(PostgreSQL):
+    """The oldest that bothends supports. It is installed beside its data, since its user may not read root's cache."""
+
+    @property
+    def build(self) -> Conda:
+        return Conda("postgresql=14", self.home / "programs")
+
+    def bin(self) -> Path:
+        return self.build.folder / "bin"
+
+    def install(self) -> None:
+        self.build.install()
+
+    def version(self) -> str:
+        return f"PostgreSQL {self.build.version()} from conda-forge"
 
 
 class PostgreSQL18(PostgreSQL):

@@ -1,8 +1,9 @@
-"""Redis from Debian's package: one server, and others that a test starts for itself and kills."""
+"""Redis from Debian's package, and Valkey from conda-forge."""
 
 import subprocess
 from pathlib import Path
 
+from serving.conda import Conda
 from serving.machine import HOST, alive, ask, install_package, read_pid
 from serving.service import Service
 
@@ -33,3 +34,14 @@ class Redis(Service):
     def answers(self) -> bool:
         """Whether it has read its files: until then PING is answered with an error."""
         return ask(self.ports[0], b"PING\r\n", 5) == b"+PONG"
+
+
+class Valkey(Redis):
+    build = Conda.cached("valkey-server=9")
+    program = build.folder / "bin" / "valkey-server"
+
+    def install(self) -> None:
+        self.build.install()
+
+    def version(self) -> str:
+        return f"Valkey {self.build.version()} from conda-forge"

@@ -41,6 +41,10 @@ class Service(ABC):
     def start(self) -> None:
         """Start it so that it outlives this script."""
 
+    def version(self) -> str | None:
+        """Which build runs, where the name does not tell."""
+        return None
+
     def stop(self) -> None:
         """End it cleanly and wait for that; kill it where it does not end."""
         for sign in (signal.SIGTERM, signal.SIGKILL):

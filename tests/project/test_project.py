@@ -1,6 +1,8 @@
 """Files that have to agree with each other."""
 
 import re
+import subprocess
+import sys
 import tomllib
 from pathlib import Path
 
@@ -25,6 +27,12 @@ def test_the_extra_all_is_all_extras_but_the_test_tools():
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     (line,) = extras["all"]
     assert set(re.fullmatch(r"bothends\[(.+)\]", line)[1].split(",")) == extras.keys() - {"all", "test", "docs", "dev"}
+
+
+def test_every_dependency_of_the_product_has_a_lowest_version_that_is_tested():
+    pins = subprocess.check_output([sys.executable, ROOT / "scripts/versions", "--lowest-pins"], text=True).split()
+    assert all(re.fullmatch(r"[\w-]+==[\d.]+", pin) for pin in pins)
+    assert {"msgspec", "psycopg", "uvicorn"} <= {pin.partition("==")[0] for pin in pins}
 
 
 def test_kafka_in_docker_is_set_up_like_kafka_from_maven():
