@@ -3,13 +3,14 @@
 import os
 import subprocess
 import sys
-import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from bothends.errors import ConfigError
 from bothends.system.runtime_dir import MemberNumber, directory
+from tests.waiting import HANG_S
 
 HOLD = """
 import sys
@@ -66,7 +67,7 @@ def test_a_dead_process_frees_its_index_at_once(tmp_path: Path) -> None:
         mine = MemberNumber(["group"], tmp_path)
         assert mine.index == 1
         holder.kill()
-        holder.wait(10)
+        holder.wait(HANG_S)
     after = MemberNumber(["group"], tmp_path)
     assert after.index == 0
     mine.release()
@@ -79,19 +80,22 @@ def test_strange_group_names_make_no_paths(tmp_path: Path) -> None:
     one.release()
 
 
-def test_a_member_that_died_a_moment_ago_is_replaced_first(tmp_path: Path) -> None:
+def test_a_member_that_died_a_moment_ago_is_replaced_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its group still expects it; the one that is dead for longest is given up soonest."""
+    now = 1_000_000.0
+    monkeypatch.setattr("bothends.system.runtime_dir.time", SimpleNamespace(time=lambda: now))
     held = [MemberNumber(["a"], tmp_path) for _ in range(4)]
     for index, silent_s in ((1, 3.0), (2, 1.0), (3, 600.0)):
         held[index].release()
-        at = time.time() - silent_s
+        at = now - silent_s
         os.utime(tmp_path / f"a.{index}.member", (at, at))
     again = [MemberNumber(["a"], tmp_path) for _ in range(3)]
     assert [one.index for one in again] == [1, 2, 3]
     silent = tmp_path / "a.0.member"
     held[0].release()
-    os.utime(silent, (time.time() - 600, time.time() - 600))
+    os.utime(silent, (now - 600, now - 600))
     again[2].release()
+    os.utime(tmp_path / "a.3.member", (now, now))
     expected = MemberNumber(["a"], tmp_path)
     assert expected.index == 3, "the lowest has long been given up"
     again[2] = expected
@@ -101,7 +105,8 @@ def test_a_member_that_died_a_moment_ago_is_replaced_first(tmp_path: Path) -> No
 
 def test_a_member_says_that_it_lives(tmp_path: Path) -> None:
     member = MemberNumber(["a"], tmp_path)
+    made = (tmp_path / "a.0.member").stat().st_mtime
     os.utime(tmp_path / "a.0.member", (0, 0))
     member.keep()
-    assert time.time() - (tmp_path / "a.0.member").stat().st_mtime < 60
+    assert (tmp_path / "a.0.member").stat().st_mtime >= made
     member.release()

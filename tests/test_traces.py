@@ -33,7 +33,7 @@ from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.telemetry import logs, traces
 from bothends.testing import Harness
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 TRACE = "0af7651916cd43dd8448eb211c80319c"
 PARENT = f"00-{TRACE}-b7ad6b7169203331-01"
@@ -61,9 +61,6 @@ class Exporter(InMemorySpanExporter):
         """The names from the first span of the trace down to this one."""
         parents = [one for one in self.named() if span.parent and one.context.span_id == span.parent.span_id]
         return [*(self.path(parents[0]) if parents else []), span.name]
-
-    async def wait_for(self, *names: str) -> None:
-        await asyncio.to_thread(until, lambda: all(map(self.named, names)), said=lambda: names)
 
 
 @pytest.fixture
@@ -114,6 +111,8 @@ def test_a_request_reaches_its_effect_through_a_retry_and_a_redrive(
 ) -> None:
     monkeypatch.setenv("BOTHENDS_CREATE_TOPICS", "true")
     monkeypatch.setenv("BOTHENDS_RELAY_SOURCE", "poll")
+    monkeypatch.setenv("BOTHENDS_LEASE_S", "60")
+    monkeypatch.setenv("BOTHENDS_STOP_TIMEOUT_S", str(HANG_S))
     url = f"sqlite:///{tmp_path}/shop.db" if database == "sqlite" else request.getfixturevalue("pg_database")
     shop, store = Service("traced", database=url, broker=f"embedded:///{tmp_path}/log.db", redact=["email"]), open_store(url)
     declare_payments(shop, is_async)
@@ -137,9 +136,9 @@ def test_a_request_reaches_its_effect_through_a_retry_and_a_redrive(
         transport = httpx.ASGITransport(Starlette(routes=[Route("/orders", place, methods=["POST"])]))
         async with running(shop), httpx.AsyncClient(transport=transport) as client:
             answer = await client.post("http://shop/orders", headers={"traceparent": PARENT, "tracestate": "a=1"})
-            await spans.wait_for("dead_letter orders", "dead_letter payments")
+            await asyncio.to_thread(until, lambda: spans.named("dead_letter orders") and spans.named("dead_letter payments"))
             await asyncio.to_thread(mend)
-            await spans.wait_for("process payments")
+            await asyncio.to_thread(until, lambda: spans.named("process payments"))
         return answer.text
 
     id, made = asyncio.run(story()), ["POST /orders", "create orders"]
@@ -242,7 +241,7 @@ def test_opentelemetry_is_not_imported_and_a_late_provider_is_noticed() -> None:
         from opentelemetry.sdk.trace import TracerProvider
         assert traces.active() is traces.active() is None
         trace.set_tracer_provider(TracerProvider())
-        assert traces.active() is not None"""], check=True)
+        assert traces.active() is not None"""], check=True, timeout=HANG_S)
 
 
 def test_a_sampler_that_raises_fails_no_event(spans: Exporter, caplog: pytest.LogCaptureFixture) -> None:

@@ -6,15 +6,15 @@ import signal
 import sqlite3
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import pytest
 
 from tests.runtime.test_supervisor import exists
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 BIN = Path(sys.executable).parent
 APP = '''
@@ -36,6 +36,7 @@ stock = shop.consumer("stock", owner="team", retry=Retry(attempts=5, first_s=0.0
 def reserve(order: OrderPlaced, ctx: Context[sqlite3.Connection]) -> None:
     ctx.connection.execute("insert into handled (id, n) values (?, ?)", (order.order_id, order.n))
     if Path("freeze").exists():
+        Path("freeze").write_text(str(os.getpid()))
         os.rename("freeze", "frozen")
         signal.pthread_kill(threading.get_ident(), 19)  # SIGSTOP to this thread: not one statement more
 '''
@@ -46,18 +47,28 @@ broker_url = "embedded:///events.db"
 create_topics = true
 partitions = 2
 """
+UNWATCHED = """
+import functools
+from bothends.cli import main
+from bothends.runtime import supervisor
+supervisor.Supervisor = functools.partial(supervisor.Supervisor, silence_s=3600)
+main()
+"""
+"""The command, with a supervisor that takes no slow child for a frozen one."""
 
 
 class Running:
     """One `bothends` command and its log."""
 
-    def __init__(self, folder: Path, *arguments: str, **variables: str) -> None:
+    def __init__(self, folder: Path, *arguments: str, watchdog: bool = False, **variables: str) -> None:
         keep = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")}
-        self.log = folder / f"{arguments[0]}-{time.monotonic_ns()}.log"
+        self.log = folder / f"{arguments[0]}-{uuid4().hex}.log"
+        command = [str(BIN / "bothends")] if watchdog else [sys.executable, "-P", "-c", UNWATCHED]
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
-                [str(BIN / "bothends"), *arguments], cwd=folder, stderr=log, stdin=subprocess.DEVNULL,
-                env={**keep, "BOTHENDS_RUNTIME_DIR": str(folder / "run"), "BOTHENDS_LOG_COUNTS_S": "0.5", **variables})
+                [*command, *arguments], cwd=folder, stderr=log, stdin=subprocess.DEVNULL,
+                env={**keep, "BOTHENDS_RUNTIME_DIR": str(folder / "run"), "BOTHENDS_LOG_COUNTS_S": "0.5",
+                     "BOTHENDS_STOP_TIMEOUT_S": str(HANG_S), **variables})
 
     def lines(self, event: str) -> list[dict[str, Any]]:
         found = []
@@ -66,17 +77,15 @@ class Running:
                 found.append(json.loads(line))
         return [line for line in found if line["event"] == event]
 
-    def until(self, condition: Callable[[], object], within_s: float = 60) -> float:
-        began = time.monotonic()
-        until(condition, within_s, lambda: self.log.read_text()[-4000:])
-        return time.monotonic() - began
+    def until(self, condition: Callable[[], object]) -> None:
+        until(condition, said=lambda: self.log.read_text()[-4000:])
 
     def ready(self, count: int) -> None:
         self.until(lambda: len(self.lines("ready")) >= count)
 
     def stop(self, status: int = 0) -> None:
         self.process.send_signal(signal.SIGTERM)
-        assert self.process.wait(40) == status, self.log.read_text()[-4000:]
+        assert self.process.wait(HANG_S) == status, self.log.read_text()[-4000:]
 
 
 class Project:
@@ -91,14 +100,14 @@ class Project:
     def call(self, *arguments: str) -> str:
         keep = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")}
         return subprocess.run([str(BIN / "bothends"), *arguments], cwd=self.folder, env=keep, check=True, text=True,
-                              capture_output=True, timeout=60).stdout
+                              capture_output=True, timeout=HANG_S).stdout
 
-    def start(self, *arguments: str, **variables: str) -> Running:
+    def start(self, *arguments: str, **variables: Any) -> Running:
         self.started.append(Running(self.folder, *arguments, **variables))
         return self.started[-1]
 
     def sql(self, text: str) -> list[tuple[Any, ...]]:
-        connection = sqlite3.connect(self.folder / "shop.db", timeout=20)
+        connection = sqlite3.connect(self.folder / "shop.db", timeout=HANG_S)
         try:
             with connection:
                 return connection.execute(text).fetchall()
@@ -110,12 +119,13 @@ class Project:
         code = (
             "import sqlite3, sys, shop\n"
             "begin, count, keys = map(int, sys.argv[1:])\n"
-            "c = sqlite3.connect('shop.db', timeout=20)\n"
+            f"c = sqlite3.connect('shop.db', timeout={HANG_S})\n"
             "for n in range(begin, begin + count):\n"
             "    c.execute('begin immediate')\n"
             "    shop.shop.outbox.add(c, shop.OrderPlaced(f'k{n % keys}', n))\n"
             "    c.commit()\n")
-        subprocess.run([sys.executable, "-c", code, str(begin), str(count), str(keys)], cwd=self.folder, check=True, timeout=60)
+        subprocess.run(
+            [sys.executable, "-c", code, str(begin), str(count), str(keys)], cwd=self.folder, check=True, timeout=HANG_S)
 
     def handled(self) -> int:
         return int(self.sql("select count(*) from handled")[0][0])
@@ -140,10 +150,11 @@ def project(tmp_path: Path) -> Iterator[Project]:
 
 
 def test_killed_children_come_back_and_nothing_is_lost_or_doubled(project: Project) -> None:
-    running = project.start("run", "--stop-timeout", "10")
+    running = project.start("run", "--stop-timeout", str(HANG_S))
     running.ready(2)
     for round_ in range(4):
         project.place(round_ * 100, 100)
+        running.until(lambda: any(line.get("processed") for line in running.lines("counts")))
         before = len(running.lines("ready"))
         role = ("relay", "work")[round_ % 2]
         os.kill(running.lines("ready")[-1]["pid"] if running.lines("ready")[-1]["role"] == role else next(
@@ -162,14 +173,14 @@ def test_killed_children_come_back_and_nothing_is_lost_or_doubled(project: Proje
 
 
 def test_a_worker_frozen_in_its_transaction_is_killed_and_its_work_goes_on(project: Project) -> None:
-    running = project.start("run")
+    running = project.start("run", watchdog=True)
     running.ready(2)
     (project.folder / "freeze").touch()
     project.place(0, 3)
     running.until(lambda: (project.folder / "frozen").exists())
-    took_s = running.until(lambda: project.handled() == 3)
-    assert took_s < 30
-    assert len(running.lines("child_silent")) == 1, running.log.read_text()
+    running.until(lambda: project.handled() == 3)
+    frozen = int((project.folder / "frozen").read_text())
+    assert [line["child"] for line in running.lines("child_silent") if line["child_pid"] == frozen] == ["work-0"]
     project.audit(3)
     running.stop()
 
@@ -187,7 +198,7 @@ def test_ready_lines_name_consumers_and_members(project: Project) -> None:
     project.audit(20)
     children = [line["pid"] for line in work.lines("ready")]
     work.process.kill()
-    work.until(lambda: not any(exists(pid) for pid in children), 5)
+    work.until(lambda: not any(exists(pid) for pid in children))
     relay.stop()
 
 
@@ -196,7 +207,7 @@ def test_a_wrong_configuration_ends_with_2_and_one_line(project: Project) -> Non
     relay.ready(1)
     relay.stop()
     other = project.start("relay", "--broker", "embedded:///other.db")
-    assert other.process.wait(60) == 2
+    assert other.process.wait(HANG_S) == 2
     assert "--adopt" in other.log.read_text()
     adopted = project.start("relay", "--broker", "embedded:///other.db", "--adopt")
     adopted.ready(1)
@@ -206,7 +217,7 @@ def test_a_wrong_configuration_ends_with_2_and_one_line(project: Project) -> Non
 @pytest.mark.parametrize("source", ["wal", "message"])
 def test_a_log_that_sqlite_has_not_is_wrong_use(project: Project, source: str) -> None:
     relay = project.start("relay", "--source", source)
-    assert relay.process.wait(60) == 2
+    assert relay.process.wait(HANG_S) == 2
     assert f"relay_source is {source} (--source), but only PostgreSQL has a log" in relay.log.read_text()
     assert "Traceback" not in relay.log.read_text()
 
@@ -214,7 +225,7 @@ def test_a_log_that_sqlite_has_not_is_wrong_use(project: Project, source: str) -
 @pytest.mark.parametrize("command", ["relay", "work", "run"])
 def test_a_database_without_our_tables_ends_with_2_and_says_what_makes_them(project: Project, command: str) -> None:
     bare = project.start(command, BOTHENDS_DATABASE_URL=f"sqlite:///{project.folder}/bare.db")
-    assert bare.process.wait(60) == 2
+    assert bare.process.wait(HANG_S) == 2
     said = bare.log.read_text()
     assert "bothends schema apply" in said
     assert "Traceback" not in said

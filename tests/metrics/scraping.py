@@ -3,6 +3,7 @@
 import subprocess
 
 from tests.cli.test_processes import Running
+from tests.waiting import HANG_S
 
 
 def samples(text: str) -> dict[str, float]:
@@ -12,7 +13,7 @@ def samples(text: str) -> dict[str, float]:
 
 
 def curl(url: str) -> tuple[int, str]:
-    done = subprocess.run(["curl", "-sS", "--noproxy", "*", "-m", "60", "-w", "%{http_code}", url],
+    done = subprocess.run(["curl", "-sS", "--noproxy", "*", "-m", str(HANG_S), "-w", "%{http_code}", url],
                           text=True, stdout=subprocess.PIPE, check=True)
     return int(done.stdout[-3:]), done.stdout[:-3]
 

@@ -25,11 +25,13 @@ from bothends.worker.delivery import DecodeResult, Delivery
 from bothends.worker.events import Delivered
 from tests.cli.test_processes import Project
 from tests.metrics.scraping import samples
-from tests.waiting import until
+from tests.ports import reserved_port
+from tests.waiting import HANG_S, until
 
 EMBEDDED = """
 import asyncio, sys, bothends, shop
-from tests.waiting import until
+from tests.ports import reserved_port
+from tests.waiting import HANG_S, until
 
 async def main():
     async with bothends.running(shop.shop, workers=False):
@@ -46,7 +48,7 @@ asyncio.run(main())
 
 def test_embedded_workers_count_in_the_applications_registry(project: Project) -> None:
     project.place(0, 2)
-    subprocess.run([sys.executable, "-c", EMBEDDED], cwd=project.folder, check=True,
+    subprocess.run([sys.executable, "-c", EMBEDDED], cwd=project.folder, check=True, timeout=HANG_S,
                    env={"PYTHONPATH": str(Path(__file__).parents[2])})
 
 
@@ -111,12 +113,13 @@ def test_missing_tables_a_missing_broker_and_a_silent_server(tmp_path: Path, mon
     (tmp_path / "shop.db").touch()
     monkeypatch.setattr(probing, "_PING_S", 0.1)
     probes.database("shop", store)
-    probes.broker("shop", "redis://:secret@127.0.0.1:1")
-    probes.servers["the slow one"] = lambda: None if answers.wait(100) else ""
-    with probes.running(threading.Event()):
-        until(lambda: "the slow one does not answer" in probes.away())
-        answers.set()
-        broker = "the broker of shop does not answer"
-        until(lambda: probes.away() == ["the database of shop needs `bothends schema apply`", broker], said=probes.away)
-        apply(store)
-        until(lambda: probes.away() == [broker])
+    with reserved_port() as nobody:
+        probes.broker("shop", f"redis://:secret@127.0.0.1:{nobody}")
+        probes.servers["the slow one"] = lambda: None if answers.wait(HANG_S) else ""
+        with probes.running(threading.Event()):
+            until(lambda: "the slow one does not answer" in probes.away())
+            answers.set()
+            broker = "the broker of shop does not answer"
+            until(lambda: probes.away() == ["the database of shop needs `bothends schema apply`", broker], said=probes.away)
+            apply(store)
+            until(lambda: probes.away() == [broker])

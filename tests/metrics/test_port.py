@@ -18,6 +18,7 @@ from bothends.telemetry.metrics import OF_DATABASES
 from bothends.telemetry.port import CLIENTS_MAX, serving
 from tests.cli.test_processes import APP, Project
 from tests.metrics.scraping import address, curl, samples
+from tests.waiting import HANG_S
 
 FAILING = APP.replace("attempts=5", "attempts=2") + '''
     if order.n == 2 or (order.n == 1 and ctx.attempt == 1):
@@ -41,7 +42,7 @@ Worker._turn, RelayLease._turn = stalling(Worker._turn), stalling(RelayLease._tu
 
 def test_one_handled_one_retried_and_one_dead_event_and_then_a_kill(project: Project) -> None:
     (project.folder / "shop.py").write_text(FAILING)
-    running = project.start("run", "--metrics-port", "0")
+    running = project.start("run", "--metrics-port", "0", BOTHENDS_LEASE_S="60")
     url = address(running)
     assert url.startswith("http://127.0.0.1:")
     running.until(lambda: curl(f"{url}/readyz") == (200, "ok\n"))
@@ -108,12 +109,13 @@ def test_a_dead_loop_is_told_from_a_database_that_is_away(project: Project, pg_d
         running.stop()
 
 
-def test_idle_clients_fail_no_probe_and_a_taken_port_is_refused() -> None:
+def test_idle_clients_fail_no_probe_and_a_taken_port_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.telemetry.port._Request.timeout", 2 * HANG_S)
     with serving("127.0.0.1", 0, str) as url, ExitStack() as stack:
         port = urlsplit(url).port
-        idle = [stack.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(CLIENTS_MAX + 1)]
+        idle = [stack.enter_context(socket.create_connection(("127.0.0.1", port), HANG_S)) for _ in range(CLIENTS_MAX + 1)]
         assert curl(url.replace("metrics", "livez?verbose")) == (200, "ok\n")
-        assert idle[0].recv(1, socket.MSG_DONTWAIT) == b""
+        assert idle[0].recv(1) == b""
         assert curl(f"{url}/other")[0] == 404
         with pytest.raises(ConfigError, match="its own port"):
             stack.enter_context(serving("127.0.0.1", port, str))

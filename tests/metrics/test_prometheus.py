@@ -17,7 +17,7 @@ from tests.cli.test_processes import APP, Project
 from tests.docs.metrics import reference
 from tests.docs.pages import ROOT, blocks
 from tests.metrics.scraping import address, curl
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 ALERTS = ROOT / "examples/monitoring/alerts.yaml"
 GRAFANA = ALERTS.with_name("grafana.json")
@@ -82,7 +82,7 @@ def test_each_alert_fires_for_its_trouble_alone_and_the_scaler_keeps_its_limit(t
         cases.append(_case({"consumer_work": work, "consumer_useful_workers": useful}, SCALER, {"{}": workers}))
     (tmp_path / "cases.yaml").write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": cases}))
     promtool = Path(os.environ["BOTHENDS_TEST_PROMETHEUS"]).with_name("promtool")
-    subprocess.run([promtool, "test", "rules", tmp_path / "cases.yaml"], check=True)
+    subprocess.run([promtool, "test", "rules", tmp_path / "cases.yaml"], check=True, timeout=HANG_S)
 
 
 @contextmanager
@@ -97,8 +97,8 @@ def prometheus(folder: Path, urls: list[str]) -> Iterator[Callable[[str], list[f
         "--web.listen-address=127.0.0.1:0",
     ], cwd=folder, stderr=errors) as process:
         try:
-            until(lambda: "Server is ready" in log.read_text(), 60, log.read_text)
-            where = until(lambda: re.search(r'"Listening on".* address=(\S+)\s', log.read_text()), 60, log.read_text)[1]
+            until(lambda: "Server is ready" in log.read_text(), said=log.read_text)
+            where = until(lambda: re.search(r'"Listening on".* address=(\S+)\s', log.read_text()), said=log.read_text)[1]
 
             def ask(query: str) -> list[float]:
                 status, body = curl(f"http://{where}/api/v1/query?query={quote(query)}")
@@ -123,11 +123,11 @@ def test_a_backlog_is_counted_once_however_many_processes_live(project: Project)
     with prometheus(project.folder, [address(one) for one in relays + readers]) as ask:
         def reads(wanted: dict[str, float]) -> None:
             wanted = {**wanted, PANELS["Events waiting"]: 120, PANELS["Lag"]: 120, RULES["NoWorker"]: 120, SCALER: 1}
-            until(lambda: all(ask(query) == [value] for query, value in wanted.items()), 90,
-                  lambda: {query: ask(query) for query in wanted})
+            until(lambda: all(ask(query) == [value] for query, value in wanted.items()),
+                  said=lambda: {query: ask(query) for query in wanted})
 
         reads({"sum(up)": 7, PANELS["Relays alive"]: 3, "count(bothends_outbox_pending)": 4})
-        until(lambda: all(map(ask, PANELS.values())), 90, lambda: [title for title in PANELS if not ask(PANELS[title])])
+        until(lambda: all(map(ask, PANELS.values())), said=lambda: [title for title in PANELS if not ask(PANELS[title])])
         for rule in RULES.values():
             ask(rule)
         readers[0].process.kill()

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.test_processes import Project
+from tests.waiting import HANG_S
 
 HERE = Path(__file__).parent
 WINDOWS = '''
@@ -76,7 +77,7 @@ def macos(monkeypatch: pytest.MonkeyPatch) -> Iterator[Project]:
 
 
 def test_relays_and_workers_run_on_macos_and_do_not_take_one_another_for_dead(macos: Project) -> None:
-    one, two = macos.start("run"), macos.start("relay")
+    one, two = macos.start("run", BOTHENDS_LEASE_S="20"), macos.start("relay", BOTHENDS_LEASE_S="20")
     one.ready(2)
     two.ready(1)
     macos.place(0, 50)
@@ -100,6 +101,6 @@ def test_relays_and_workers_run_on_macos_and_do_not_take_one_another_for_dead(ma
 
 def test_events_are_added_and_the_test_kit_runs_on_windows(tmp_path: Path) -> None:
     done = subprocess.run(
-        [sys.executable, "-c", WINDOWS], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False,
+        [sys.executable, "-c", WINDOWS], cwd=tmp_path, capture_output=True, text=True, timeout=HANG_S, check=False,
         env=os.environ | {"PYTHONPATH": str(HERE.parents[1])})
     assert done.returncode == 0, done.stderr

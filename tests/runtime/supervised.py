@@ -19,11 +19,7 @@ def main() -> int:
         task = link.task(wait=True)
     with open(task["log"], "a", encoding="ascii") as log:
         log.write(f"{os.getpid()}\n")
-    stop = threading.Event()
-    if task["does"] != "ignores":
-        signal.signal(signal.SIGTERM, lambda *_: stop.set())
-    else:
-        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     alive = threading.Event()
     alive.set()
     link.beat(0.05, alive.is_set)
@@ -37,7 +33,8 @@ def main() -> int:
             link.ready()
             alive.clear()
     link.ready()
-    stop.wait(60)
+    while signal.sigwait([signal.SIGTERM]) and task["does"] == "ignores":
+        pass
     return 0
 
 

@@ -1,6 +1,7 @@
 """Counts in the log: deltas, by consumer and outcome; news at once; labels without ids or keys."""
 
 import threading
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,6 +9,7 @@ from bothends.relay import events
 from bothends.runtime import counters as counting
 from bothends.runtime.counters import Counters
 from bothends.worker.events import Delivered, Failed
+from tests.waiting import HANG_S, until
 
 
 def said(caplog: pytest.LogCaptureFixture, *names: str) -> list[tuple[object, ...]]:
@@ -71,7 +73,7 @@ def test_runs_that_failed_alike_are_counted_although_no_other_follows(caplog: py
 
 def test_a_failure_is_logged_once_and_then_counted(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
     now = 100.0
-    monkeypatch.setattr("bothends.runtime.counters.time.monotonic", lambda: now)
+    monkeypatch.setattr(counting, "time", SimpleNamespace(monotonic=lambda: now))
     counters = Counters(60)
     parked = Failed("a.b", "parked", "order.created", "17", 1, "handler_error", "ValueError: " + "x" * 400, "f1")
     for _ in range(3):
@@ -99,12 +101,12 @@ def test_it_flushes_until_it_is_stopped(caplog: pytest.LogCaptureFixture) -> Non
     counters, stop, ready = Counters(0.01), threading.Event(), threading.Event()
     thread = threading.Thread(target=counters.run, args=(stop, ready))
     thread.start()
-    assert ready.wait(5)
-    counters.observe(events.Published(1))
-    for _ in range(500):
-        if caplog.records:
-            break
-        stop.wait(0.01)
-    stop.set()
-    thread.join(5)
+    try:
+        assert ready.wait(HANG_S)
+        counters.observe(events.Published(1))
+        until(lambda: caplog.records)
+    finally:
+        stop.set()
+        thread.join(HANG_S)
+    assert not thread.is_alive()
     assert said(caplog, "published") == [("counts", 1)]

@@ -5,7 +5,7 @@ import contextlib
 import signal
 import sqlite3
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,6 +25,7 @@ from bothends.stores.consumers import applications
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
 from bothends.worker.identity import application_of
+from tests.waiting import HANG_S, until
 
 
 @event("order.placed", key="order_id", topic="shop.events")
@@ -38,19 +39,21 @@ def urls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
     """A database with our tables and a log with the topic."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("BOTHENDS_RUNTIME_DIR", str(tmp_path / "run"))
-    monkeypatch.setenv("BOTHENDS_STOP_TIMEOUT_S", "10")
+    monkeypatch.setenv("BOTHENDS_STOP_TIMEOUT_S", str(HANG_S))
+    monkeypatch.setenv("BOTHENDS_LEASE_S", "60")
+    monkeypatch.setattr(embedding, "READY_WITHIN_S", HANG_S)
     found = {"database": f"sqlite:///{tmp_path / 'shop.db'}", "broker": f"embedded:///{tmp_path / 'events.db'}"}
     apply(open_store(found["database"]))
     broker = open_broker(found["broker"])
     broker.create_topic("shop.events", 2)
     broker.close()
-    with sqlite3.connect(tmp_path / "shop.db") as connection:
+    with contextlib.closing(sqlite3.connect(tmp_path / "shop.db")) as connection:
         connection.execute("create table handled (id text)")
     return found
 
 
 def place(service: Service, folder: Path, *ids: str) -> None:
-    connection = sqlite3.connect(folder / "shop.db", timeout=10)
+    connection = sqlite3.connect(folder / "shop.db", timeout=HANG_S)
     for id_ in ids:
         with connection:
             connection.execute("delete from handled where id = 'begins a transaction'")
@@ -59,16 +62,10 @@ def place(service: Service, folder: Path, *ids: str) -> None:
 
 
 def handled(folder: Path) -> list[str]:
-    connection = sqlite3.connect(folder / "shop.db", timeout=10)
+    connection = sqlite3.connect(folder / "shop.db", timeout=HANG_S)
     rows = connection.execute("select id from handled order by id").fetchall()
     connection.close()
     return [row[0] for row in rows]
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110 - in the database, which tells nobody
-            await asyncio.sleep(0.02)
 
 
 async def test_the_log_has_full_names_as_status_has(
@@ -84,12 +81,12 @@ async def test_the_log_has_full_names_as_status_has(
         ctx.connection.execute("insert into handled values (?)", (order.order_id,))
 
     app = of(shop)
-    task = {"role": "both", "stop_timeout_s": 5.0}
+    task = {"role": "both", "stop_timeout_s": HANG_S}
     async with Assembly(app, asyncio.Event()).threads(task) as threads:
         assert threads.describes["consumers"] == ["eu-shop.stock"]
     async with running(shop):
         place(shop, tmp_path, "o1")
-        await until(lambda: handled(tmp_path) == ["o1"])
+        await asyncio.to_thread(until, lambda: handled(tmp_path) == ["o1"])
     named = {record.consumer for record in caplog.records if hasattr(record, "consumer")}
     assert named == {"eu-shop.stock"}
 
@@ -109,16 +106,16 @@ async def test_a_worker_records_the_application_that_was_started(urls: dict[str,
             connection.close()
 
     async with running(shop):
-        await until(lambda: known() == [application_of(stock)])
+        await asyncio.to_thread(until, lambda: known() == [application_of(stock)])
     with contextlib.closing(store.connect()) as connection:
         connection.execute(store.admin.change("delete from {s}.meta where name like 'application:%'"))
     assert known() == []
     async with Assembly(of(shop), asyncio.Event()).threads(
-        {"role": "work", "app": "orders.main:shop", "stop_timeout_s": 5.0}
+        {"role": "work", "app": "orders.main:shop", "stop_timeout_s": HANG_S}
     ) as threads:
         threads.start()
-        await until(lambda: known() == [application_of(stock)])
-        await asyncio.to_thread(threads.stop, 5.0)
+        await asyncio.to_thread(until, lambda: known() == [application_of(stock)])
+        assert await asyncio.to_thread(threads.stop, HANG_S)
 
 
 async def test_it_relays_and_handles_and_leaves_signals_alone(urls: dict[str, str], tmp_path: Path) -> None:
@@ -134,7 +131,7 @@ async def test_it_relays_and_handles_and_leaves_signals_alone(urls: dict[str, st
         assert shop.problems() == []
         assert {number: signal.getsignal(number) for number in before} == before
         await asyncio.to_thread(place, shop, tmp_path, "a", "b")
-        await until(lambda: handled(tmp_path) == ["a", "b"])
+        await asyncio.to_thread(until, lambda: handled(tmp_path) == ["a", "b"])
         with pytest.raises(ConfigError, match="running in this process already"):
             async with running(shop):
                 pytest.fail("entered twice")
@@ -160,7 +157,7 @@ async def test_coroutine_handlers_run_on_this_loop_with_the_lifespan(urls: dict[
 
     async with running(shop):
         await asyncio.to_thread(place, shop, tmp_path, "a")
-        await until(lambda: len(seen) == 2)
+        await asyncio.to_thread(until, lambda: len(seen) == 2)
     assert seen == ["entered", ("a", "resource", True), "left"]
 
 
@@ -169,7 +166,7 @@ async def test_only_the_relay(urls: dict[str, str], tmp_path: Path) -> None:
     async with running(shop, workers=False):
         await asyncio.to_thread(place, shop, tmp_path, "a")
         broker = open_broker(urls["broker"])
-        await until(lambda: sum(p.high for p in broker.lag("nobody", ["shop.events"])) == 1)
+        await asyncio.to_thread(until, lambda: sum(p.high for p in broker.lag("nobody", ["shop.events"])) == 1)
         broker.close()
 
 
@@ -230,7 +227,7 @@ async def test_an_application_starts_while_the_broker_is_away(
         assert shop.problems() == []
         await asyncio.to_thread(place, shop, tmp_path, "a")
         away.clear()
-        await until(lambda: handled(tmp_path) == ["a"])
+        await asyncio.to_thread(until, lambda: handled(tmp_path) == ["a"])
 
 
 async def test_a_member_that_breaks_shows_in_readiness(urls: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -240,12 +237,12 @@ async def test_a_member_that_breaks_shows_in_readiness(urls: dict[str, str], mon
 
     def breaks(self: Relay, stop: Any, ready: Any, **_: Any) -> None:
         ready.set()
-        entered.wait(30)
+        assert entered.wait(HANG_S)
         raise RuntimeError("out of luck")
 
     monkeypatch.setattr(Relay, "run", breaks)
     shop = Service("shop", **urls)
     async with running(shop, workers=False):
         entered.set()
-        await until(lambda: bool(shop.problems()))
+        await asyncio.to_thread(until, lambda: bool(shop.problems()))
         assert "out of luck" in shop.problems()[0]

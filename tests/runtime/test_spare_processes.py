@@ -12,7 +12,7 @@ import pytest
 from bothends.runtime.spawning import CANNOT, IDLE, WORKS, SpareProcess, spawn, standing_by
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from tests.conftest import fresh_database
+from tests.waiting import HANG_S
 
 ROOT = Path(__file__).parents[2]
 SUPERVISED = "tests.runtime.supervised"
@@ -34,7 +34,7 @@ def deduct(order: OrderPlaced) -> None:
     pass
 '''
 
-PREPARED = """
+PREPARED = f"""
 import asyncio, json, sys
 from bothends.runtime import child
 from bothends.app import load
@@ -43,13 +43,13 @@ prepare(load("app"))
 before = set(sys.modules)
 async def begin():
     changed = asyncio.Event()
-    async with Assembly(load("app"), changed).threads({"role": sys.argv[1], "stop_timeout_s": 5}) as threads:
+    async with Assembly(load("app"), changed).threads({{"role": sys.argv[1], "stop_timeout_s": {HANG_S}}}) as threads:
         threads.start()
         while not threads.is_ready():
             changed.clear()
             await changed.wait()
         assert threads.first_error() is None, threads.first_error()
-        await asyncio.to_thread(threads.stop, 5)
+        assert await asyncio.to_thread(threads.stop, {HANG_S})
 asyncio.run(begin())
 print(json.dumps(sorted(set(sys.modules) - before)))
 """
@@ -57,14 +57,10 @@ print(json.dumps(sorted(set(sys.modules) - before)))
 
 def modules_after(code: str, *arguments: str, cwd: Path, **environ: str) -> set[str]:
     done = subprocess.run(
-        [sys.executable, "-c", code, *arguments], cwd=cwd, capture_output=True, text=True,
+        [sys.executable, "-c", code, *arguments], cwd=cwd, capture_output=True, text=True, timeout=HANG_S,
         env={**os.environ, "BOTHENDS_RUNTIME_DIR": str(cwd), **environ})
     assert done.returncode == 0, done.stderr
     return set(json.loads(done.stdout.splitlines()[-1]))
-
-
-def until_ended(one: SpareProcess) -> int:
-    return one.process.wait(10)
 
 
 def test_the_module_of_a_supervisor_command_brings_nothing_that_it_does_not_need(tmp_path: Path) -> None:
@@ -93,6 +89,7 @@ def test_it_says_whether_the_application_has_what_is_wanted(
 ) -> None:
     (tmp_path / "app.py").write_text(APP)
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("bothends.runtime.spawning._ANSWER_S", HANG_S)
     flags = {"database_url": f"sqlite:///{tmp_path / 'db'}", "broker_url": f"embedded:///{tmp_path / 'log'}"}
     with standing_by(["bothends.runtime.child"]) as early:
         early[0].prepare({"app": "app", "flags": flags, "log_format": "json", "log_level": "info",
@@ -113,14 +110,15 @@ def test_a_relays_child_does_without_the_drivers_that_the_application_does_not_n
         assert heavy not in loaded, heavy
 
 
-@pytest.mark.needs("postgresql", "kafka")
 @pytest.mark.parametrize("role", ["relay", "work"])
-def test_what_stands_by_has_imported_what_its_work_needs(tmp_path: Path, role: str) -> None:
-    (tmp_path / "app.py").write_text(APP)
-    with fresh_database(os.environ["BOTHENDS_TEST_POSTGRESQL_URL"]) as url:
-        apply(open_store(url))
-        late = modules_after(
-            PREPARED, role, cwd=tmp_path, BOTHENDS_DATABASE_URL=url, BOTHENDS_BROKER_URL=os.environ["BOTHENDS_TEST_KAFKA_URL"])
+def test_what_stands_by_has_imported_what_its_work_needs(
+    tmp_path: Path, role: str, pg_database: str, kafka_url: str, topic_prefix: str,
+) -> None:
+    (tmp_path / "app.py").write_text(APP.replace("standby-orders", f"{topic_prefix}orders"))
+    apply(open_store(pg_database))
+    late = modules_after(
+        PREPARED, role, cwd=tmp_path, BOTHENDS_DATABASE_URL=pg_database, BOTHENDS_BROKER_URL=kafka_url,
+        BOTHENDS_GROUP_PREFIX=topic_prefix[-20:])
     assert {name for name in late if name.startswith(("bothends", "psycopg", "confluent"))} == set()
 
 
@@ -128,7 +126,7 @@ def test_one_that_stands_by_takes_any_task(tmp_path: Path) -> None:
     one = spawn(SUPERVISED)
     one.prepare({"app": "whatever"})
     one.give({"log": str(tmp_path / "log"), "does": "exits", "status": 7})
-    assert until_ended(one) == 7
+    assert one.process.wait(HANG_S) == 7
     assert (tmp_path / "log").read_text() == f"{one.process.pid}\n"
     one.drop()
 
@@ -137,7 +135,7 @@ def test_one_that_nobody_needs_ends_by_itself(tmp_path: Path) -> None:
     one = spawn(SUPERVISED)
     one.prepare({})
     one.link.close()
-    assert until_ended(one) in (0, 1)
+    assert one.process.wait(HANG_S) in (0, 1)
 
 
 def test_what_was_not_taken_is_dropped() -> None:
@@ -176,7 +174,7 @@ def test_a_broken_application_is_told_by_the_child_that_runs_it_not_by_the_one_t
             os.close(before)
     one.prepare(task)
     one.give(task)
-    assert until_ended(one) == 1
+    assert one.process.wait(HANG_S) == 1
     lines = [json.loads(line) for line in log.read_text().splitlines()]
     assert [(line["role"], line["event"]) for line in lines] == [("work", "broke")]
     one.drop()

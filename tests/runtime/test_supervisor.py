@@ -1,24 +1,39 @@
-"""The supervisor with real processes and real signals: restarts, freezes, drains, orphans."""
+"""The supervisor with real processes and real signals: restarts, freezes, drains, orphans. Its clock moves only when told."""
 
 import json
 import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from bothends.demo.processes import children_of
-from tests.waiting import until
+from bothends.runtime.supervisor import IMPATIENT_S, SHORT_LIFE_S, SPARE_AFTER_S
+from tests.waiting import HANG_S, until
 
+BEGIN_S = 1000.0
 PARENT = """
 import json, sys
+from pathlib import Path
+from bothends.runtime import supervisor
 from bothends.runtime.supervisor import Supervisor, Task
 from bothends.telemetry import logs
 given = json.loads(sys.argv[1])
+
+class Clock:
+    now_s = given["now"]
+
+    def monotonic(self):
+        for told in Path(given["clock"]).iterdir():
+            self.now_s = max(self.now_s, float(told.name))
+            told.unlink(missing_ok=True)
+        return self.now_s
+
+supervisor.time, supervisor._TICK_S = Clock(), 0.02
 logs.setup("json", "info")
 tasks = [Task(f"c{n}", task, module="tests.runtime.supervised") for n, task in enumerate(given["tasks"])]
 sys.exit(Supervisor(tasks, stop_timeout_s=given["stop"], silence_s=given["silence"], spares=given["spares"]).run())
@@ -31,41 +46,60 @@ class Family:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.parent: subprocess.Popen[str] | None = None
+        self._now_s = BEGIN_S
+        self._clock = folder / "clock"
+        """A file in it is named after the new time. The supervisor removes it when it has seen it."""
+        self._clock.mkdir()
 
-    def start(self, *tasks: dict[str, object], stop: float = 5, silence: float = 5, spares: int = 0) -> None:
+    def start(self, *tasks: dict[str, object], stop: float = 60, silence: float = 60, spares: int = 0) -> None:
         given = {
             "tasks": [{"log": str(self.folder / f"{n}.log"), **task} for n, task in enumerate(tasks)],
-            "stop": stop, "silence": silence, "spares": spares}
-        (self.folder / "lines").touch()
+            "stop": stop, "silence": silence, "spares": spares, "now": self._now_s, "clock": str(self._clock)}
         with (self.folder / "lines").open("w") as lines:
             self.parent = subprocess.Popen(
                 [sys.executable, "-c", PARENT, json.dumps(given)], stderr=lines, text=True, cwd=Path(__file__).parents[2],
                 env={**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])})
 
+    def move_clock(self, seconds: float) -> None:
+        self._now_s += seconds
+        (self._clock / str(self._now_s)).touch()
+
+    def let_pass(self, seconds: float = 0.25) -> None:
+        """Moves the clock, and returns when the supervisor has read it."""
+        self.move_clock(seconds)
+        self.until(lambda: not any(self._clock.iterdir()))
+
     def pids(self, child: int = 0) -> list[int]:
         log = self.folder / f"{child}.log"
         return [int(line) for line in log.read_text().split()] if log.exists() else []
 
-    def said(self) -> list[dict[str, object]]:
-        lines = (self.folder / "lines").read_text().splitlines()
-        return [json.loads(line) for line in lines if line.startswith("{")]
+    def children(self) -> set[int]:
+        assert self.parent is not None
+        return set(children_of(self.parent.pid))
+
+    def new_spare(self) -> int:
+        before = self.children()
+        self.let_pass(SPARE_AFTER_S)
+        [spare] = self.until(lambda: self.children() - before)
+        return spare
+
+    def said(self, event: str | None = None) -> list[dict[str, object]]:
+        lines = (self.folder / "lines").read_text().split("\n")[:-1]
+        return [line for line in (json.loads(line) for line in lines if line.startswith("{")) if event in (None, line["event"])]
 
     def events(self) -> list[object]:
         return [line["event"] for line in self.said()]
 
-    def wait(self, timeout_s: float = 20) -> int:
+    def wait(self) -> int:
         assert self.parent is not None
-        return self.parent.wait(timeout_s)
+        return self.parent.wait(HANG_S)
 
     def signal(self, number: int) -> None:
         assert self.parent is not None
         self.parent.send_signal(number)
 
-    def until(self, condition: Callable[[], object], within_s: float = 20) -> float:
-        """Seconds until the condition holds."""
-        began = time.monotonic()
-        until(condition, within_s, lambda: (self.events(), (self.folder / "lines").read_text()[-2000:]))
-        return time.monotonic() - began
+    def until(self, condition: Callable[[], Any], **options: Any) -> Any:
+        return until(condition, said=lambda: (self.folder / "lines").read_text()[-2000:], **options)
 
 
 @pytest.fixture
@@ -97,42 +131,52 @@ def test_a_killed_child_is_back_within_a_second_or_two(family: Family) -> None:
     family.start({"does": "works"}, {"does": "works"})
     family.until(lambda: "running" in family.events())
     os.kill(family.pids(0)[0], signal.SIGKILL)
-    assert family.until(lambda: len(family.pids(0)) == 2) < 5
+    family.until(lambda: len(family.pids(0)) == 2)  # although no time passes
     assert len(family.pids(1)) == 1
-    [died] = [line for line in family.said() if line["event"] == "child_died"]
+    [died] = family.said("child_died")
     assert (died["how"], died["delay_s"]) == ("signal SIGKILL", 0.0)
 
 
 def test_one_that_dies_on_and_on_is_slowed_down_and_others_go_on(family: Family) -> None:
     family.start({"does": "dies_ready"}, {"does": "works"})
-    family.until(lambda: family.events().count("child_died") >= 4, 30)
-    delays = [line["delay_s"] for line in family.said() if line["event"] == "child_died"]
-    assert delays[:4] == [0.0, 0.25, 0.5, 1.0]
-    assert len(family.pids(1)) == 1
+    family.until(lambda: len(family.said("child_died")) == 2)
+    family.let_pass(0.25)
+    family.until(lambda: len(family.said("child_died")) == 3)
+    family.let_pass(0.5)
+    family.until(lambda: len(family.said("child_died")) == 4)
+    assert [line["delay_s"] for line in family.said("child_died")] == [0.0, 0.25, 0.5, 1.0]
+    assert len(family.pids(0)) == 4
+    assert len(family.until(lambda: family.pids(1))) == 1
 
 
 def test_a_frozen_child_is_killed_and_replaced(family: Family) -> None:
     family.start({"does": "works"}, silence=1)
     family.until(lambda: "running" in family.events())
     os.kill(family.pids()[0], signal.SIGSTOP)
-    assert family.until(lambda: len(family.pids()) == 2) < 5
-    assert "child_silent" in family.events()
+    [silent] = family.until(lambda: family.said("child_silent"), meanwhile=family.let_pass)
+    assert 1 < silent["silent_s"] <= 1.5
+    family.until(lambda: len(family.pids()) == 2)
     assert not exists(family.pids()[0])
 
 
 def test_a_child_whose_work_has_stopped_falls_silent_and_is_killed(family: Family) -> None:
     family.start({"does": "stalls"}, silence=1)
-    family.until(lambda: "child_silent" in family.events())
+    family.until(lambda: "running" in family.events())
+    family.until(lambda: "child_silent" in family.events(), meanwhile=family.let_pass)
     family.until(lambda: len(family.pids()) >= 2)
 
 
 def test_a_parent_that_was_frozen_itself_kills_nobody(family: Family) -> None:
     family.start({"does": "works"}, silence=1)
     family.until(lambda: "running" in family.events())
+    os.kill(family.pids()[0], signal.SIGSTOP)  # as when the whole machine stands still: no heartbeats pile up
     family.signal(signal.SIGSTOP)
-    time.sleep(2)  # the freeze itself: nothing can be waited for
+    family.move_clock(2)
     family.signal(signal.SIGCONT)
+    family.let_pass(0)
     family.signal(signal.SIGTERM)
+    family.until(lambda: "stopping" in family.events())
+    os.kill(family.pids()[0], signal.SIGCONT)
     assert family.wait() == 0
     assert "child_silent" not in family.events()
     assert len(family.pids()) == 1
@@ -144,17 +188,20 @@ def test_children_end_when_their_parent_is_killed(family: Family) -> None:
     pids = [*family.pids(0), *family.pids(1)]
     family.signal(signal.SIGKILL)
     family.wait()
-    assert family.until(lambda: not any(exists(pid) for pid in pids)) < 2
+    family.until(lambda: not any(exists(pid) for pid in pids))
 
 
 def test_one_that_does_not_stop_in_time_is_killed(family: Family) -> None:
     family.start({"does": "ignores"}, {"does": "works"}, stop=1)
     family.until(lambda: "running" in family.events())
     family.signal(signal.SIGTERM)
-    began = time.monotonic()
+    family.until(lambda: "stopping" in family.events())
+    for _ in range(4):
+        family.let_pass(0.25)
+    assert exists(family.pids(0)[0])
+    family.move_clock(0.25)
     assert family.wait() == 1
-    assert 0.9 < time.monotonic() - began < 4
-    assert "child_killed" in family.events()
+    assert family.said("child_killed")[0]["child"] == "c0"
 
 
 def test_a_second_signal_ends_the_wait(family: Family) -> None:
@@ -162,16 +209,21 @@ def test_a_second_signal_ends_the_wait(family: Family) -> None:
     family.until(lambda: "running" in family.events())
     family.signal(signal.SIGINT)
     family.until(lambda: "stopping" in family.events())
-    time.sleep(0.6)  # the time between the two signals: sooner it would count as the same wish
+    family.let_pass(2 * IMPATIENT_S)
     family.signal(signal.SIGINT)
-    assert family.wait(5) == 1
+    assert family.wait() == 1
 
 
 def test_the_same_wish_twice_is_one(family: Family) -> None:
     family.start({"does": "works"}, stop=60)
     family.until(lambda: "running" in family.events())
+    os.kill(family.pids()[0], signal.SIGSTOP)  # keeps the stop from ending before the second signal
     family.signal(signal.SIGTERM)
+    family.until(lambda: "stopping" in family.events())
     family.signal(signal.SIGTERM)
+    for _ in range(2):
+        family.let_pass(IMPATIENT_S / 2)
+    os.kill(family.pids()[0], signal.SIGCONT)
     assert family.wait() == 0
 
 
@@ -181,14 +233,11 @@ def test_wrong_configuration_ends_it_all_at_once_with_2(family: Family) -> None:
     assert "child_died" not in family.events()
 
 
-def started_at(pid: int) -> int:
-    """Ticks since the machine came up."""
-    return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19])
-
-
 def test_one_that_cannot_start_is_tried_again(family: Family) -> None:
     family.start({"does": "exits", "status": 1})
-    family.until(lambda: len(family.pids()) >= 3)
+    family.until(lambda: len(family.said("child_died")) == 2)
+    family.let_pass(0.25)
+    family.until(lambda: len(family.pids()) == 3)
     family.signal(signal.SIGTERM)
     assert family.wait() == 0
 
@@ -197,32 +246,30 @@ def test_a_spare_takes_the_place_of_a_dead_child(family: Family) -> None:
     """It has started before, and is another process than any that has worked."""
     family.start({"does": "works"}, spares=1)
     family.until(lambda: "running" in family.events())
-    assert family.parent is not None
-    parent = family.parent.pid
-    family.until(lambda: len(children_of(parent)) == 2)
-    [spare] = set(children_of(parent)) - set(family.pids(0))
+    spare = family.new_spare()
     os.kill(family.pids(0)[0], signal.SIGKILL)
     family.until(lambda: len(family.pids(0)) == 2)
     assert family.pids(0)[1] == spare
-    family.until(lambda: len(children_of(parent)) == 2)
+    following = family.new_spare()
+    assert family.children() == {spare, following}
     family.signal(signal.SIGTERM)
     assert family.wait() == 0
     assert not exists(spare)
+    assert not exists(following)
 
 
 def test_two_spares_cover_two_deaths_in_a_row_the_oldest_first(family: Family) -> None:
     family.start({"does": "works"}, spares=2)
     family.until(lambda: "running" in family.events())
-    assert family.parent is not None
-    parent = family.parent.pid
-    family.until(lambda: len(children_of(parent)) == 3)
-    first, second = sorted(set(children_of(parent)) - set(family.pids(0)), key=started_at)
+    first, second = family.new_spare(), family.new_spare()
+    family.let_pass(SHORT_LIFE_S)
     os.kill(family.pids(0)[-1], signal.SIGKILL)
     family.until(lambda: len(family.pids(0)) == 2)
     os.kill(family.pids(0)[-1], signal.SIGKILL)
     family.until(lambda: len(family.pids(0)) == 3)
     assert family.pids(0)[1:] == [first, second]
-    family.until(lambda: len(children_of(parent)) == 3)
+    following = {family.new_spare(), family.new_spare()}
+    assert family.children() == {second, *following}
     family.signal(signal.SIGTERM)
     assert family.wait() == 0
 
@@ -230,10 +277,7 @@ def test_two_spares_cover_two_deaths_in_a_row_the_oldest_first(family: Family) -
 def test_a_spare_ends_with_its_parent(family: Family) -> None:
     family.start({"does": "works"}, spares=1)
     family.until(lambda: "running" in family.events())
-    assert family.parent is not None
-    parent = family.parent.pid
-    family.until(lambda: len(children_of(parent)) == 2)
-    both = children_of(parent)
+    both = [*family.pids(), family.new_spare()]
     family.signal(signal.SIGKILL)
     family.wait()
     family.until(lambda: not any(exists(pid) for pid in both))

@@ -6,12 +6,13 @@ import pytest
 
 from bothends.errors import ConfigError, PositionLost
 from bothends.runtime.threads import Component, ComponentThreads
+from tests.waiting import HANG_S
 
 
 def works(name: str = "w", *, helps: bool = False) -> Component:
     def run(stop: threading.Event, ready: threading.Event) -> None:
         ready.set()
-        stop.wait(30)
+        stop.wait(HANG_S)
 
     return Component(name, run, helps=helps)
 
@@ -32,7 +33,7 @@ def started(*components: Component) -> ComponentThreads:
 
     threads = ComponentThreads(components, changed)
     threads.start()
-    assert settled.wait(10)
+    assert settled.wait(HANG_S)
     return threads
 
 
@@ -40,7 +41,7 @@ def test_ready_then_drained() -> None:
     threads = started(works("a"), works("b"))
     assert threads.problems() == []
     assert threads.is_alive()
-    assert threads.stop(10)
+    assert threads.stop(HANG_S)
     assert threads.first_error() is None
     assert not threads.has_work()
 
@@ -49,7 +50,7 @@ def test_what_broke_makes_it_not_alive() -> None:
     threads = started(works("a"), fails(RuntimeError("boom"), "b"))
     assert not threads.is_alive()
     assert threads.problems() == ["b: RuntimeError: boom"]
-    assert threads.stop(10)
+    assert threads.stop(HANG_S)
 
 
 @pytest.mark.parametrize("error", [ConfigError("wrong"), PositionLost("t", 0, position=1, low=5, high=9)])
@@ -58,7 +59,7 @@ def test_what_an_operator_must_mend_does_not_take_others_along(error: Exception)
     assert threads.is_alive()
     assert threads.has_work()
     assert threads.first_error() is error
-    assert threads.stop(10)
+    assert threads.stop(HANG_S)
 
 
 def test_a_configuration_error_is_named_first() -> None:
@@ -71,17 +72,18 @@ def test_a_configuration_error_is_named_first() -> None:
 def test_a_helper_is_no_reason_to_go_on() -> None:
     threads = started(fails(ConfigError("wrong")), works("counters", helps=True))
     assert not threads.has_work()
-    assert threads.stop(10)
+    assert threads.stop(HANG_S)
 
 
 def test_one_that_ends_unasked_is_a_problem() -> None:
     component = Component("ends", lambda stop, ready: ready.set())
     threads = started(component, works())
     assert component.thread is not None
-    component.thread.join(10)
+    component.thread.join(HANG_S)
+    assert not component.thread.is_alive()
     assert threads.problems() == ["ends has ended"]
     assert not threads.is_alive()
-    threads.stop(10)
+    assert threads.stop(HANG_S)
 
 
 def test_a_stop_has_a_bound() -> None:
@@ -89,9 +91,9 @@ def test_a_stop_has_a_bound() -> None:
 
     def run(stop: threading.Event, ready: threading.Event) -> None:
         ready.set()
-        let_go.wait(30)
+        let_go.wait(HANG_S)
 
     threads = started(Component("stuck", run))
     assert threads.stop(0.05) is False
     let_go.set()
-    assert threads.stop(10)
+    assert threads.stop(HANG_S)
