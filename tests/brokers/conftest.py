@@ -6,8 +6,22 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.brokers.kafka import KafkaBroker
 from bothends.stores import Store, open_store
+from tests.brokers.patience import be_patient
 from tests.conftest import fresh_database
+from tests.ports import reserved_port
 from tests.stores.conftest import prepared
+
+
+@pytest.fixture
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    be_patient(monkeypatch)
+
+
+@pytest.fixture
+def nowhere() -> Iterator[str]:
+    """host:port that refuses connections."""
+    with reserved_port() as port:
+        yield f"127.0.0.1:{port}"
 
 
 @pytest.fixture

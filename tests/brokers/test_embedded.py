@@ -1,15 +1,17 @@
 """What only the embedded broker does: several processes on one file, leases, outages of the file, retention."""
 
+import math
 import os
 import signal
 import sqlite3
-import subprocess
 import sys
 import textwrap
-import threading
 import time
 from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -19,7 +21,11 @@ from bothends.brokers.log.log import LEASE_S
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import RecordPosition
 from bothends.system.processes import boot_clock
-from bothends.testing.conformance.members import Reader, publish, reports_of, until
+from bothends.testing.conformance.members import Reader, publish, reports_of
+from tests.brokers.patience import LONG_S, returned, running
+from tests.waiting import HANG_S, until
+
+pytestmark = pytest.mark.usefixtures("patient")
 
 
 @pytest.fixture
@@ -39,14 +45,14 @@ def numbered(start: int, stop: int) -> list[Outgoing]:
     return [Outgoing("t", b"k%d" % (n % 20), b"%d" % n, []) for n in range(start, stop)]
 
 
-def run(script: str, *arguments: str) -> subprocess.Popen[str]:
-    return subprocess.Popen([sys.executable, "-c", textwrap.dedent(script), *arguments], stdout=subprocess.PIPE, text=True)
+def run(script: str, *arguments: str) -> AbstractContextManager[Any]:
+    return running([sys.executable, "-c", textwrap.dedent(script), *arguments])
 
 
 @pytest.fixture
 def holder(path: Path) -> Iterator[sqlite3.Connection]:
     """Somebody else's connection to the file."""
-    connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
+    connection = sqlite3.connect(path, HANG_S, isolation_level=None, check_same_thread=False)
     yield connection
     connection.close()
 
@@ -135,14 +141,13 @@ def test_a_held_lock_is_the_brokers_outage_and_fails_no_event(broker: EmbeddedBr
     assert publisher.poll(0) == []
     assert publisher.pending() == 30
     assert publisher.broken() is None
-    started = time.monotonic()
     with pytest.raises(PublishError) as refusal:
         broker.ping(0.2)
     assert (refusal.value.blame, refusal.value.reason) == (Blame.BROKER, "locked")
-    assert time.monotonic() - started < 1.0
+    assert broker._records._file._busy_ms == 200, "it waited as long as it was told"
     holder.execute("rollback")
     assert reports_of(publisher, 3) == {0: {}, 1: {}, 2: {}}
-    publisher.close(1.0)
+    publisher.close(HANG_S)
     assert sum(high for _, high in broker.open_records().ends("t")) == 30
 
 
@@ -152,9 +157,7 @@ def test_an_abandoned_publisher_has_written_nothing_behind_a_lock(
     publisher = broker.publisher("p")
     holder.execute("begin immediate")
     publisher.send(0, numbered(0, 10))
-    started = time.monotonic()
-    publisher.abandon()
-    assert time.monotonic() - started < 2.0
+    returned(publisher.abandon)
     holder.execute("rollback")
     assert sum(high for _, high in broker.open_records().ends("t")) == 0
 
@@ -175,11 +178,11 @@ def test_a_full_disk_breaks_the_publisher_is_said_by_a_ping_and_costs_no_record(
         broker.ping(0.1)
     assert (refusal.value.blame, refusal.value.reason) == (Blame.BROKER, "disk_full")
     pinging.execute("pragma max_page_count = 1000000")
-    broker.ping(1.0)
+    broker.ping(HANG_S)
     assert [lag.high for lag in broker.lag("g", ["t"])] == [0, 0]
     again = broker.publisher("p")
     again.send(1, numbered(0, 10))
-    assert [report.failures for report in again.close(1.0)] == [{}]
+    assert [report.failures for report in again.close(HANG_S)] == [{}]
 
 
 def test_a_full_queue_behind_a_lock_is_said(
@@ -204,14 +207,16 @@ def test_members_read_on_while_somebody_writes(
     monkeypatch.setattr("bothends.brokers.embedded._OPEN_TIMEOUT_S", 0.05)
     publish(broker, numbered(0, 20))
     reader = Reader(broker, "g", "t")
-    until(lambda: reader.poll(5), "the first records")
+    until(lambda: reader.poll(5))
     holder.execute("begin immediate")
     reader.ack()
-    started = time.monotonic()
-    while time.monotonic() - started < 1.5:
-        reader.poll(5, 0.01)
-    holder.execute("rollback")
+    member: Any = reader.subscription
+    member._beat_at = member._store_at = math.inf
     reader.read(20)
+    member._beat_at = member._store_at = 0.0
+    assert returned(reader.poll) == [], "a sign of life that cannot be written is no error"
+    holder.execute("rollback")
+    assert reader.poll() == []
     assert len({r.origin for r in reader.records}) == 20
     assert reader.taken == []
     reader.ack()
@@ -239,10 +244,12 @@ MEMBER = """
     import sys
     from bothends.brokers import open_broker
     from bothends.brokers.contract import StartAt
+    from bothends.brokers.log import groups
 
-    url, ack = sys.argv[1:]
+    url, ack, lease_s = sys.argv[1:]
+    groups.LEASE_S = float(lease_s)
     nothing = lambda *_: None
-    member = open_broker(url).subscribe("g", ["t"], start=StartAt(), assigned=nothing, revoked=nothing)
+    member = open_broker(url).subscribe("g", ["t"], start=StartAt(), member="other", assigned=nothing, revoked=nothing)
     while True:
         got = member.poll(10, 0.1)
         if ack == "ack":
@@ -253,33 +260,32 @@ MEMBER = """
 
 
 def test_writers_of_several_processes_keep_their_own_order(broker: EmbeddedBroker) -> None:
-    writers = [run(WRITER, broker.url, f"w{n}") for n in range(3)]
     reader = Reader(broker, "g", "t")
-    reader.read(3000, 60.0)
-    assert [writer.wait(20) for writer in writers] == [0, 0, 0]
+    with ExitStack() as stack:
+        writers = [stack.enter_context(run(WRITER, broker.url, f"w{n}")) for n in range(3)]
+        reader.read(3000)
+        assert [writer.wait(HANG_S) for writer in writers] == [0, 0, 0]
     for n in range(3):
         assert [int(r.value or b"") for r in reader.records if r.key == b"w%d" % n] == list(range(1000))
     for number in (0, 1):
         offsets = [r.origin.offset for r in reader.records if r.origin.partition == number]
         assert offsets == list(range(len(offsets)))
     reader.close()
-    for writer in writers:
-        assert writer.stdout is not None
-        writer.stdout.close()
 
 
-def test_a_killed_member_is_replaced_within_its_lease(broker: EmbeddedBroker) -> None:
+def end_lease(holder: sqlite3.Connection) -> None:
+    holder.execute("update bothends_group_members set seen = ? where name = 'other'", [boot_clock() - LONG_S - 1])
+
+
+def test_a_killed_member_is_replaced_within_its_lease(broker: EmbeddedBroker, holder: sqlite3.Connection) -> None:
     publish(broker, numbered(0, 40))
-    process = run(MEMBER, broker.url, "none")
-    assert process.stdout is not None
-    assert process.stdout.readline()
-    os.kill(process.pid, signal.SIGKILL)
-    process.wait()
-    process.stdout.close()
-    started = time.monotonic()
+    with run(MEMBER, broker.url, "none", str(LONG_S)) as process:
+        assert returned(process.stdout.readline)
+    assert process.returncode == -signal.SIGKILL
     reader = Reader(broker, "g", "t")
+    assert reader.poll() == []
+    end_lease(holder)
     reader.read(40)
-    assert time.monotonic() - started < 6.0
     assert len({r.origin for r in reader.records}) == 40
     reader.close()
 
@@ -288,25 +294,22 @@ def test_a_frozen_member_neither_blocks_nor_moves_anything_when_it_thaws(
     broker: EmbeddedBroker, holder: sqlite3.Connection
 ) -> None:
     publish(broker, numbered(0, 40))
-    process = run(MEMBER, broker.url, "ack")
-    assert process.stdout is not None
-    assert process.stdout.readline()
-    holder.execute("begin immediate")  # frozen while it writes, it would keep the file's lock
-    process.send_signal(signal.SIGSTOP)
-    os.waitpid(process.pid, os.WUNTRACED)
-    holder.rollback()
-    reader = Reader(broker, "g", "t")
-    reader.ready(2)
-    held = {lag.partition: lag.position for lag in broker.lag("g", ["t"])}
-    process.send_signal(signal.SIGCONT)
-    until(lambda: reader.poll() is not None and len(reader.held) == 1, "the thawed member has joined again")
-    after = {lag.partition: lag.position for lag in broker.lag("g", ["t"])}
+    with run(MEMBER, broker.url, "ack", str(LONG_S)) as process:
+        assert returned(process.stdout.readline)
+        holder.execute("begin immediate")  # frozen while it writes, it would keep the file's lock
+        process.send_signal(signal.SIGSTOP)
+        os.waitpid(process.pid, os.WUNTRACED)
+        end_lease(holder)
+        holder.commit()
+        reader = Reader(broker, "g", "t")
+        reader.ready(2)
+        held = {lag.partition: lag.position for lag in broker.lag("g", ["t"])}
+        process.send_signal(signal.SIGCONT)
+        until(lambda: reader.poll() is not None and len(reader.held) == 1)  # the thawed member has joined again
+        after = {lag.partition: lag.position for lag in broker.lag("g", ["t"])}
     mine = next(iter(reader.held)).number
     assert after[mine] == held[mine], "its late acknowledgement moved nothing that is not its own"
     reader.close()
-    process.kill()
-    process.wait()
-    process.stdout.close()
 
 
 def test_a_member_that_thaws_sets_no_position_back(
@@ -317,14 +320,14 @@ def test_a_member_that_thaws_sets_no_position_back(
     frozen = Reader(broker, "g", "t")
     frozen.read(40)
     frozen.ack(frozen.records[:10])
-    now = boot_clock() + 10.0
+    now = boot_clock() + LONG_S + 1
     monkeypatch.setattr("bothends.stores.sqlite.dialect.boot_clock", lambda: now)  # for the other member alone
     other = Reader(broker, "g", "t")
     other.read(40)
     other.ack()
     other.close()
     taken = "select count(*) from bothends_group_positions join bothends_group_members on token = member"
-    until(lambda: frozen.poll() == [] and holder.execute(taken).fetchone() == (2,), "it has the partitions again")
+    until(lambda: frozen.poll() == [] and holder.execute(taken).fetchone() == (2,))
     frozen.ack(frozen.records[:20])
     frozen.close()
     assert sum(lag.position for lag in broker.lag("g", ["t"])) == 40
@@ -338,7 +341,7 @@ def test_a_name_that_is_taken_over_fences_the_old_member(broker: EmbeddedBroker)
     second.ready(2)
     first.ack()
     with pytest.raises(PublishError) as refusal:
-        until(lambda: second.poll() is first.poll(), "the first hears of it")
+        until(lambda: second.poll() is first.poll())
     assert refusal.value.reason == "fenced"
     assert first.held == set()
     first.close()
@@ -350,21 +353,24 @@ def test_a_name_that_is_taken_over_fences_the_old_member(broker: EmbeddedBroker)
 # Leases are judged by the boot clock
 
 
-def has_members(broker: EmbeddedBroker) -> bool:
+def has_members(broker: EmbeddedBroker, lease_s: float) -> bool:
     log = broker.open_records()
     try:
-        return not log._run(log._rows.is_deserted("g", lease_s=LEASE_S))
+        return not log._run(log._rows.is_deserted("g", lease_s=lease_s))
     finally:
         log.close()
 
 
 @pytest.mark.parametrize(("age_s", "alive"), [(0.0, True), (3.0, True), (4.5, False), (-60.0, False)])
-def test_leases(broker: EmbeddedBroker, holder: sqlite3.Connection, age_s: float, alive: bool) -> None:
+def test_leases(
+    broker: EmbeddedBroker, holder: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch, age_s: float, alive: bool
+) -> None:
     """A sign of life in the future is one from before a restart of the machine."""
     reader = Reader(broker, "g", "t", member="one")
     reader.ready(2)
-    holder.execute("update bothends_group_members set seen = ?", [boot_clock() - age_s])
-    assert has_members(broker) is alive
+    holder.execute("update bothends_group_members set seen = ?", [1000.0 - age_s])
+    monkeypatch.setattr("bothends.stores.sqlite.dialect.boot_clock", lambda: 1000.0)
+    assert has_members(broker, LEASE_S) is alive
     reader.close()
 
 
@@ -373,18 +379,27 @@ def test_the_time_of_day_ends_no_lease(broker: EmbeddedBroker, monkeypatch: pyte
     reader.ready(2)
     monkeypatch.setattr(time, "time", lambda: 4_000_000_000.0)
     monkeypatch.setattr(time, "time_ns", lambda: 4_000_000_000_000_000_000)
-    assert has_members(broker)
+    assert has_members(broker, LONG_S)
     reader.close()
 
 
-def test_set_position_waits_for_a_dead_members_lease(broker: EmbeddedBroker, holder: sqlite3.Connection) -> None:
-    holder.execute("insert into bothends_group_members values ('g', 'dead', 'x', '[\"t\"]', ?)", [boot_clock() - 3.5])
+def test_set_position_waits_for_a_dead_members_lease(
+    broker: EmbeddedBroker, holder: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pauses_s: list[float] = []
+    clock = SimpleNamespace(monotonic=lambda: sum(pauses_s), sleep=pauses_s.append)
+    monkeypatch.setattr("bothends.brokers.log.broker.time", clock)
+    monkeypatch.setattr("bothends.stores.sqlite.dialect.boot_clock", clock.monotonic)
+    for module in ("broker", "groups"):
+        monkeypatch.setattr(f"bothends.brokers.log.{module}.LEASE_S", LEASE_S)
+    holder.execute("insert into bothends_group_members values ('g', 'dead', 'x', '[\"t\"]', 0)")
     broker.set_position("g", RecordPosition("t", 0, 7))
+    assert sum(pauses_s) > LEASE_S
     assert broker.lag("g", ["t"])[0].position == 7
 
 
 def test_set_position_refuses_while_somebody_reads(broker: EmbeddedBroker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.brokers.log.broker.LEASE_S", -0.8)
+    monkeypatch.setattr("bothends.brokers.log.broker.LEASE_S", -1.0)
     reader = Reader(broker, "g", "t")
     reader.ready(2)
     with pytest.raises(ConfigError, match="live members"):
@@ -408,7 +423,7 @@ def test_old_records_are_removed_in_steps(path: Path, holder: sqlite3.Connection
     for batch in range(4):
         publisher.send(batch, numbered(batch, batch + 1))
         reports_of(publisher, 1)
-    publisher.close(1.0)
+    publisher.close(HANG_S)
     assert broker.lag("g", ["t"])[0][3:] == (25, 39)
     assert holder.execute("select min(offset), count(*) from records").fetchone() == (25, 14)
 
@@ -466,7 +481,7 @@ def test_a_topic_made_anew_is_another_topic(broker: EmbeddedBroker) -> None:
     reader.read(10)
     reader.ack()
     broker.delete_topic("t")
-    until(lambda: reader.poll() == [] and not reader.held, "the partitions are gone")
+    until(lambda: reader.poll() == [] and not reader.held)
     assert reader.taken[-1][1] is True
     broker.create_topic("t", 2)
     publish(broker, numbered(10, 20))
@@ -478,25 +493,20 @@ def test_a_topic_made_anew_is_another_topic(broker: EmbeddedBroker) -> None:
 # Speed of waking up
 
 
-def test_a_waiting_member_hears_of_records_at_once(broker: EmbeddedBroker) -> None:
+def test_a_waiting_member_hears_of_records_at_once(broker: EmbeddedBroker, monkeypatch: pytest.MonkeyPatch) -> None:
+    """However long it has waited, it sleeps only for moments, and not once more after a record has come."""
     reader = Reader(broker, "g", "t")
     reader.ready(2)
-    publisher = broker.publisher("p")
-    waits = []
-    for n in range(5):
-        sent: list[float] = []
+    reader.subscription._beat_at = math.inf
+    pauses_s: list[float] = []
 
-        def send(number: int = n, sent: list[float] = sent) -> None:
-            publisher.send(number, numbered(number, number + 1))
-            reports_of(publisher, 1)
-            sent.append(time.monotonic())
+    def sleep(seconds: float) -> None:
+        pauses_s.append(seconds)
+        if len(pauses_s) == 50:
+            publish(broker, numbered(0, 1))
 
-        sender = threading.Timer(0.05, send)
-        sender.start()
-        assert reader.poll(10, 5.0)
-        arrived = time.monotonic()
-        sender.join()
-        waits.append(arrived - sent[0])
-    assert min(waits) < 0.1
-    publisher.close(1.0)
+    monkeypatch.setattr("bothends.brokers.embedded.time", SimpleNamespace(**vars(time) | {"sleep": sleep}))
+    assert reader.poll(10, HANG_S)
+    assert len(pauses_s) == 50
+    assert max(pauses_s) < 0.1
     reader.close()

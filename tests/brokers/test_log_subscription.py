@@ -11,6 +11,8 @@ from bothends.errors import Blame, PublishError
 from bothends.message import Record
 from bothends.testing.conformance.members import Reader, publish
 
+pytestmark = pytest.mark.usefixtures("patient")
+
 
 @pytest.mark.parametrize("kind", ["memory", "embedded"])
 def test_a_missing_topic_is_one_warning_that_says_what_to_do(

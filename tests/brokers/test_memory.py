@@ -7,7 +7,9 @@ import pytest
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import Blame, PublishError
-from bothends.testing.conformance.members import Reader, publish, reports_of, until
+from bothends.testing.conformance.members import Reader, publish, reports_of
+from tests.brokers.patience import LONG_S, returned
+from tests.waiting import HANG_S, until
 
 
 @pytest.fixture
@@ -54,10 +56,13 @@ def test_deleting_a_topic_makes_room(broker: MemoryBroker, monkeypatch: pytest.M
 def test_a_waiting_member_is_woken(broker: MemoryBroker) -> None:
     reader = Reader(broker, "g", "t")
     reader.ready(2)
+    reader.subscription._groups.beat_s = LONG_S  # nothing but a record ends its wait
+    reader.subscription._beat_at = 0.0
     sender = threading.Timer(0.05, publish, [broker, numbered(0, 1)])
     sender.start()
-    assert len(reader.poll(10, 10.0)) == 1
-    sender.join()
+    assert len(returned(lambda: reader.poll(10, LONG_S))) == 1
+    sender.join(HANG_S)
+    assert not sender.is_alive()
     reader.close()
 
 
@@ -93,8 +98,9 @@ def test_threads_share_a_group(broker: MemoryBroker) -> None:
         thread.start()
     for batch in range(20):
         publish(broker, numbered(batch * 10, batch * 10 + 10))
-    until(lambda: len({r.origin for reader in readers for r in reader.records}) == 200, "all arrive")
+    until(lambda: len({r.origin for reader in readers for r in reader.records}) == 200)
     enough.set()
     for thread in threads:
-        thread.join()
+        thread.join(HANG_S)
+        assert not thread.is_alive()
     assert sum(lag.position for lag in broker.lag("g", ["t"])) == 200

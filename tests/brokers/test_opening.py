@@ -86,8 +86,8 @@ def test_one_memory_name_is_one_log(topic_prefix: str) -> None:
     assert first.cluster_id() == second.cluster_id() != other.cluster_id()
 
 
-def test_a_broker_that_is_not_there_is_said_in_time() -> None:
-    broker = open_broker("kafka://127.0.0.1:1")
+def test_a_broker_that_is_not_there_is_said_in_time(nowhere: str) -> None:
+    broker = open_broker(f"kafka://{nowhere}")
     with pytest.raises(PublishError) as refusal:
         broker.ping(0.5)
     assert refusal.value.blame is Blame.BROKER

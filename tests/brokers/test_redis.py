@@ -8,40 +8,48 @@ import signal
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
-from bothends.brokers.redis import RedisBroker
+from bothends.brokers.log.log import LEASE_S
+from bothends.brokers.redis import ANSWER_S, RedisBroker
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.stores import open_store
-from bothends.testing.conformance.members import Reader, publish, reports_of, until
+from bothends.testing.conformance.members import Reader, publish, reports_of
 from bothends.testing.conformance.topics import log_of, numbered, values
+from tests.brokers.patience import LONG_S, returned
 from tests.ports import reserved_port
+from tests.waiting import HANG_S, until
 
-pytestmark = pytest.mark.needs("redis")
+pytestmark = [pytest.mark.needs("redis"), pytest.mark.usefixtures("patient")]
 DAY_MS = 86_400_000
 
 
 class Server:
     """A server of its own, which a test may ruin."""
 
-    def __init__(self, folder: Path, port: int) -> None:
-        self.port = port
+    def __init__(self, folder: Path) -> None:
+        self._held = ExitStack()
+        self.port = self._held.enter_context(reserved_port())
         self.url = f"redis://127.0.0.1:{self.port}"
         self._command = ["redis-server", "--port", str(self.port), "--bind", "127.0.0.1", "--dir", str(folder),
                          "--appendonly", "yes", "--save", ""]
-        self.client: Any = redis.Redis(port=self.port)
+        self.client: Any = redis.Redis("127.0.0.1", self.port, socket_timeout=HANG_S, retry=Retry(NoBackoff(), 0))
         self.start()
 
     def start(self) -> None:
         self.process = subprocess.Popen(self._command, stdout=subprocess.DEVNULL)
-        until(self._answers, "Redis answers")
+        until(self._answers)
 
     def _answers(self) -> bool:
         try:
@@ -51,16 +59,18 @@ class Server:
 
     def kill(self) -> None:
         self.process.kill()
-        self.process.wait()
+        self.process.wait(HANG_S)
+
+    def close(self) -> None:
+        self.client.close()
+        self.kill()
+        self._held.close()
 
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[Server]:
-    with reserved_port() as port:
-        server = Server(tmp_path, port)
+    with closing(Server(tmp_path)) as server:
         yield server
-        server.client.close()
-        server.kill()
 
 
 @pytest.fixture
@@ -71,7 +81,9 @@ def broker(server: Server, tmp_path: Path) -> Iterator[Broker]:
     broker.close()
 
 
-def test_what_was_confirmed_survives_a_kill_and_idle_members_go_on(server: Server, broker: Broker) -> None:
+def test_what_was_confirmed_survives_a_kill_and_idle_members_go_on(
+    server: Server, broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """pull-request-lost-with-the-server: a member was waiting for the next record when the server died."""
     reader = Reader(broker, "g", "t")
     reader.ready(1)
@@ -83,9 +95,11 @@ def test_what_was_confirmed_survives_a_kill_and_idle_members_go_on(server: Serve
         assert reader.poll() == [], "a broker that is away gives nothing, and no error"
         publisher = broker.publisher("p")
         publisher.send(0, numbered("t", 0, 1))
-        began = time.monotonic()
-        assert publisher.poll(0.05) == []
-        assert time.monotonic() - began >= 0.05, "a relay would ask again at once"
+        pauses_s: list[float] = []
+        with monkeypatch.context() as patch:
+            patch.setattr("bothends.brokers.log.publisher.time", SimpleNamespace(monotonic=lambda: 0.0, sleep=pauses_s.append))
+            assert publisher.poll(0.05) == []
+        assert pauses_s == [0.05], "a relay would ask again at once"
         publisher.abandon()
         server.start()
     publish(broker, numbered("t", 30, 40))
@@ -93,22 +107,27 @@ def test_what_was_confirmed_survives_a_kill_and_idle_members_go_on(server: Serve
     reader.close()
 
 
-def test_a_server_that_freezes_keeps_nobody_waiting_and_gets_everything_later(server: Server, broker: Broker) -> None:
+def test_a_server_that_freezes_keeps_nobody_waiting_and_gets_everything_later(
+    server: Server, broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """broker-that-neither-accepts-nor-refuses."""
     publish(broker, numbered("t", 0, 5))
     reader, publisher = Reader(broker, "g", "t"), broker.publisher("p")
     reader.read(5)
     os.kill(server.process.pid, signal.SIGSTOP)
+    os.waitpid(server.process.pid, os.WUNTRACED)
     for batch in range(3):
         publisher.send(batch, numbered("t", 5 + batch, 6 + batch))
-    for wait in (lambda: publisher.poll(0.1), reader.poll):
-        began = time.monotonic()
-        assert wait() == []  # type: ignore[operator]
-        assert time.monotonic() - began < 4.0
+    limits_s: set[float] = set()
+    with monkeypatch.context() as patch:
+        patch.setattr("bothends.brokers.redis.time_left", lambda most_s: limits_s.add(most_s) or 0.1)
+        assert returned(lambda: publisher.poll(0.1)) == returned(reader.poll) == []
+    assert limits_s == {LONG_S}, "each answer is awaited for ANSWER_S"
+    assert ANSWER_S < LEASE_S, "as shipped"
     assert publisher.pending() == 3
     os.kill(server.process.pid, signal.SIGCONT)
     assert reports_of(publisher, 3) == {0: {}, 1: {}, 2: {}}
-    reader.read(8)
+    until(lambda: len(set(values(reader.records))) >= 8, meanwhile=reader.poll)
     assert list(dict.fromkeys(values(reader.records))) == [b"%d" % n for n in range(8)]
     publisher.abandon()
     reader.close()
@@ -127,7 +146,7 @@ def test_a_stream_that_was_deleted_is_made_anew_and_read_from_its_start(server: 
     assert reader.taken[0][1] is True
     assert broker.topic_ids(["t"]) != before
     server.client.delete("t:0")
-    until(lambda: reader.poll() == [] and server.client.exists("t:0"), "an idle reader notices it too")
+    until(lambda: reader.poll() == [] and server.client.exists("t:0"))
     reader.close()
 
 
@@ -137,7 +156,7 @@ def test_a_server_without_memory_takes_all_or_nothing(server: Server, broker: Br
     publisher = broker.publisher("p")
     large = [Outgoing("t", b"k", b"x" * 100_000, []) for _ in range(50)]
     publisher.send(0, large)
-    until(lambda: publisher.poll(0.1) == [] and publisher.broken(), "it says so")
+    until(lambda: publisher.poll(0.1) == [] and publisher.broken())
     error = publisher.broken()
     assert error is not None
     assert (error.blame, error.reason) == (Blame.BROKER, "disk_full")
@@ -145,10 +164,10 @@ def test_a_server_without_memory_takes_all_or_nothing(server: Server, broker: Br
     found = len(log_of(broker, "t"))
     server.client.config_set("maxmemory", 1)
     with pytest.raises(PublishError, match="maxmemory"):
-        broker.ping(1.0)
+        broker.ping(HANG_S)
     server.client.config_set("maxmemory", 0)
     assert found in (3, 53)
-    broker.ping(1.0)
+    broker.ping(HANG_S)
     publish(broker, numbered("t", 3, 6))
     assert values(log_of(broker, "t"))[-3:] == [b"3", b"4", b"5"]
 
@@ -169,13 +188,14 @@ def test_a_server_that_forgets_is_refused(server: Server, name: str, value: str)
 def test_entries_of_other_clients_are_read_and_ours_go_on_behind_them(server: Server, broker: Broker) -> None:
     """An id that begins with the time keeps every smaller one out for good."""
     publish(broker, numbered("t", 0, 2))
+    before_ms = time.time_ns() // 1_000_000
     server.client.xadd("t:0", {"key": "k", "body": "theirs", "ce_id": "7"})
     publish(broker, numbered("t", 2, 4))
     reader = Reader(broker, "g", "t")
     assert values(reader.read(5)) == [b"0", b"1", b"theirs", b"2", b"3"]
     theirs = reader.records[2]
     assert (theirs.key, list(theirs.headers)) == (b"k", [("ce_id", b"7")])
-    assert abs(theirs.timestamp_ms - time.time() * 1000) < 60_000
+    assert before_ms <= theirs.timestamp_ms <= time.time() * 1000
     reader.ack()
     reader.close()
     again = Reader(broker, "g", "t")
@@ -199,7 +219,7 @@ def test_gaps_before_entries_of_other_clients_are_no_loss(server: Server, broker
     server.client.xadd("t:0", {"body": "3"})
     again = Reader(broker, "g", "t")
     with pytest.raises(PositionLost):
-        until(lambda: again.poll() != [], "the second record was removed before it was read")
+        until(lambda: again.poll() != [])
     again.close()
 
 
@@ -222,7 +242,7 @@ def test_records_are_removed_after_their_time_and_who_was_too_slow_is_told(serve
     publish(open_broker(server.url), numbered("t", 4, 6))
     again = Reader(broker, "g", "t")
     with pytest.raises(PositionLost, match="1 to 3"):
-        until(lambda: again.poll() != [], "the loss is reported")
+        until(lambda: again.poll() != [])
     again.close()
     assert broker.window("t").keep_s == 7 * 86_400
 

@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -18,24 +19,29 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing, StartAt
 from bothends.brokers.log.groups import BackgroundGroups, StoredGroups
-from bothends.brokers.log.log import LEASE_S, Member
+from bothends.brokers.log.log import Member
 from bothends.stores import Store, open_store
 from bothends.stores.groups import LogPosition
 from bothends.stores.steps import Sql, run
-from bothends.testing.conformance.members import Reader, publish, until
-from tests import waiting
+from bothends.testing.conformance.members import Reader, publish
+from tests.brokers.patience import LONG_S, returned, running
 from tests.stores.conftest import pg15_url, sqlite_url  # noqa: F401
+from tests.waiting import HANG_S, until
+
+pytestmark = pytest.mark.usefixtures("patient")
 
 MEMBER = """
     import sys
     from bothends.brokers import open_broker
     from bothends.brokers.contract import StartAt
+    from bothends.brokers.log import groups
     from bothends.stores import open_store
 
-    url, store, topic = sys.argv[1:]
+    url, store, topic, lease_s = sys.argv[1:]
+    groups.LEASE_S = float(lease_s)
     nothing = lambda *_: None
     broker = open_broker(url).grouped(open_store(store))
-    member = broker.subscribe(topic, [topic], start=StartAt(), assigned=nothing, revoked=nothing)
+    member = broker.subscribe(topic, [topic], start=StartAt(), member="other", assigned=nothing, revoked=nothing)
     while True:
         got = member.poll(10, 0.1)
         member.ack([record.origin for record in got if record.origin.offset < 5])
@@ -70,18 +76,32 @@ def topic(broker: Broker, topic_prefix: str) -> Iterator[str]:
 @pytest.fixture
 def process(redis_url: str, store: Store, topic: str) -> Iterator[subprocess.Popen[str]]:
     """Another member, which has read something."""
-    command = [sys.executable, "-c", textwrap.dedent(MEMBER), redis_url, store.url, topic]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        assert process.stdout is not None
-        assert process.stdout.readline()
+    with running([sys.executable, "-c", textwrap.dedent(MEMBER), redis_url, store.url, topic, str(LONG_S)]) as process:
+        assert returned(process.stdout.readline)
         yield process
-        process.kill()
 
 
-def test_a_killed_member_is_replaced_within_its_lease(broker: Broker, topic: str, process: subprocess.Popen[str]) -> None:
-    process.kill()
-    process.wait()
+def replacement(broker: Broker, store: Store, topic: str) -> Reader:
+    """Ends the lease of the other member, and returns a member that has its partitions."""
     reader = Reader(broker, topic, topic)
+    with closing(store.connect_groups()) as connection:
+        def lease_ends() -> None:
+            """Again and again, since a last sign of life may still be on its way to the database."""
+            connection.execute(store.groups._sql(
+                "update {s}.group_members set seen = {seconds} - :age_s where name = 'other'", age_s=LONG_S + 1
+            )._replace(rows=False))
+            reader.poll()
+
+        until(lambda: len(reader.held) == 2, meanwhile=lease_ends)
+    return reader
+
+
+def test_a_killed_member_is_replaced_within_its_lease(
+    broker: Broker, store: Store, topic: str, process: subprocess.Popen[str]
+) -> None:
+    process.kill()
+    process.wait(HANG_S)
+    reader = replacement(broker, store, topic)
     reader.read(30)
     for number in (0, 1):
         offsets = [record.origin.offset for record in reader.records if record.origin.partition == number]
@@ -95,11 +115,10 @@ def test_a_member_that_thaws_moves_nothing(broker: Broker, store: Store, topic: 
         holder.begin()  # takes SQLite's lock: frozen while it writes, the member would keep that
         os.kill(process.pid, signal.SIGSTOP)
         os.waitpid(process.pid, os.WUNTRACED)
-    reader = Reader(broker, topic, topic)
-    reader.ready(2)
+    reader = replacement(broker, store, topic)
     held = {lag.partition: lag.position for lag in broker.lag(topic, [topic])}
     os.kill(process.pid, signal.SIGCONT)
-    until(lambda: reader.poll() is not None and len(reader.held) == 1, "the thawed member has joined again")
+    until(lambda: reader.poll() is not None and len(reader.held) == 1)
     mine = next(iter(reader.held)).number
     assert {lag.partition: lag.position for lag in broker.lag(topic, [topic])}[mine] == held[mine]
     reader.close()
@@ -113,16 +132,20 @@ def test_a_member_that_was_replaced_during_its_poll_stores_no_position(broker: A
     member, successor = (Member(topic, "the name", (topic,), StartAt()) for _ in range(2))
     with closing(BackgroundGroups(open_groups, store.url, at_most_once=True)) as groups, closing(open_groups()) as others:
         groups.join(member)
-        held = waiting.until(lambda: groups.beat(member, ()).held)
+        held = until(lambda: groups.beat(member, ()).held)
         assert groups.store(topic, {one: claim._replace(position=1) for one, claim in held.items()}) == set(held)
         others.join(successor)
-        waiting.until(lambda: groups._ended)
+        until(lambda: groups._ended)
         assert groups.store(topic, {one: claim._replace(position=2) for one, claim in held.items()}) == set()
         assert set(others.positions(topic, topic).values()) == {1}
 
 
-def test_polls_do_not_wait_for_a_database_that_does_not_answer(broker: Broker, store: Store, topic: str) -> None:
+def test_polls_do_not_wait_for_a_database_that_does_not_answer(
+    broker: Broker, store: Store, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A poll that hangs would look like a handler that hangs, and a healthy message would die for it."""
+    asking, ask = set[str](), StoredGroups._run
+    monkeypatch.setattr(StoredGroups, "_run", lambda *given: asking.add(threading.current_thread().name) or ask(*given))
     reader = Reader(broker, topic, topic)
     reader.read(40)
     holder = store.connect_groups()
@@ -132,18 +155,11 @@ def test_polls_do_not_wait_for_a_database_that_does_not_answer(broker: Broker, s
                        f"lock table {table('group_members')}, {table('group_positions')}", rows=False))
     publish(broker, [Outgoing(topic, b"k", b"late", [])])
     reader.read(41)  # the last answer still counts
-    polls_s = []
-
-    def lease_is_over() -> bool:
-        began = time.monotonic()
-        reader.poll()
-        polls_s.append(time.monotonic() - began)
-        return sum(polls_s) > LEASE_S + 0.5
-
-    until(lease_is_over, "the last answer is too old")
-    assert max(polls_s) < LEASE_S / 2, "a worker takes longer pauses for a handler that hangs"
+    monkeypatch.setattr("bothends.brokers.log.groups.time", SimpleNamespace(monotonic=lambda: time.monotonic() + LONG_S))
+    reader.subscription._beat_at = 0.0
     publish(broker, [Outgoing(topic, b"k", b"later", [])])
-    assert reader.poll() == [], "its lease is over: another member may have its partitions"
+    assert returned(reader.poll) == [], "its lease is over: another member may have its partitions"
+    assert asking == {"bothends-groups"}, "a worker takes a poll that waits for a handler that hangs"
     reader.ack()
     holder.rollback()
     holder.close()
@@ -173,6 +189,7 @@ def test_members_are_alive_while_a_handler_holds_the_database(
     holder.rollback()
     holder.close()
     broker.delete_topic(topic_prefix)
+    broker.close()
 
 
 @pytest.mark.needs("postgresql")
@@ -192,10 +209,11 @@ def test_members_lock_positions_in_one_order(pg15_url: str) -> None:  # noqa: F8
     storing.start()
     until(lambda: bool(outsider.execute(Sql(
         "select from pg_stat_activity where application_name = 'member' and wait_event_type = 'Lock' "
-        "and datname = current_database()")).rows), "the member waits for the first position")
+        "and datname = current_database()")).rows))
     free = outsider.execute(Sql(f"select number from {positions} where group_name = 'g' for update skip locked")).rows
     operator.rollback()
-    storing.join()
+    storing.join(HANG_S)
+    assert not storing.is_alive()
     assert len(free) == count - 1, "it has locked none of those behind it"
     assert [one.position for one in run(store.groups.positions("g"), member)] == [1] * count
     for connection in (member, operator, outsider):

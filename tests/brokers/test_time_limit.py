@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import itertools
 import socket
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -32,6 +31,7 @@ from bothends.errors import Blame, PublishError
 from bothends.message import Record
 from bothends.runtime.supervisor import SILENCE_S
 from bothends.testing.conformance.members import Reader, publish
+from tests.brokers.patience import LONG_S, returned
 
 
 class Clock:
@@ -142,6 +142,19 @@ def test_queues_are_opened_in_several_polls(clock: Clock, monkeypatch: pytest.Mo
     assert longest(clock, lambda: reader.poll(10, 0.1), lambda: len(opened) == 20) < SILENCE_S
 
 
+def test_a_position_is_stored_within_a_second(clock: Clock, topic_prefix: str) -> None:
+    """Kafka's members use the same interval."""
+    broker = open_broker(f"memory://{topic_prefix}")
+    broker.create_topic("t", 1)
+    publish(broker, [Outgoing("t", b"k", b"", [])] * 10)
+    reader = Reader(broker, "g", "t")
+    reader.ack(reader.read(10)[:7])
+    clock.sleep(1.0)
+    reader.poll(timeout_s=0)
+    assert broker.lag("g", ["t"])[0].position == 7
+    assert kafka.subscription.STORE_EVERY_S == subscription.STORE_EVERY_S
+
+
 # Kafka
 
 
@@ -189,9 +202,9 @@ def test_kafka_requests_that_are_repeated_share_one_limit(clock: Clock) -> None:
     assert clock.now_s - began_s == pytest.approx(10.0)
 
 
-def test_the_wait_for_an_empty_kafka_group_begins_when_its_coordinator_answers(clock: Clock) -> None:
+def test_the_wait_for_an_empty_kafka_group_begins_when_its_coordinator_answers(clock: Clock, nowhere: str) -> None:
     """The coordinator loads for 8 s, and then keeps a member that has left for its session of 6 s."""
-    began_s, broker = clock.now_s, KafkaBroker("kafka://127.0.0.1:1")
+    began_s, broker = clock.now_s, KafkaBroker(f"kafka://{nowhere}")
 
     def change() -> None:
         if clock.now_s < began_s + 14:
@@ -228,22 +241,27 @@ def silent() -> Iterator[str]:
         yield f"127.0.0.1:{server.getsockname()[1]}"
 
 
+@pytest.mark.usefixtures("patient")
 @pytest.mark.parametrize("scheme", ["amqp", "redis", "embedded"])
 def test_a_request_takes_no_longer_than_its_poll(
     scheme: str, silent: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Alone each request has two seconds and more, so the fastest of three shows which limit held."""
+    """Alone the request would hang."""
     monkeypatch.setattr(time_limit, "POLL_S", 0.1)
     holder = LogFile(f"{tmp_path}/events.log")
-    broker: Any = open_broker(f"embedded:///{tmp_path}/events.log" if scheme == "embedded" else f"{scheme}://{silent}")
-    records, took_s = broker.open_records(), list[float]()
+    broker: Any = open_broker({
+        "amqp": f"amqp://{silent}/?stack_timeout={LONG_S}", "redis": f"redis://{silent}",
+        "embedded": f"embedded:///{tmp_path}/events.log"}[scheme])
+    records = broker.open_records()
+
+    def request() -> None:
+        with poll_limit(0.0):
+            records.create("t", 1) if scheme == "embedded" else records.topic("t")
+
     with holder.writing():
-        for _ in range(3):
-            began_s = time.monotonic()
-            with poll_limit(0.0), pytest.raises(PublishError) as refusal:
-                records.create("t", 1) if scheme == "embedded" else records.topic("t")
-            took_s.append(time.monotonic() - began_s)
+        for _ in range(2):
+            with pytest.raises(PublishError) as refusal:
+                returned(request)
             assert refusal.value.blame is Blame.BROKER
-    assert min(took_s) < 1.9
     records.close()
     holder.close()

@@ -95,10 +95,10 @@ class LogFile:
             yield self._open(_OPEN_TIMEOUT_S)
 
     @contextlib.contextmanager
-    def writing(self, timeout_s: float = _OPEN_TIMEOUT_S) -> Iterator[sqlite3.Connection]:
-        """Runs one transaction. Waits up to ``timeout_s`` for the write lock."""
+    def writing(self, timeout_s: float | None = None) -> Iterator[sqlite3.Connection]:
+        """Runs one transaction. Waits up to ``timeout_s`` for the write lock, by default ``_OPEN_TIMEOUT_S``."""
         with self._errors():
-            connection = self._open(timeout_s)
+            connection = self._open(_OPEN_TIMEOUT_S if timeout_s is None else timeout_s)
             connection.execute("begin immediate")
             try:
                 yield connection

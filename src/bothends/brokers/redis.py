@@ -124,7 +124,7 @@ class _InTime:
         super().send_packed_command(command, check_health)  # type: ignore[misc]
 
 
-def _connect(url: str, timeout_s: float = ANSWER_S) -> Any:
+def _connect(url: str, timeout_s: float) -> Any:
     """Returns a client, without any I/O yet."""
     # No retries: a repeated transaction would append its entries twice. No callbacks: dictionaries would lose repeated headers.
     client = redis.Redis.from_url(
@@ -177,7 +177,7 @@ class RedisRecords:
 
     def __init__(self, url: str, keep_s: float | None, *, persistent: bool) -> None:
         self._url, self._keep_s, self._persistent = url, keep_s, persistent
-        self._client = _connect(url)
+        self._client = _connect(url, ANSWER_S)
         self._checked = False
         self._timed: set[str] = set()
         """Streams whose ids begin with a time."""
@@ -485,7 +485,7 @@ class RedisBroker(RecordsBroker):
         self._persistent = persistence == "checked"
         self._address = f"{address}?{urlencode(given)}" if given else address
         try:
-            _connect(self._address).connection_pool.make_connection()  # raises an error that names an unknown option
+            _connect(self._address, ANSWER_S).connection_pool.make_connection()  # its error names an unknown option
         except (ValueError, TypeError) as error:
             raise ConfigError(f"{mask(url)} is no URL that redis-py can use: {error}") from error
 
@@ -495,6 +495,6 @@ class RedisBroker(RecordsBroker):
     def risks(self, topic: str | None = None) -> list[Risk]:
         if topic:
             return []
-        with _errors(self.url), _connect(self._address) as client:
+        with _errors(self.url), _connect(self._address, ANSWER_S) as client:
             info = _info(client)
             return [*_refusals(info, self._persistent), *_warnings(client, info)]

@@ -40,10 +40,10 @@ def unavailable(error: object) -> PublishError:
 
 class RabbitConnection:
     """Sends requests to the server, and raises PublishError (BROKER) whenever it cannot be used. ``answer_s`` limits the wait
-    for one answer."""
+    for one answer, by default to ``ANSWER_S``."""
 
-    def __init__(self, parameters: pika.ConnectionParameters | pika.URLParameters, answer_s: float = ANSWER_S) -> None:
-        self.answer_s = answer_s
+    def __init__(self, parameters: pika.ConnectionParameters | pika.URLParameters, answer_s: float | None = None) -> None:
+        self.answer_s = ANSWER_S if answer_s is None else answer_s
         logs.mute("pika", _THREAD)
         self.blocked_by = ""
         """Why the server accepts no messages from this connection now. Empty: it accepts them."""
