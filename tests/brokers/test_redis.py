@@ -8,7 +8,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -38,9 +38,8 @@ DAY_MS = 86_400_000
 class Server:
     """A server of its own, which a test may ruin."""
 
-    def __init__(self, folder: Path) -> None:
-        self._held = ExitStack()
-        self.port = self._held.enter_context(reserved_port())
+    def __init__(self, folder: Path, port: int) -> None:
+        self.port = port
         self.url = f"redis://127.0.0.1:{self.port}"
         self._command = ["redis-server", "--port", str(self.port), "--bind", "127.0.0.1", "--dir", str(folder),
                          "--appendonly", "yes", "--save", ""]
@@ -64,12 +63,11 @@ class Server:
     def close(self) -> None:
         self.client.close()
         self.kill()
-        self._held.close()
 
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[Server]:
-    with closing(Server(tmp_path)) as server:
+    with reserved_port() as port, closing(Server(tmp_path, port)) as server:
         yield server
 
 
