@@ -1,13 +1,19 @@
-"""A database, a broker that obeys the test, and relays in threads. Waiting is by what relays report, never by the clock."""
+"""A database, a broker that obeys the test, and relays.
+
+In a test that needs no server the relays are simulated processes (``simulated.py``). In any other they are threads, whose
+pauses are short and whose leases and timeouts never run out by themselves.
+"""
 
 from __future__ import annotations
 
+import itertools
 import tempfile
 import threading
 import time
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -15,66 +21,126 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.config.settings import Source
+from bothends.core.backoff import Backoff
 from bothends.core.lanes import lane
 from bothends.core.retry import Retry
+from bothends.explorer.clock import lend_to_sqlite
 from bothends.message import Record
 from bothends.relay import Relay, RelaySettings
 from bothends.stores import Store, open_store
+from bothends.stores.postgresql import relay_rows
+from bothends.stores.postgresql.connection import UNANSWERED
 from bothends.stores.postgresql.wal.slots import SlotSteps
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, run
+from bothends.system.wakeup import database_of, notify
 from tests.conftest import fresh_database
+from tests.models.simulation import SimulatedStore
+from tests.relay.simulated import Stage, staged
 from tests.relay.unruly import Unruly
+from tests.suite.services import needed_by
+from tests.waiting import HANG_S, until
 
 QUICK = Retry(attempts=3, first_s=0.02, factor=1.0, then="hold")
+NEVER_S = 3600.0
+"""A lease or a timeout that does not run out within a test."""
+HASTE = {
+    "bothends.core.backoff._PAUSES": Backoff(0.02, 0.1),
+    "bothends.relay.lease.ASK_S": 0.1,
+    "bothends.relay.retries._LOOK_S": 0.01,
+    "bothends.relay.retries._WORK_S": 0.03,
+    "bothends.relay.wal.log.AGAIN": Backoff(0.1, 0.4),
+    "bothends.relay.wal.reading.STORE_BUSY_S": 0.03,
+    "bothends.relay.wal.reading.STORE_IDLE_S": 0.1,
+}
+"""Shorter pauses for relays in threads."""
+PATIENCE = {
+    "bothends.stores.postgresql.connection.CONNECT_TIMEOUT_S": int(HANG_S),
+    "bothends.stores.postgresql.relay_rows.UNREAD_MS": int(NEVER_S * 1000),
+    "bothends.stores.postgresql.wal.replication.CONNECT_TIMEOUT_S": int(HANG_S),
+    "bothends.stores.postgresql.wal.replication.SENDER_TIMEOUT": f"{NEVER_S:.0f}s",
+    "bothends.stores.sqlite.connection.BUSY_TIMEOUT_MS": int(HANG_S * 1000),
+}
+"""Timeouts that would take a thread that stalls for a dead one."""
+_BROKERS = itertools.count()
+"""Names for brokers, which live as long as the process. A simulation draws the same UUIDs in each test."""
 T = TypeVar("T")
 
 
+class Stopping(threading.Event):
+    """Notes the pauses that a relay makes between two registrations."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.pauses: list[float | None] = []
+
+    def wait(self, timeout: float | None = None) -> bool:
+        self.pauses.append(timeout)
+        return super().wait(timeout)
+
+
 class Running:
-    """One relay in a thread of its own."""
+    """One relay in a thread of its own, simulated or real."""
 
     def __init__(self, rig: Rig, settings: RelaySettings, name: str) -> None:
         self.events: list[object] = []
         self._rig = rig
-        self.relay = Relay(rig.store, rig.broker, name=name, settings=settings, observe=self._observe)
-        self.stopping, self.ready = threading.Event(), threading.Event()
+        self._address = database_of(rig.store.url, rig.store.schema), settings.runtime_dir
+        store: Any = SimulatedStore(rig.store, rig.stage.simulation) if rig.stage else rig.store
+        self.relay = Relay(store, rig.broker, name=name, settings=settings, observe=self.events.append)
+        self.stopping, self.ready = Stopping(), threading.Event()
         self.error: BaseException | None = None
-        self.thread = threading.Thread(target=self._run, daemon=True)
-        self.thread.start()
+        if rig.stage:
+            self.thread: Any = rig.stage.start(self._run)
+        else:
+            self.thread = threading.Thread(target=self._run, name=name, daemon=True)
+            self.thread.start()
 
     def _run(self) -> None:
         try:
-            self.relay.run(self.stopping, self.ready, stop_timeout_s=5)
+            self.relay.run(self.stopping, self.ready, stop_timeout_s=NEVER_S)
         except BaseException as error:
             self.error = error
-        finally:
-            with self._rig.changed:
-                self._rig.changed.notify_all()
-
-    def _observe(self, event: object) -> None:
-        with self._rig.changed:
-            self.events.append(event)
-            self._rig.changed.notify_all()
 
     def saw(self, kind: type[T]) -> list[T]:
         return [event for event in self.events if isinstance(event, kind)]
 
+    def ring(self) -> None:
+        notify(*self._address)
+
+    def ask_to_stop(self) -> None:
+        if not self.stopping.is_set():
+            self.stopping.set()
+            self.ring()
+
     def stop(self) -> None:
-        self.stopping.set()
-        self.thread.join(10)
-        assert not self.thread.is_alive(), "the relay did not stop"
+        self.ask_to_stop()
+        self._rig.until(lambda: not self.thread.is_alive())
         if self.error is not None:
             raise self.error
 
+    def failure(self) -> BaseException | None:
+        """Waits until it ends by itself, and returns its error, which then does not fail the test."""
+        self._rig.running.remove(self)
+        try:
+            self._rig.until(lambda: not self.thread.is_alive())
+        finally:
+            self.ask_to_stop()
+        return self.error
+
 
 class Rig:
-    def __init__(self, store: Store, broker: Unruly, source: Source = "poll") -> None:
-        self.store, self.broker, self.source = store, broker, source
-        self.changed = threading.Condition()
+    def __init__(self, store: Store, broker: Unruly, source: Source = "poll", stage: Stage | None = None) -> None:
+        self.store, self.broker, self.source, self.stage = store, broker, source, stage
         self.running: list[Running] = []
+        self.haste = pytest.MonkeyPatch()
+        """Its ``undo`` gives relays in threads the product's own pauses."""
         self.connection = store.connect(name="test")
         self.sqlite = store.dialect.name == "sqlite"
         self._count = 0
+        if stage:
+            self.connection.driver.execute("pragma synchronous = off")
+            lend_to_sqlite(self.connection.driver, stage.simulation.clock)
 
     def table(self, name: str) -> str:
         return f"bothends_{name}" if self.sqlite else f"bothends.{name}"
@@ -107,24 +173,31 @@ class Rig:
             self.connection.execute(self.insert(topic, key, body, **columns))
         self.connection.commit()
 
+    def make_due(self) -> None:
+        """Brings the time of every delayed event forward by ``NEVER_S``."""
+        earlier = ":seconds" if self.sqlite else "make_interval(secs => :seconds)"
+        self.sql(f"update {self.table('delayed')} set deliver_at = deliver_at - {earlier} returning seq", seconds=NEVER_S)
+
     def start(self, *, publish: Retry = QUICK, name: str = "relay", **settings: Any) -> Running:
-        values = {"publish": publish, "batch_max": 100, "poll_idle_s": 0.01, "source": self.source} | settings
-        started = Running(self, RelaySettings(**values), name)
+        values: dict[str, Any] = {"publish": publish, "batch_max": 100, "poll_idle_s": 0.01, "source": self.source}
+        if not self.stage:
+            values |= {"lease_s": NEVER_S, "silence_s": NEVER_S, "renew_s": 0.1}
+        started = Running(self, RelaySettings(**values | settings), name)
         self.running.append(started)
         return started
 
-    def until(self, what: Callable[[], T], timeout_s: float = 60.0) -> T:
-        """The first true answer of ``what``, asked again whenever a relay reports something, and now and then. A slot, for
-        one, waits for every transaction of the server, those of other tests too."""
-        deadline = time.monotonic() + timeout_s
-        while not (found := what()):
-            for each in self.running:
-                if each.error is not None:
-                    raise each.error
-            assert time.monotonic() < deadline, f"not within {timeout_s} s: {self.diagnosis()}"
-            with self.changed:
-                self.changed.wait(0.02)
-        return found
+    def until(self, what: Callable[[], T]) -> T:
+        """The first true answer of ``what``. Raises the error of a relay that ends meanwhile."""
+        return until(what, said=self.diagnosis, meanwhile=self._go_on)
+
+    def _go_on(self) -> None:
+        for each in self.running:
+            if each.error is not None:
+                raise each.error
+        if self.stage:
+            self.stage.step()
+        else:
+            time.sleep(0.01)
 
     def diagnosis(self) -> str:
         held = self.sql(f"select seq, topic, state, next_at, reason from {self.table('held')} order by seq limit 20")
@@ -164,11 +237,19 @@ class Rig:
         return not waiting and not beside
 
     def close(self) -> None:
-        for each in self.running:
-            each.stopping.set()
-        for each in self.running:
-            each.thread.join(10)
-        self.connection.close()
+        """Stops the relays, with the broker back, and raises the first error that one has ended with."""
+        self.broker.down.clear()
+        self.broker.silent.clear()
+        ending, self.running = self.running, []
+        for each in ending:
+            each.ask_to_stop()
+        try:
+            until(lambda: not any(each.thread.is_alive() for each in ending), meanwhile=self._go_on)
+        finally:
+            self.connection.close()
+        for each in ending:
+            if each.error is not None:
+                raise each.error
 
 
 @pytest.fixture
@@ -193,10 +274,12 @@ def _emptied(store: Store) -> None:
     connection.execute(Sql("delete from bothends.audit", rows=False))
     connection.execute(Sql(
         "update bothends.relay_log set ready = false, slot = '', position = null, published = ''", rows=False))
+    in_use = Sql("select pg_terminate_backend(active_pid) from pg_replication_slots "
+                 "where database = current_database() and (active or temporary)")
+    until(lambda: not connection.execute(in_use).rows)  # the server gives a slot up a moment after its relay has stopped
     for messages in (False, True):
         slots = SlotSteps(store.schema, messages=messages)
         name = run(slots.name(), connection)
-        run(slots.free(name), connection)
         run(slots.drop(name), connection)
         run(slots.drop_publication(), connection)
     connection.execute(Sql("delete from bothends.meta where name in ('broker', 'cluster')", rows=False))
@@ -204,17 +287,26 @@ def _emptied(store: Store) -> None:
 
 
 @pytest.fixture
-def rig_of(tmp_path: Path) -> Iterator[Callable[..., Rig]]:
-    made: list[Rig] = []
+def rig_of(request: pytest.FixtureRequest) -> Iterator[Callable[..., Rig]]:
+    with ExitStack() as stack:
+        patch, haste = (stack.enter_context(pytest.MonkeyPatch.context()) for _ in range(2))
+        stage = None if needed_by(request.node) else stack.enter_context(staged())
+        if stage is None:
+            for name, value in HASTE.items():
+                haste.setattr(name, value)
+            for name, value in PATIENCE.items():
+                patch.setattr(name, value)
+            patch.setitem(UNANSWERED, "tcp_user_timeout", int(HANG_S * 1000))
+            relay_rows._fetch_text.cache_clear()
+            stack.callback(relay_rows._fetch_text.cache_clear)
 
-    def make(store: Store, source: Source = "poll") -> Rig:
-        real = open_broker(f"memory://{uuid.uuid4().hex}")
-        made.append(Rig(store, Unruly(real), source))
-        return made[-1]
+        def make(store: Store, source: Source = "poll") -> Rig:
+            made = Rig(store, Unruly(open_broker(f"memory://rig-{next(_BROKERS)}")), source, stage)
+            made.haste = haste
+            stack.callback(made.close)
+            return made
 
-    yield make
-    for rig in made:
-        rig.close()
+        yield make
 
 
 @pytest.fixture
@@ -229,8 +321,10 @@ def pg_log(pg_store: Store, rig_of: Callable[..., Rig]) -> Iterator[Rig]:
     _emptied(pg_store)
     rig = rig_of(pg_store, "wal")
     yield rig
-    rig.close()
-    _emptied(pg_store)
+    try:
+        rig.close()
+    finally:
+        _emptied(pg_store)
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from bothends.core.relaying import PAGE_BYTES
 from bothends.relay.events import LanesChanged, Published
 from bothends.stores.postgresql.connection import PostgresqlConnection
 from bothends.stores.steps import Result, Sql
-from tests.relay.conftest import Rig
+from tests.relay.conftest import NEVER_S, Rig
 
 
 @pytest.fixture
@@ -37,12 +37,14 @@ def fill(rig: Rig, rows: int, body: int = 100) -> None:
 
 
 def test_a_full_page_costs_two_statements(pg: Rig, statements: Counter[str]) -> None:
+    """What goes by the clock is done once here."""
+    pg.haste.setattr("bothends.relay.retries._WORK_S", NEVER_S)
     rows = 40_000
     pg.broker.create_topic("big", 8)
     fill(pg, rows)
     statements.clear()
-    relay = pg.start(batch_max=2000)
-    pg.until(lambda: sum(p.records for p in relay.saw(Published)) == rows, timeout_s=60)
+    relay = pg.start(batch_max=2000, renew_s=NEVER_S / 4, poll_busy_s=NEVER_S, poll_idle_s=NEVER_S)
+    pg.until(lambda: sum(p.records for p in relay.saw(Published)) == rows)
     relay.stop()
     assert sum(statements.values()) <= rows * 0.01, statements
 
@@ -80,7 +82,7 @@ def test_memory_does_not_grow_with_the_backlog(pg: Rig, monkeypatch: pytest.Monk
     tracemalloc.start()
     try:
         relay = pg.start(batch_max=2000)
-        pg.until(lambda: sum(p.records for p in relay.saw(Published)) == 10_000, timeout_s=60)
+        pg.until(lambda: sum(p.records for p in relay.saw(Published)) == 10_000)
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
@@ -95,7 +97,7 @@ def test_a_page_of_large_bodies_is_cut_and_nothing_behind_the_cut_is_lost(rig: R
     rig.until(lambda: sum(p.records for p in relay.saw(Published)) == 300)
     bodies = [b"%02d" % n + bytes(900_000) if n % 3 else None for n in range(60)]
     rig.add("t", b"k", *bodies)  # type: ignore[arg-type]
-    rig.until(lambda: sum(p.records for p in relay.saw(Published)) == 360, timeout_s=60)
+    rig.until(lambda: sum(p.records for p in relay.saw(Published)) == 360)
     assert rig.bodies("t")[300:] == bodies
     sizes = [sum(len(record.value or b"") for record in batch) for batch in rig.broker.sent]
     assert max(sizes) <= PAGE_BYTES + 900_002
@@ -103,9 +105,13 @@ def test_a_page_of_large_bodies_is_cut_and_nothing_behind_the_cut_is_lost(rig: R
 
 def test_an_idle_relay_asks_little(pg: Rig, statements: Counter[str]) -> None:
     """With the longest pause between polls it is leases and a look beside the stream, a few statements a second."""
-    relay = pg.start(poll_idle_s=5.0, poll_busy_s=5.0, renew_s=0.2)
+    def renewals() -> int:
+        return sum(n for text, n in statements.copy().items() if text.startswith('update "bothends".relays'))
+
+    pg.haste.undo()
+    relay = pg.start(poll_idle_s=NEVER_S, poll_busy_s=NEVER_S, renew_s=0.2)
     pg.until(lambda: relay.saw(LanesChanged))
     statements.clear()
-    pg.until(lambda: statements[next((t for t in statements if t.startswith('update "bothends".relays')), "")] >= 5)
-    renewals = next(n for text, n in statements.items() if text.startswith('update "bothends".relays'))
-    assert sum(statements.values()) <= renewals * 14, statements
+    pg.until(lambda: renewals() >= 5)
+    relay.stop()
+    assert sum(statements.values()) <= renewals() * 14, statements

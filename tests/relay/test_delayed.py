@@ -6,19 +6,18 @@ import pytest
 
 from bothends.errors import Blame
 from bothends.relay.events import DeadLettered, Registered
-from tests.relay.conftest import Rig
+from tests.relay.conftest import NEVER_S, Rig
 from tests.relay.unruly import refuse
 
 
 def test_a_future_event_does_not_hold_its_key_and_comes_when_due(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     rig.start()
-    rig.add("t", b"k", b"later", due_in_s=3600.0)
+    rig.add("t", b"k", b"later", due_in_s=NEVER_S)
     rig.add("t", b"k", b"now")
     rig.until(lambda: rig.bodies("t") == [b"now"])
     rig.until(lambda: rig.sql(f"select count(*) from {rig.table('delayed')}") == [(1,)])
-    earlier = "- 3601" if rig.sqlite else "- interval '3601 s'"
-    rig.sql(f"update {rig.table('delayed')} set deliver_at = deliver_at {earlier} returning seq")
+    rig.make_due()
     rig.until(rig.drained)
     assert rig.bodies("t") == [b"now", b"later"]
 
@@ -51,9 +50,12 @@ def test_a_due_event_that_was_added_before_what_holds_its_key_waits_for_nobody(r
     """It waited for ever once an operator had the other one tried again, which waited for it."""
     rig.broker.create_topic("t", 1)
     rig.broker.judge = lambda record: refuse(Blame.MESSAGE, "invalid") if record.value == b"bad" else None
-    rig.add("t", b"k", b"due", due_in_s=0.5)
+    rig.add("t", b"k", b"due", due_in_s=NEVER_S)
     rig.add("t", b"k", b"bad", b"after")
     rig.start()
+    rig.until(lambda: [row[1] for row in rig.held()] == ["dead", "behind"])
+    rig.until(lambda: rig.sql(f"select count(*) from {rig.table('delayed')}") == [(1,)])
+    rig.make_due()
     rig.until(lambda: rig.bodies("t") == [b"due"])
     rig.until(lambda: [row[:2] for row in rig.held()] == [(b"bad", "dead"), (b"after", "behind")])
     rig.broker.judge = lambda record: None
@@ -66,7 +68,7 @@ def test_an_event_that_is_delayed_and_held_goes_out_once_more_and_stops_nobody(r
     rig.broker.create_topic("t", 1)
     rig.broker.judge = lambda record: refuse(Blame.MESSAGE, "invalid") if record.value == b"bad" else None
     rig.add("t", b"k", b"bad")
-    rig.add("t", b"k", b"due", due_in_s=600.0)
+    rig.add("t", b"k", b"due", due_in_s=NEVER_S)
     running = rig.start()
     rig.until(lambda: running.saw(DeadLettered) and rig.sql(f"select count(*) from {rig.table('delayed')}") == [(1,)])
     fields = "seq, lane, id, source, type, topic, key, body, content_type, time, version, attributes, headers"
@@ -108,7 +110,7 @@ def test_a_topic_that_comes_back_does_not_hasten_what_is_due_later(rig: Rig) -> 
     rig.start()
     rig.add("t", b"k", b"now")
     rig.until(lambda: [row[:2] for row in rig.held()] == [(b"now", "unavailable")])
-    rig.add("t", b"k", b"later", due_in_s=3600.0)
+    rig.add("t", b"k", b"later", due_in_s=NEVER_S)
     rig.until(lambda: rig.sql(f"select count(*) from {rig.table('delayed')}") == [(1,)])
     rig.broker.create_topic("t", 1)
     rig.until(lambda: not rig.held())
@@ -121,7 +123,7 @@ def test_a_key_that_is_free_again_does_not_hasten_what_is_due_later(rig: Rig) ->
     relay = rig.start()
     rig.add("t", b"k", b"bad")
     rig.until(lambda: relay.saw(DeadLettered))
-    rig.add("t", b"k", b"later", due_in_s=3600.0)
+    rig.add("t", b"k", b"later", due_in_s=NEVER_S)
     rig.add("t", b"k", b"behind")
     rig.until(lambda: [row[0] for row in rig.held()] == [b"bad", b"behind"])
     assert rig.sql(f"select count(*) from {rig.table('delayed')}") == [(1,)]

@@ -8,8 +8,8 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import psycopg
@@ -24,13 +24,15 @@ from bothends.relay.events import DeadLettered, Published, TopicAway
 from bothends.stores import Store, open_store
 from bothends.stores.schema import apply
 from tests.conftest import fresh_database
+from tests.relay.conftest import NEVER_S
+from tests.waiting import HANG_S, until
 
-MAIN = """
+MAIN = f"""
 import sys, threading
 from bothends.brokers import open_broker
 from bothends.relay import Relay, RelaySettings
 from bothends.stores import open_store
-settings = RelaySettings(lease_s=1.5, renew_s=0.3, batch_max=200, poll_idle_s=0.01)
+settings = RelaySettings(lease_s={NEVER_S}, renew_s=0.2, batch_max=200, poll_idle_s=0.01)
 Relay(open_store(sys.argv[1]), open_broker(sys.argv[2]), name=sys.argv[3], settings=settings).run(threading.Event())
 """
 PARTITIONS = 4
@@ -68,7 +70,7 @@ class Kafka:
 
     def records(self) -> list[tuple[bytes, bytes]]:
         """(key, value) of what was read so far, in order per partition; reads on for a moment."""
-        for message in self._reader.consume(20_000, timeout=0.2):
+        for message in self._reader.consume(20_000, timeout=0.03):
             assert message.error() is None, message.error()
             self._records.append((message.key() or b"", message.value() or b""))
         return self._records
@@ -111,7 +113,7 @@ def process(store: Store, kafka: Kafka) -> Iterator[Callable[[str], subprocess.P
     for each in started:
         each.send_signal(signal.SIGCONT)
         each.kill()
-        each.wait(10)
+        each.wait(HANG_S)
 
 
 class Writer:
@@ -137,17 +139,36 @@ class Writer:
 
     def stop(self) -> dict[bytes, int]:
         self._stop.set()
-        self._thread.join(60)
+        self._thread.join(HANG_S)
+        assert not self._thread.is_alive()
         return self.count
 
 
-def until(what: Callable[[], Any], timeout_s: float = 40.0) -> Any:
-    deadline = time.monotonic() + timeout_s
-    paused = threading.Event()
-    while not (found := what()):
-        assert time.monotonic() < deadline, f"not within {timeout_s} s"
-        paused.wait(0.05)
-    return found
+@contextmanager
+def writing(store: Store, kafka: Kafka) -> Iterator[None]:
+    """Events are added during the block. After it all of them must arrive, in order."""
+    writer = Writer(store, kafka.topic)
+    try:
+        yield
+    finally:
+        count = writer.stop()
+    check(kafka, count)
+
+
+@contextmanager
+def relaying(store: Store, kafka: Kafka, **settings: Any) -> Iterator[list[object]]:
+    """A relay in a thread. Yields what it reports."""
+    seen: list[object] = []
+    stop = threading.Event()
+    patient = RelaySettings(poll_idle_s=0.01, lease_s=NEVER_S, silence_s=NEVER_S, **settings)
+    thread = threading.Thread(target=Relay(store, kafka.broker, settings=patient, observe=seen.append).run, args=(stop,))
+    thread.start()
+    try:
+        yield seen
+    finally:
+        stop.set()
+        thread.join(HANG_S)
+        assert not thread.is_alive()
 
 
 def complete(kafka: Kafka, count: dict[bytes, int]) -> bool:
@@ -157,6 +178,13 @@ def complete(kafka: Kafka, count: dict[bytes, int]) -> bool:
 def check(kafka: Kafka, count: dict[bytes, int]) -> None:
     until(lambda: complete(kafka, count))
     assert kafka.by_key() == {key: list(range(n)) for key, n in count.items()}
+
+
+def expired(store: Store, name: str) -> bool:
+    """Ends a relay's lease, as time would. Returns whether another relay has removed its registration."""
+    with psycopg.connect(store.url, autocommit=True) as connection:
+        return not connection.execute(
+            "update bothends.relays set lease_until = clock_timestamp() - interval '1 s' where name = %s", [name]).rowcount
 
 
 def owners(store: Store) -> dict[str, int]:
@@ -172,15 +200,14 @@ def test_killed_relays_lose_nothing_and_keep_the_order(
 ) -> None:
     running = [process("a0"), process("b0")]
     until(lambda: len(owners(store)) == 2)
-    writer = Writer(store, kafka.topic)
-    for turn in range(1, 5):
-        seen = len(kafka.records())
-        until(lambda seen=seen: len(kafka.records()) > seen + 200)  # type: ignore[misc]
-        which = turn % 2
-        running[which].kill()
-        running[which].wait(10)
-        running[which] = process(f"{'ab'[which]}{turn}")
-    check(kafka, writer.stop())
+    with writing(store, kafka):
+        for turn in range(1, 5):
+            seen = len(kafka.records())
+            until(lambda seen=seen: len(kafka.records()) > seen + 200)  # type: ignore[misc]
+            which = turn % 2
+            running[which].kill()
+            running[which].wait(HANG_S)
+            running[which] = process(f"{'ab'[which]}{turn}")
 
 
 @pytest.mark.needs("kafka")
@@ -189,36 +216,27 @@ def test_a_frozen_relay_is_replaced_and_does_no_harm_when_it_thaws(
 ) -> None:
     frozen = process("frozen")
     until(lambda: owners(store).get("frozen") == 64)
-    writer = Writer(store, kafka.topic)
-    until(lambda: len(kafka.records()) > 500)
-    frozen.send_signal(signal.SIGSTOP)
-    process("heir")
-    until(lambda: owners(store) == {"heir": 64})
-    seen = len(kafka.records())
-    until(lambda: len(kafka.records()) > seen + 500)
-    frozen.send_signal(signal.SIGCONT)
-    until(lambda: owners(store) == {"heir": 32, "frozen": 32})
-    check(kafka, writer.stop())
+    with writing(store, kafka):
+        until(lambda: len(kafka.records()) > 500)
+        frozen.send_signal(signal.SIGSTOP)
+        process("heir")
+        os.waitpid(frozen.pid, os.WUNTRACED)  # it renews nothing more
+        until(lambda: expired(store, "frozen") and owners(store) == {"heir": 64})
+        seen = len(kafka.records())
+        until(lambda: len(kafka.records()) > seen + 500)
+        frozen.send_signal(signal.SIGCONT)
+        until(lambda: owners(store) == {"heir": 32, "frozen": 32})
 
 
 @pytest.mark.needs("kafka")
 def test_kafka_refuses_one_large_event_and_the_others_arrive(store: Store, kafka: Kafka, topic_prefix: str) -> None:
-    seen: list[object] = []
-    stop = threading.Event()
-    settings = RelaySettings(poll_idle_s=0.01)
-    relay = Relay(store, kafka.broker, settings=settings, observe=seen.append)
     with psycopg.connect(store.url, autocommit=True) as connection, connection.transaction():
         for n in range(60):
             body = b"7" * 1_500_000 if n == 30 else b"%d" % n
             connection.execute(INSERT, [f"large {n} {topic_prefix}", kafka.topic, b"key %d" % (n % 20), body])
-    thread = threading.Thread(target=relay.run, args=(stop,))
-    thread.start()
-    try:
+    with relaying(store, kafka) as seen:
         until(lambda: any(isinstance(event, DeadLettered) for event in seen))
         until(lambda: sum(event.records for event in seen if isinstance(event, Published)) == 58)
-    finally:
-        stop.set()
-        thread.join(10)
     found = kafka.all_by_key()
     assert found == {
         b"key %d" % n: [m for m in (n, n + 20, n + 40) if m not in (30, 50)] for n in range(20)
@@ -237,23 +255,15 @@ def test_an_event_above_the_topics_own_limit_is_to_blame_and_not_the_broker(
     resource = ConfigResource(ResourceType.TOPIC, kafka.topic, incremental_configs=[
         ConfigEntry("max.message.bytes", "2000", incremental_operation=AlterConfigOpType.SET)])
     admin = AdminClient({"bootstrap.servers": kafka.broker.url.removeprefix("kafka://")})
-    admin.incremental_alter_configs([resource])[resource].result(10)
-    until(lambda: admin.describe_configs([resource])[resource].result(10)["max.message.bytes"].value == "2000")
-    seen: list[object] = []
-    stop = threading.Event()
-    relay = Relay(store, kafka.broker, settings=RelaySettings(poll_idle_s=0.01), observe=seen.append)
+    admin.incremental_alter_configs([resource])[resource].result(HANG_S)
+    until(lambda: admin.describe_configs([resource])[resource].result(HANG_S)["max.message.bytes"].value == "2000")
     with psycopg.connect(store.url, autocommit=True) as connection, connection.transaction():
         for n in range(20):
             body = b"7" * 5_000 if n == 10 else b"%d" % n
             connection.execute(INSERT, [f"limit {n} {topic_prefix}", kafka.topic, b"key %d" % n, body])
-    thread = threading.Thread(target=relay.run, args=(stop,))
-    thread.start()
-    try:
+    with relaying(store, kafka) as seen:
         until(lambda: any(isinstance(event, DeadLettered) for event in seen))
         until(lambda: sum(event.records for event in seen if isinstance(event, Published)) == 19)
-    finally:
-        stop.set()
-        thread.join(10)
     assert kafka.all_by_key() == {b"key %d" % n: [n] for n in range(20) if n != 10}
     with psycopg.connect(store.url, autocommit=True) as connection:
         held = connection.execute("select length(body), state, reason, attempts from bothends.held").fetchall()
@@ -262,22 +272,15 @@ def test_an_event_above_the_topics_own_limit_is_to_blame_and_not_the_broker(
 
 @pytest.mark.needs("kafka")
 def test_a_topic_that_kafka_does_not_have_holds_only_its_own(store: Store, kafka: Kafka, topic_prefix: str) -> None:
-    stop = threading.Event()
-    relay = Relay(store, kafka.broker, settings=RelaySettings(poll_idle_s=0.01))
     missing = f"{topic_prefix}missing"
     with psycopg.connect(store.url, autocommit=True) as connection:
         for n in range(20):
             topic = missing if n % 2 else kafka.topic
             connection.execute(INSERT, [f"place {n} {topic_prefix}", topic, b"k", b"%d" % n])
-    thread = threading.Thread(target=relay.run, args=(stop,))
-    thread.start()
-    try:
+    with relaying(store, kafka):
         until(lambda: kafka.by_key() == {b"k": list(range(0, 20, 2))})
         kafka.broker.create_topic(missing, 1)
         until(lambda: len(kafka.broker.read(missing, partition=0, offset=0, max_records=100)) == 10)
-    finally:
-        stop.set()
-        thread.join(10)
     bodies = [r.value for r in kafka.broker.read(missing, partition=0, offset=0, max_records=100)]
     assert bodies == [b"%d" % n for n in range(1, 20, 2)]
     kafka.broker.delete_topic(missing)
@@ -297,19 +300,12 @@ def test_a_failure_whose_report_waits_for_a_missing_topic_holds_back_no_other_to
         send(publisher, batch, records)
 
     monkeypatch.setattr(KafkaPublisher, "send", send_after_the_failure)
-    monkeypatch.setattr("bothends.relay.lease.ASK_S", 30.0)  # else a slow machine would find the topics by its silence
+    monkeypatch.setattr("bothends.relay.lease.ASK_S", HANG_S)  # else a slow machine would find the topics by its silence
+    monkeypatch.setattr("bothends.relay.pipeline._REPORTS_S", 0.5)
     with psycopg.connect(store.url, autocommit=True) as connection, connection.transaction():
         for n, topic in enumerate(["no such name", f"{topic_prefix}missing", kafka.topic]):
             connection.execute(INSERT, [f"event {n}", topic, b"key", b"%d" % n])
-    seen: list[object] = []
-    stop = threading.Event()
-    relay = Relay(store, kafka.broker, settings=RelaySettings(batch_max=2, poll_idle_s=0.01), observe=seen.append)
-    thread = threading.Thread(target=relay.run, args=(stop,))
-    thread.start()
-    try:
+    with relaying(store, kafka, batch_max=2) as seen:
         until(lambda: any(isinstance(event, Published) and event.records for event in seen))
-    finally:
-        stop.set()
-        thread.join(30)
     assert kafka.all_by_key() == {b"key": [2]}
     assert {event.topic for event in seen if isinstance(event, TopicAway)} == {"no such name", f"{topic_prefix}missing"}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
+from collections import Counter
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
@@ -22,10 +23,10 @@ from bothends.stores.postgresql.relay_connection import RelayExecutor
 from bothends.stores.postgresql.wal.relay_log import LogSteps
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, run
-from tests.relay.conftest import Rig, Running
+from tests.relay.conftest import NEVER_S, Rig, Running
+from tests.waiting import HANG_S
 
 pytestmark = pytest.mark.needs("postgresql")
-SOON = {"lease_s": 1.0, "renew_s": 0.1}
 
 
 def source(running: Running) -> str:
@@ -34,6 +35,13 @@ def source(running: Running) -> str:
 
 def reason(running: Running) -> str:
     return running.saw(SourceChanged)[-1].reason
+
+
+def polled(running: Running, because: str = "", *, since: int = 0) -> bool:
+    """Whether it has polled for that reason after its first ``since`` events, for however short a time."""
+    return any(
+        isinstance(event, SourceChanged) and event.source == "poll" and because in event.reason
+        for event in running.events[since:])
 
 
 def slots(rig: Rig) -> list[tuple[str, int | None]]:
@@ -49,7 +57,7 @@ def free_slot(rig: Rig) -> str:
 
 
 def reading(rig: Rig, **settings: Any) -> Running:
-    running = rig.start(**SOON | settings)
+    running = rig.start(**settings)
     rig.until(lambda: source(running) == "wal")
     return running
 
@@ -90,7 +98,8 @@ class Writer:
 
     def stop(self) -> None:
         self._stop.set()
-        self._thread.join()
+        self._thread.join(HANG_S)
+        assert not self._thread.is_alive()
 
     def check(self) -> None:
         """Nothing is lost, and the first copies of each key are in order."""
@@ -110,19 +119,21 @@ def writing(rig: Rig) -> Iterator[Writer]:
     writer.check()
 
 
-def end_sender(rig: Rig) -> None:
-    rig.sql("select pg_terminate_backend(active_pid, 5000) from pg_replication_slots where database = current_database() "
-            "and active_pid is not null")
+def end_sender(rig: Rig, wait_s: float = HANG_S) -> None:
+    rig.sql("select pg_terminate_backend(active_pid, :wait_ms) from pg_replication_slots where database = current_database() "
+            "and active_pid is not null", wait_ms=int(wait_s * 1000))
 
 
 def drop_slot(rig: Rig) -> None:
     """As an operator would: the relay comes back at once, so it may take a few tries."""
-    for _ in range(100):
-        end_sender(rig)
+    def dropped() -> bool:
+        end_sender(rig, 0)
         with contextlib.suppress(psycopg.errors.ObjectInUse):
             rig.sql("select pg_drop_replication_slot(slot_name) from pg_replication_slots where database = current_database()")
-            return
-    raise AssertionError("the slot cannot be dropped")
+            return True
+        return False
+
+    rig.until(dropped)
 
 
 def test_what_was_there_before_the_slot_comes_first_and_everything_once(pg_log: Rig) -> None:
@@ -132,6 +143,7 @@ def test_what_was_there_before_the_slot_comes_first_and_everything_once(pg_log: 
     pg_log.add("t", b"k", b"3", b"4")
     pg_log.until(pg_log.drained)
     assert pg_log.bodies("t") == [b"1", b"2", b"3", b"4"]
+    running.stop()
     assert sum(event.records for event in running.saw(Published)) == 4
 
 
@@ -176,7 +188,7 @@ def test_a_slot_waits_for_open_transactions_and_polling_goes_on(pg_log: Rig, oth
     pg_log.broker.create_topic("t", 1)
     other.begin()
     other.execute(pg_log.insert("t", b"old", b"0"))
-    running = pg_log.start(**SOON)
+    running = pg_log.start()
     pg_log.until(lambda: slots(pg_log))
     pg_log.add("t", b"k", b"1")
     pg_log.until(lambda: pg_log.bodies("t") == [b"1"])
@@ -192,10 +204,11 @@ def test_the_slot_is_dropped_while_events_commit(pg_log: Rig) -> None:
         running = reading(pg_log)
         for _ in range(3):
             writer.await_more()
+            before = len(running.events)
             drop_slot(pg_log)
-            pg_log.until(lambda: source(running) == "poll")
+            pg_log.until(lambda before=before: polled(running, since=before))
             pg_log.until(lambda: source(running) == "wal")
-        assert [name for name, pid in slots(pg_log) if pid] != []
+        pg_log.until(lambda: [name for name, pid in slots(pg_log) if pid])
 
 
 def test_its_connection_is_ended_again_and_again(pg_log: Rig) -> None:
@@ -239,7 +252,7 @@ def test_a_relay_that_comes_back_goes_on_where_it_was(pg_log: Rig) -> None:
 def test_one_reads_the_others_stand_by_and_take_over(pg_log: Rig) -> None:
     with writing(pg_log) as writer:
         first = reading(pg_log)
-        second, third = pg_log.start(**SOON), pg_log.start(**SOON)
+        second, third = pg_log.start(), pg_log.start()
         pg_log.until(lambda: (source(second), source(third)) == ("standby", "standby"))
         writer.await_more()
         first.stop()
@@ -257,8 +270,8 @@ def test_one_reads_the_others_stand_by_and_take_over(pg_log: Rig) -> None:
 def test_beside_a_relay_that_was_told_to_poll_all_poll(pg_log: Rig) -> None:
     with writing(pg_log) as writer:
         running = reading(pg_log)
-        poller = pg_log.start(source="poll", **SOON)
-        pg_log.until(lambda: source(running) == "poll" and "told to read elsewhere" in reason(running))
+        poller = pg_log.start(source="poll")
+        pg_log.until(lambda: source(running) == "poll" and polled(running, "told to read elsewhere"))
         writer.await_more()
         poller.stop()
         pg_log.until(lambda: source(running) == "wal")
@@ -268,26 +281,23 @@ def test_a_connection_that_ends_while_lanes_are_claimed_wakes_nobody(
     pg_log: Rig, monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """What is at its end is readable for ever: the relay turned round and round until it gave the claim up."""
-    turns, plain = 0, WalSource.wait
+    turns, plain = Counter[float](), WalSource.wait
 
-    def wait(self: WalSource, *arguments: Any) -> bool:
-        nonlocal turns
-        turns += self.phase is Phase.CLAIMING
-        return plain(self, *arguments)
-
-    def lease_s() -> float:
-        return float(pg_log.sql("select extract(epoch from max(lease_until)) from bothends.relays")[0][0])
+    def wait(self: WalSource, wake_up: Any, until: float) -> bool:
+        if self.phase is Phase.CLAIMING:
+            turns[until] += 1  # by the time of the next renewal
+        return plain(self, wake_up, until)
 
     senders = "from pg_stat_activity where backend_type = 'walsender' and datname = current_database()"
     monkeypatch.setattr(WalSource, "wait", wait)
     monkeypatch.setattr(WalSource, "_claim", lambda self, now: None)  # others keep their lanes
-    pg_log.start(**SOON)
+    pg_log.start()
     pg_log.until(lambda: turns)
     pg_log.until(lambda: pg_log.sql(f"select pg_terminate_backend(pid) {senders}"))
     pg_log.until(lambda: not pg_log.sql(f"select 1 {senders}"))
-    before, began_s = turns, lease_s()
-    pg_log.until(lambda: lease_s() > began_s + 1)
-    assert turns - before < 3_000
+    before = len(turns)
+    pg_log.until(lambda: len(turns) > before + 4)
+    assert max(turns.copy().values()) < 300, "between two renewals, which are 0.1 s apart"
 
 
 def test_a_slot_that_keeps_too_much_is_dropped_and_polling_takes_over(pg_log: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -331,7 +341,7 @@ def test_a_slot_that_was_left_behind_is_dropped_by_those_who_do_not_read_it(
     slot, retained = run(steps.unwanted(), other)
     assert [slot] == [name for name, _ in slots(pg_log)]
     assert retained > 16 * 2**20
-    pg_log.start(**SOON | {"source": told, "wal_budget_mb": 16})
+    pg_log.start(source=told, wal_budget_mb=16)
     pg_log.until(lambda: slot not in [name for name, _ in slots(pg_log)])
     pg_log.until(lambda: pg_log.sql("select slot from bothends.relay_log where not messages") == [("",)])
     assert run(steps.unwanted(), other) == ("", 0)
@@ -351,13 +361,13 @@ def test_a_slot_that_was_left_behind_stays_within_the_budget_or_while_somebody_w
         return found
 
     monkeypatch.setattr(LogSteps, "unwanted", counting)
-    ample_mb = 8_000  # a slot also keeps what other tests write to this server meanwhile
-    poller = pg_log.start(**SOON | {"source": "poll", "wal_budget_mb": ample_mb})
+    ample_mb = 8_000
+    poller = pg_log.start(source="poll", wal_budget_mb=ample_mb)
     pg_log.until(lambda: len(asked) > 2)
     poller.stop()
-    pg_log.start(**SOON | {"wal_budget_mb": ample_mb})  # it polls beside one that was told to; the slot is its own
+    pg_log.start(wal_budget_mb=ample_mb)  # it polls beside one that was told to; the slot is its own
     pg_log.until(lambda: pg_log.sql("select count(*) from bothends.relays where wants = 'wal'")[0][0])
-    pg_log.start(**SOON | {"source": "poll", "wal_budget_mb": 16}, name="poller")
+    pg_log.start(source="poll", wal_budget_mb=16, name="poller")
     asked.clear()
     pg_log.until(lambda: len(asked) > 2)
     assert set(asked) == {("", 0)}
@@ -388,10 +398,7 @@ def test_a_poller_that_may_not_drop_the_slot_says_so_and_goes_on(
     assert len(running.saw(Registered)) == 1
 
 
-def test_an_idle_outbox_keeps_no_log_of_a_busy_database(
-    pg_log: Rig, other: Connection, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("bothends.relay.wal.reading.STORE_IDLE_S", 0.1)
+def test_an_idle_outbox_keeps_no_log_of_a_busy_database(pg_log: Rig, other: Connection) -> None:
     reading(pg_log)
     other.execute(Sql("create table bulk (x text)", rows=False))
     other.execute(Sql("insert into bulk select repeat('x', 1000) from generate_series(1, 5000)", rows=False))
@@ -446,7 +453,7 @@ def plain(pg_log: Rig, other: Connection) -> Iterator[Store]:
 
 def start_plain(rig: Rig, plain: Store, **settings: Any) -> Running:
     own, rig.store = rig.store, plain
-    running = rig.start(**SOON | settings)
+    running = rig.start(**settings)
     rig.store = own
     return running
 
@@ -508,12 +515,14 @@ def test_a_large_transaction_is_read_in_pages(pg_log: Rig, other: Connection) ->
 def test_reading_asks_the_database_for_nothing_per_page(
     pg_log: Rig, monkeypatch: pytest.MonkeyPatch, other: Connection
 ) -> None:
-    """Counted: while 200 transactions come through, only what goes by the clock is asked."""
+    """Counted: while 200 transactions come through, only what goes by the clock is asked. No position is due meanwhile."""
     asked: list[str] = []
     running = reading(pg_log)
     pg_log.broker.create_topic("t", 1)
     pg_log.add("t", b"k", b"warm")
     pg_log.until(pg_log.drained)
+    for name in ("STORE_BUSY_S", "STORE_IDLE_S"):
+        pg_log.haste.setattr(f"bothends.relay.wal.reading.{name}", NEVER_S)
     execute = RelayExecutor.execute
 
     def counting(self: RelayExecutor, statement: Sql, /) -> Any:
@@ -525,13 +534,14 @@ def test_reading_asks_the_database_for_nothing_per_page(
         pg_log.add("t", b"k", b"%d" % n)
     pg_log.until(lambda: sum(event.records for event in running.saw(Published)) >= 201)
     assert not [text for text in asked if "outbox o" in text or "unnest(:hwms" in text]
-    assert len([text for text in asked if "pg_logical_emit_message" in text]) < 50
+    assert len([text for text in asked if "pg_logical_emit_message" in text]) <= 2, "those that were due before"
 
 
 def test_the_slot_of_wal_is_on_record_after_auto_and_before(pg_log: Rig) -> None:
     """Else nobody watches what it keeps."""
     reading(pg_log, source="auto").stop()
     reading(pg_log).stop()
+    pg_log.until(lambda: len(slots(pg_log)) == 1)  # that of auto goes a moment after its relay
     on_record = [(name,) for name, _ in slots(pg_log)]
     assert pg_log.sql("select slot from bothends.relay_log where not messages") == on_record
     reading(pg_log, source="auto")
@@ -599,7 +609,7 @@ def test_a_publication_that_was_changed_hides_nothing(pg_log: Rig, what: str, ru
 def test_a_publication_that_does_not_show_the_outbox_is_not_read(pg_log: Rig, definition: str) -> None:
     pg_log.broker.create_topic("t", 1)
     pg_log.sql(f"do $$ begin create publication {PUBLICATION} {definition}; end $$")
-    running = pg_log.start(**SOON)
+    running = pg_log.start()
     pg_log.add("t", b"k", b"1", b"2")
     pg_log.until(lambda: running.saw(SourceChanged) and "does not publish" in reason(running))
     pg_log.until(pg_log.drained)
@@ -612,9 +622,10 @@ def test_a_publication_that_does_not_show_the_outbox_is_not_read(pg_log: Rig, de
 def test_a_column_that_came_and_went_is_passed_by_a_new_slot(pg_log: Rig) -> None:
     pg_log.broker.create_topic("t", 1)
     running = reading(pg_log)
+    before = len(running.events)
     pg_log.sql("do $$ begin alter table bothends.outbox add column more int; end $$")
     pg_log.add("t", b"k", b"1")
-    pg_log.until(lambda: source(running) == "poll")
+    pg_log.until(lambda: polled(running, since=before))
     pg_log.sql("do $$ begin alter table bothends.outbox drop column more; end $$")
     pg_log.add("t", b"k", b"2")
     pg_log.until(lambda: source(running) == "wal")

@@ -2,25 +2,28 @@
 
 from __future__ import annotations
 
-import os
+import random
 import threading
-import time
 import uuid
 from typing import Any
 
 import pytest
 
 from bothends.codecs.outbox_rows import OutboxRow
+from bothends.core.retry import Retry
 from bothends.errors import Blame
 from bothends.message import Record
 from bothends.relay.events import BrokerPaused, Published, SourceChanged
 from bothends.stores.postgresql.wal.messages import EVENTS_MAX, pack, prefix
 from bothends.stores.steps import Sql
+from bothends.system.wakeup import WakeUp
 from tests.relay.conftest import Rig, Running
-from tests.relay.test_log import SOON, drop_slot, end_sender, reason, slots, source
+from tests.relay.test_log import drop_slot, end_sender, reason, slots, source
 from tests.relay.unruly import UnrulyPublisher, refuse
+from tests.waiting import HANG_S
 
 pytestmark = pytest.mark.needs("postgresql")
+NOISE = random.Random(1).randbytes(6000)
 
 
 @pytest.fixture
@@ -31,7 +34,7 @@ def rig(pg_log: Rig) -> Rig:
 
 
 def reading(rig: Rig, **settings: Any) -> Running:
-    running = rig.start(**SOON | settings)
+    running = rig.start(**settings)
     rig.until(lambda: source(running) == "message")
     return running
 
@@ -89,8 +92,7 @@ def test_all_that_an_event_has_arrives(rig: Rig) -> None:
     assert by_key[None].value is None
 
 
-def test_while_no_relay_runs_the_slot_keeps_them(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.relay.wal.reading.STORE_IDLE_S", 0.1)
+def test_while_no_relay_runs_the_slot_keeps_them(rig: Rig) -> None:
     first = reading(rig)
     say(rig, "t", b"k", b"0")
     rig.until(lambda: arrived(rig, b"0"))
@@ -116,7 +118,7 @@ def test_its_sender_is_ended_again_and_again(rig: Rig) -> None:
 
 def test_a_stand_by_takes_over(rig: Rig) -> None:
     first = reading(rig)
-    second = rig.start(**SOON)
+    second = rig.start()
     rig.until(lambda: source(second) == "standby")
     say(rig, "t", b"k", b"1")
     first.stop()
@@ -161,7 +163,7 @@ def test_a_slot_of_which_nothing_is_known_is_read_from_where_it_begins(rig: Rig,
 
 
 def test_one_that_is_rejected_holds_its_key_alone_and_order_is_kept(rig: Rig) -> None:
-    reading(rig)
+    reading(rig, publish=Retry(attempts=None, first_s=0.02, factor=1.0, then="hold"))
     bad = threading.Event()
     bad.set()
     rig.broker.judge = lambda r: refuse(Blame.MESSAGE) if r.value == b"bad" and bad.is_set() else None
@@ -214,7 +216,7 @@ def test_before_the_budget_is_reached_they_are_put_into_the_table(rig: Rig, monk
 def test_what_cannot_be_put_into_the_table_is_not_done(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its page has left the stream by then; the position must not pass it."""
     monkeypatch.setattr("bothends.relay.wal.log.BUDGET_S", 0.05)
-    monkeypatch.setattr("bothends.relay.wal.reading.STORE_BUSY_S", -1.0)  # the position is stored at once
+    rig.haste.setattr("bothends.relay.wal.reading.STORE_BUSY_S", -1.0)  # the position is stored at once
     running = reading(rig, wal_budget_mb=0)
     rig.broker.down.set()
     say(rig, "t", b"k", b"0")
@@ -285,10 +287,10 @@ def test_a_slot_that_schema_apply_is_still_making_is_left_to_it(rig: Rig) -> Non
     thread = threading.Thread(target=lambda: made.append(run(SlotSteps("bothends", messages=True).prepare(), maker)))
     thread.start()
     rig.until(lambda: slots(rig))
-    running = rig.start(**SOON)
+    running = rig.start()
     rig.until(lambda: running.saw(SourceChanged) and "making the slot" in reason(running))
     other.rollback()
-    thread.join(10)
+    thread.join(HANG_S)
     assert made == [slots(rig)[0][0]]
     rig.until(lambda: source(running) == "message")
     say(rig, "t", b"k", b"1")
@@ -323,29 +325,35 @@ def test_a_message_of_more_events_than_anybody_packs_is_none_of_ours(rig: Rig) -
 def test_a_page_that_finds_no_room_is_tried_again_now_and_then(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """More waits in the log, so whoever waits for that turns without pause."""
     refused: list[float] = []
-    plain = UnrulyPublisher.send
+    """For each refusal, the seconds for which the relay has waited for nothing but a ring afterwards."""
+    plain, plain_wait = UnrulyPublisher.send, WakeUp.wait
+
+    def wait(self: WakeUp, timeout_s: float, also: Any = ()) -> bool:
+        if refused and not also:
+            refused[-1] += timeout_s
+        return plain_wait(self, timeout_s, also)
 
     def full(self: UnrulyPublisher, batch: int, records: Any) -> None:
         if "probe" not in self.name and room.is_set() is False:
-            refused.append(time.monotonic())
+            refused.append(0.0)
             raise refuse(Blame.BROKER, "full")
         plain(self, batch, records)
 
     room = threading.Event()
     monkeypatch.setattr(UnrulyPublisher, "send", full)
+    monkeypatch.setattr(WakeUp, "wait", wait)
     running = reading(rig, batch_max=10)
     say(rig, "t", b"k", *[b"%d" % n for n in range(100)])
     rig.until(lambda: len(refused) >= 20)
-    mean_s = (refused[19] - refused[0]) / 19
     room.set()
     rig.until(lambda: arrived(rig, *[b"%d" % n for n in range(100)]))
-    assert mean_s > 0.002, "5 ms are meant"
+    assert min(refused[:19]) >= 0.005
     running.stop()
 
 
 @pytest.mark.parametrize("columns", [
-    {"key": os.urandom(6000)}, {"topic": "missing" + os.urandom(6000).hex()}, {"id": os.urandom(6000).hex()},
-    {"source": os.urandom(6000).hex()},
+    {"key": NOISE}, {"topic": "missing" + NOISE.hex()}, {"id": NOISE.hex()},
+    {"source": NOISE.hex()},
 ], ids=lambda columns: str(*columns))
 def test_a_message_that_no_index_could_hold_is_none_of_ours(rig: Rig, columns: dict[str, Any]) -> None:
     """Its topic is unavailable, so it would be held, but its columns are too long: the relay would start again for ever."""

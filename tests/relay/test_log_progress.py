@@ -9,8 +9,8 @@ import pytest
 from bothends.relay.events import Fenced, SourceChanged
 from bothends.relay.wal.log import WalSource
 from bothends.stores.steps import Sql
-from tests.relay.conftest import Rig
-from tests.relay.test_log import SOON, end_sender, reading, slots, source
+from tests.relay.conftest import NEVER_S, Rig
+from tests.relay.test_log import end_sender, reading, slots, source
 from tests.relay.test_log_messages import say
 
 pytestmark = pytest.mark.needs("postgresql")
@@ -20,6 +20,7 @@ def test_a_marker_of_an_earlier_stream_is_not_taken_for_this_one_s(pg_log: Rig, 
     """The stream begins again before the first stream's marker. Its cursor must wait for the second one's: else what lies
     between is passed over by whoever goes on from that cursor."""
     rig = pg_log
+    rig.haste.setattr("bothends.relay.wal.reading.STORE_IDLE_S", NEVER_S)  # the position stays before that marker
     rig.broker.create_topic("t", 1)
     writer = rig.store.connect(name="writer")
     bodies = [b"%d" % n for n in range(100)]
@@ -69,13 +70,13 @@ def test_a_position_in_another_server_s_log_is_not_believed(pg_log: Rig, mode: A
         else:
             rig.add("t", b"k", body)
 
-    running = rig.start(**SOON)
+    running = rig.start()
     rig.until(lambda: source(running) == mode)
     add(b"1")
     rig.until(lambda: rig.bodies("t") == [b"1"])
     running.stop()
     add(b"2")
-    again = rig.start(**SOON)
+    again = rig.start()
     rig.until(lambda: source(again) == mode)
     add(b"3")
     rig.until(lambda: list(dict.fromkeys(rig.bodies("t"))) == [b"1", b"2", b"3"])
@@ -87,7 +88,7 @@ def test_a_new_slot_that_waits_for_the_broker_keeps_to_its_budget(pg_log: Rig, m
     pg_log.broker.create_topic("t", 1)
     pg_log.broker.down.set()
     pg_log.add("t", b"k", b"1")
-    running = pg_log.start(**SOON, wal_budget_mb=16)
+    running = pg_log.start(wal_budget_mb=16)
     pg_log.until(lambda: any("publishing older rows" in event.reason for event in running.saw(SourceChanged)))
     bulk = pg_log.store.connect(name="bulk")
     bulk.execute(Sql("create table bulk (x text)", rows=False))
@@ -108,12 +109,12 @@ def test_what_is_due_goes_while_pages_of_the_log_are_on_their_way(pg_log: Rig) -
     pg_log.broker.create_topic("t", 1)
     pg_log.broker.create_topic("d", 1)
     reading(pg_log)
-    pg_log.add("d", b"d", b"due", due_in_s=3600.0)
+    pg_log.add("d", b"d", b"due", due_in_s=NEVER_S)
     pg_log.until(lambda: pg_log.sql("select count(*) from bothends.delayed") == [(1,)])
     pg_log.broker.silent.set()
     pg_log.add("t", b"k", b"slow")
     pg_log.until(lambda: sent(b"slow"))
-    pg_log.sql("update bothends.delayed set deliver_at = deliver_at - interval '3601 s' returning seq")
+    pg_log.make_due()
     pg_log.until(lambda: sent(b"due"))
     pg_log.broker.silent.clear()
     pg_log.until(pg_log.drained)

@@ -20,10 +20,11 @@ from bothends.stores.schema import apply, grants
 from bothends.stores.steps import Result, Sql
 from tests.conftest import fresh_database
 from tests.relay.conftest import Rig
-from tests.relay.test_log import SOON, drop_slot, free_slot, reading, reason, slots, source
+from tests.relay.test_log import drop_slot, free_slot, polled, reading, reason, slots, source
 from tests.relay.test_log_messages import reading as hearing
 from tests.relay.test_log_messages import say
 from tests.relay.unruly import Unruly
+from tests.waiting import until
 
 pytestmark = pytest.mark.needs("postgresql")
 
@@ -86,10 +87,10 @@ def test_a_slot_that_somebody_else_reads_leaves_the_table_to_polling(pg_log: Rig
     plain = open_store(place._replace(netloc=f"{plain_role}:x@{place.hostname}:{place.port}").geturl())
     rig = Rig(plain, pg_log.broker, "wal")
     try:
-        running = rig.start(**SOON)
+        running = rig.start()
         pg_log.add("t", b"k", b"1")
         pg_log.until(lambda: pg_log.bodies("t") == [b"1"])
-        pg_log.until(lambda: source(running) == "poll" and "in use by a session that this role may not end" in reason(running))
+        pg_log.until(lambda: polled(running, "in use by a session that this role may not end"))
         assert not running.saw(StoreLost)
         other.close()
         pg_log.until(lambda: source(running) == "wal")
@@ -106,7 +107,7 @@ def test_what_goes_out_beside_the_stream_does_not_keep_it_waiting(pg_log: Rig) -
         "bothends.lane('k', 0), g::text, 's', 'y', 't', 'k', 'b', '2026-01-01T00:00:00Z', 1, 'behind' "
         "from generate_series(1, 10) g returning seq")
     pg_log.broker.silent.set()
-    running = pg_log.start(**SOON, silence_s=600.0)
+    running = pg_log.start()
     pg_log.until(lambda: [len(batch) for batch in pg_log.broker.sent] == [10])
     pg_log.until(lambda: source(running) == "wal")
     pg_log.broker.silent.clear()
@@ -133,6 +134,7 @@ def test_a_child_that_is_not_logged_is_polled(pg_log: Rig) -> None:
     assert list(dict.fromkeys(pg_log.bodies("t"))) == [b"1", b"2", b"3"]
 
 
+@pytest.mark.usefixtures("rig_of")
 @pytest.mark.parametrize("kind", ["wal", "message"])
 def test_a_database_that_is_renamed_keeps_its_slot(postgresql_url: str, kind: Any) -> None:
     """Its messages were given up with the old name's slot, which then held back the log for ever."""
@@ -148,11 +150,11 @@ def test_a_database_that_is_renamed_keeps_its_slot(postgresql_url: str, kind: An
         write = say if kind == "message" else Rig.add
         write(rig, "t", b"k", b"1", b"2")
         rig.close()
-        server.execute("select pg_terminate_backend(pid, 5000) from pg_stat_activity where datname = %s", [old])
+        end_sessions(server, old)
         server.execute(f'alter database "{old}" rename to "{new}"'.encode())
         try:
             rig = Rig(open_store(urlsplit(url)._replace(path=f"/{new}").geturl()), broker, kind)
-            running = rig.start(**SOON)
+            running = rig.start()
             rig.until(lambda: source(running) == kind)
             write(rig, "t", b"k", b"3")
             rig.until(lambda: list(dict.fromkeys(rig.bodies("t"))) == [b"1", b"2", b"3"])
@@ -160,8 +162,13 @@ def test_a_database_that_is_renamed_keeps_its_slot(postgresql_url: str, kind: An
             assert rig.sql("select count(*) from bothends.audit") == [(0,)]
             rig.close()
         finally:
-            server.execute("select pg_terminate_backend(pid, 5000) from pg_stat_activity where datname = %s", [new])
+            end_sessions(server, new)
             server.execute(f'alter database "{new}" rename to "{old}"'.encode())
+
+
+def end_sessions(server: psycopg.Connection[Any], database: str) -> None:
+    ending = "select pg_terminate_backend(pid) from pg_stat_activity where datname = %s"
+    until(lambda: not server.execute(ending, [database]).fetchall())
 
 
 def open_broker_in_memory() -> Any:
@@ -209,9 +216,8 @@ def test_a_role_that_may_not_make_the_publication_again_does_not_end_its_relay(p
     plain = open_store(place._replace(netloc=f"{plain_role}:x@{place.hostname}:{place.port}").geturl())
     rig = Rig(plain, pg_log.broker, "message")
     try:
-        running = rig.start(**SOON)
-        pg_log.until(lambda: running.error is not None or "does not exist" in (
-            reason(running) if running.saw(SourceChanged) else ""))
+        running = rig.start()
+        rig.until(lambda: polled(running, "does not exist"))
         assert running.error is None
     finally:
         rig.close()

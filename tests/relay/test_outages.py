@@ -12,7 +12,9 @@ import pytest
 from bothends.relay.events import LanesChanged, Published, Registered, Rejected, SourceChanged, StoreLost
 from bothends.stores import open_store
 from bothends.system.wakeup import WakeUp, database_of, notify, postgresql_of
+from tests.ports import reserved_port
 from tests.relay.conftest import Rig
+from tests.waiting import HANG_S
 
 
 def end_relays(rig: Rig, name: str = "bothends relay") -> int:
@@ -28,16 +30,18 @@ def test_a_connection_that_is_cut_costs_duplicates_at_most(pg: Rig) -> None:
     for n in range(20):
         pg.add("t", b"k", *(b"%d" % m for m in range(n * 50, n * 50 + 50)))
         if n % 5 == 4:
-            end_relays(pg)
+            # Not while it registers: a registration whose answer is lost keeps its share of the lanes for a lease.
+            pg.until(lambda n=n: len(relay.saw(Registered)) > n // 5)
+            assert end_relays(pg)
     pg.until(pg.drained)
     assert list(dict.fromkeys(pg.bodies("t"))) == [b"%d" % n for n in range(1000)]
     pg.until(lambda: relay.saw(StoreLost))
-    pg.until(lambda: len(relay.saw(Registered)) >= 2)
+    pg.until(lambda: len(relay.saw(Registered)) == 5)
     assert not relay.saw(Rejected)
 
 
 def test_the_lanes_of_its_former_self_are_free_at_once(pg: Rig) -> None:
-    relay = pg.start(lease_s=30.0, renew_s=0.1)
+    relay = pg.start()
     pg.until(lambda: relay.saw(LanesChanged))
     end_relays(pg)
     pg.until(lambda: len(relay.saw(LanesChanged)) == 2)
@@ -47,7 +51,7 @@ def test_the_lanes_of_its_former_self_are_free_at_once(pg: Rig) -> None:
 def test_a_ring_reaches_only_its_own_database(short_path: Path) -> None:
     mine, other = WakeUp("mine", str(short_path)), WakeUp("other", str(short_path))
     notify("mine", str(short_path))
-    assert mine.wait(1)
+    assert mine.wait(HANG_S)
     assert not other.was_notified()
     for each in (mine, other):
         each.close()
@@ -59,11 +63,14 @@ def test_rings_never_wait_and_never_raise(short_path: Path) -> None:
     wake_up = WakeUp("mine", str(short_path))
     for _ in range(2000):
         notify("mine", str(short_path))
-    assert wake_up.wait(1)
+    assert wake_up.wait(HANG_S)
     assert not wake_up.was_notified()
     wake_up.close()
     notify("mine", str(short_path / "not there" / "at all"))
-    notify("mine", "/proc/1")
+    (short_path / "a file").touch()
+    notify("mine", str(short_path / "a file"))
+    (short_path / "not ours to read").mkdir(mode=0)
+    notify("mine", str(short_path / "not ours to read"))
 
 
 def test_the_socket_of_a_dead_relay_is_removed(short_path: Path) -> None:
@@ -96,16 +103,17 @@ def test_a_relay_with_several_hosts_works_on_the_one_that_answers(
 ) -> None:
     """As for a failover: the first host is down. Rows are read from the log, over the second connection."""
     parts = urlsplit(pg_log.store.url)
-    several = parts._replace(
-        netloc=f"{parts.username}:secret@127.0.0.1:1,{parts.hostname}:{parts.port}",
-        query="target_session_attrs=read-write").geturl()
-    rig = rig_of(open_store(several), "wal")
-    rig.broker.create_topic("t", 1)
-    relay = rig.start()
-    rig.until(lambda: any(event.source == "wal" for event in relay.saw(SourceChanged)))
-    rig.add("t", b"k", b"1")
-    rig.until(lambda: rig.bodies("t") == [b"1"])
-    relay.stop()
+    with reserved_port() as down:
+        several = parts._replace(
+            netloc=f"{parts.username}:secret@127.0.0.1:{down},{parts.hostname}:{parts.port}",
+            query="target_session_attrs=read-write").geturl()
+        rig = rig_of(open_store(several), "wal")
+        rig.broker.create_topic("t", 1)
+        relay = rig.start()
+        rig.until(lambda: any(event.source == "wal" for event in relay.saw(SourceChanged)))
+        rig.add("t", b"k", b"1")
+        rig.until(lambda: rig.bodies("t") == [b"1"])
+        relay.stop()
 
 
 def test_an_outage_of_the_database_ends_with_everything_published(pg: Rig, postgresql_url: str) -> None:
@@ -113,7 +121,7 @@ def test_an_outage_of_the_database_ends_with_everything_published(pg: Rig, postg
     pg.broker.create_topic("t", 1)
     relay = pg.start()
     pg.add("t", b"k", b"1")
-    pg.until(pg.drained)
+    pg.until(lambda: relay.saw(Published))
     name = pg.sql("select current_database()")[0][0]
     with psycopg.connect(postgresql_url, autocommit=True) as server:
         server.execute(f'alter database "{name}" allow_connections false')
@@ -124,4 +132,5 @@ def test_an_outage_of_the_database_ends_with_everything_published(pg: Rig, postg
     pg.until(pg.drained)
     assert list(dict.fromkeys(pg.bodies("t"))) == [b"1", b"2"]
     pg.until(lambda: sum(p.records for p in relay.saw(Published)) == 2)
-    assert len(relay.saw(StoreLost)) < 60, "it asked without pause"
+    assert len(relay.stopping.pauses) == len(relay.saw(StoreLost)), "it asked without pause"
+    assert min(relay.stopping.pauses) > 0.03

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import random
-import threading
 from pathlib import Path
 
 from bothends.errors import ConfigError
-from bothends.relay.events import Published, Registered, Stopped
+from bothends.relay.events import Published, Stopped
 from bothends.system.wakeup import database_of, notify
-from tests.relay.conftest import Rig
+from tests.relay.conftest import NEVER_S, Rig
 
 
 def test_events_arrive_in_order_with_their_bytes_and_names(rig: Rig) -> None:
@@ -101,12 +100,10 @@ def test_an_outbox_belongs_to_one_broker(rig: Rig) -> None:
     rig.until(lambda: first.ready.is_set())
     first.stop()
     rig.sql(f"update {rig.table('meta')} set value = 'kafka:other' where name = 'broker' returning value")
-    refused = rig.start()
-    refused.thread.join(10)
-    assert isinstance(refused.error, ConfigError)
-    assert "kafka:other" in str(refused.error)
-    assert "--adopt" in str(refused.error)
-    rig.running.remove(refused)
+    refused = rig.start().failure()
+    assert isinstance(refused, ConfigError)
+    assert "kafka:other" in str(refused)
+    assert "--adopt" in str(refused)
     rig.start(adopt=True)
     rig.add("t", b"k", b"1")
     rig.until(rig.drained)
@@ -128,13 +125,11 @@ def test_a_row_of_somebody_else_that_cannot_be_read_stops_nobody(rig: Rig) -> No
 def test_a_ring_wakes_a_relay_that_sleeps(rig: Rig, short_path: Path) -> None:
     where = str(short_path)
     rig.broker.create_topic("t", 1)
-    relay = rig.start(runtime_dir=where, poll_idle_s=600.0, poll_busy_s=600.0, renew_s=0.5, lease_s=60.0)
-    rig.until(lambda: relay.saw(Registered))
-    rang = threading.Event()
+    relay = rig.start(runtime_dir=where, poll_idle_s=NEVER_S, poll_busy_s=NEVER_S, renew_s=0.1)
+    rig.until(lambda: relay.relay.turns > 2)  # it has looked, and found nothing
 
     def published() -> bool:
-        if not rang.is_set():
-            notify(database_of(rig.store.url, rig.store.schema), where)
+        notify(database_of(rig.store.url, rig.store.schema), where)
         return bool(relay.saw(Published))
 
     rig.add("t", b"k", b"1")

@@ -14,7 +14,7 @@ from bothends.errors import Blame, PublishError
 from bothends.relay.events import DeadLettered, Published, Registered, Rejected
 from bothends.relay.records import BODY, FLAG
 from bothends.stores.steps import run
-from tests.relay.conftest import QUICK, Rig
+from tests.relay.conftest import NEVER_S, QUICK, Rig
 from tests.relay.unruly import refuse
 
 BAD = b"bad"
@@ -266,7 +266,7 @@ def test_an_operators_retry_waits_for_what_is_before_it(rig: Rig) -> None:
     rig.broker.judge = lambda record: refuse(Blame.MESSAGE, "policy") if record.value in refused else None
     rig.broker.create_topic("t", 1)
     rig.add("t", b"k", b"1", b"2", b"3")
-    rig.start(publish=Retry(attempts=None, first_s=0.2, factor=1.0, then="hold"))
+    rig.start(publish=Retry(attempts=None, first_s=0.02, factor=1.0, then="hold"))
     rig.until(lambda: [row[1] for row in rig.held()] == ["retrying", "retrying", "behind"])
     refused.discard(b"2")
     rig.sql(f"update {rig.table('held')} set owner_request = 'retry' where seq = (select max(seq) from {rig.table('held')} "
@@ -311,7 +311,7 @@ def test_a_row_that_is_held_before_the_head_of_its_key_is_its_head(rig: Rig) -> 
     for ever once the old head was to wait for it."""
     rig.add("t", b"k", b"1", b"2")
     steps: Any = rig.store.relay
-    me = run(steps.leases.register(name="r", pid=1, host="h", lease_s=60.0, former=None), rig.connection)
+    me = run(steps.leases.register(name="r", pid=1, host="h", lease_s=NEVER_S, former=None), rig.connection)
     one, two = (row[0] for row in rig.sql(f"select seq from {rig.table('outbox')} order by seq"))
     assert run(steps.rows.settle(me, [], [Hold(two, "behind")], []), rig.connection)
     assert run(steps.rows.settle(me, [], [Hold(one, "behind")], []), rig.connection)

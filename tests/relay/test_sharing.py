@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import random
 import threading
 from collections.abc import Callable, Iterator
@@ -20,9 +19,7 @@ from bothends.relay.pipeline import FencedOff
 from bothends.stores import open_store
 from bothends.stores.steps import Sql, run
 from tests.conftest import fresh_database
-from tests.relay.conftest import Rig
-
-SOON = {"lease_s": 1.0, "renew_s": 0.1}
+from tests.relay.conftest import NEVER_S, Rig
 
 
 def lanes(rig: Rig) -> list[int]:
@@ -41,11 +38,11 @@ def expire(rig: Rig, relay: int | None = None) -> None:
 
 def test_relays_share_the_lanes_evenly_and_take_over_when_one_leaves(polling_rig: Rig) -> None:
     rig = polling_rig
-    first = rig.start(**SOON)
+    first = rig.start()
     rig.until(lambda: lanes(rig) == [64])
-    rig.start(**SOON)
+    rig.start()
     rig.until(lambda: lanes(rig) == [32, 32])
-    third = rig.start(**SOON)
+    third = rig.start()
     rig.until(lambda: sum(lanes(rig)) == 64 and lanes(rig)[0] == 22)
     first.stop()
     rig.until(lambda: lanes(rig) == [32, 32])
@@ -75,9 +72,9 @@ def without_triggers(pg: Rig, postgresql_url: str) -> Iterator[Callable[[str], R
 @pytest.mark.needs("postgresql")
 async def test_a_role_for_which_no_trigger_fires_frees_lanes_all_the_same(without_triggers: Callable[[str], Rig]) -> None:
     rig = without_triggers("superuser")
-    first = rig.start(**SOON)
+    first = rig.start()
     rig.until(lambda: lanes(rig) == [64])
-    rig.start(**SOON)
+    rig.start()
     rig.until(lambda: lanes(rig) == [32, 32])
     first.stop()
     rig.until(lambda: lanes(rig) == [64])
@@ -92,11 +89,10 @@ async def test_a_role_for_which_no_trigger_fires_is_refused_where_it_may_not_cha
     without_triggers: Callable[[str], Rig]
 ) -> None:
     rig = without_triggers("nosuperuser")
-    relay = rig.start(**SOON)
-    relay.thread.join(10)
-    assert isinstance(relay.error, ConfigError)
-    assert "session_replication_role is replica" in str(relay.error)
-    assert "alter role" in str(relay.error)
+    error = rig.start().failure()
+    assert isinstance(error, ConfigError)
+    assert "session_replication_role is replica" in str(error)
+    assert "alter role" in str(error)
     with pytest.raises(ConfigError, match="session_replication_role"):
         await rig.store.connect_async(name="test")
 
@@ -127,7 +123,7 @@ def test_lanes_of_a_relay_that_went_without_triggers_are_found(pg: Rig) -> None:
     pg.sql("update bothends.relay_lanes set relay = 0 where lane < 40 returning lane")
     pg.sql("update bothends.relay_log set relay = 0 returning messages")
     pg.connection.commit()
-    pg.start(**SOON)
+    pg.start()
     pg.until(lambda: lanes(pg) == [64])
     assert pg.sql("select count(relay) from bothends.relay_log") == [(0,)]
 
@@ -137,15 +133,17 @@ def test_order_is_kept_while_relays_come_and_go_under_load(rig: Rig) -> None:
     chance = random.Random(11)
     keys = [b"k%d" % n for n in range(30)]
     count = dict.fromkeys(keys, 0)
-    rig.start(**SOON)
+    rig.start()
     for turn in range(12):
         for _ in range(10):
             key = chance.choice(keys)
             rig.add("t", key, *(b"%d" % n for n in range(count[key], count[key] + 20)))
             count[key] += 20
+        sent = len(rig.broker.sent)
+        rig.until(lambda sent=sent: len(rig.broker.sent) > sent or rig.drained())  # they are at work
         alive = [r for r in rig.running if r.thread.is_alive()]
         if turn % 2 == 0 and len(alive) < 4:
-            rig.start(**SOON)
+            rig.start()
         elif turn % 3 == 0 and len(alive) > 1:
             chance.choice(alive).stop()
     rig.until(rig.drained)
@@ -158,7 +156,7 @@ def test_order_is_kept_while_relays_come_and_go_under_load(rig: Rig) -> None:
 
 def test_a_relay_that_was_taken_for_dead_begins_anew_with_another_id(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
-    relay = rig.start(**SOON)
+    relay = rig.start()
     rig.until(lambda: relay.saw(LanesChanged))
     with_it = relay.saw(Registered)[0].relay
     rig.sql(f"delete from {rig.table('relays')} where id = {with_it} returning id")
@@ -175,17 +173,16 @@ def test_a_zombie_can_mark_nothing_after_another_has_taken_over(rig: Rig) -> Non
     """Deterministic: the first relay's statements are run by hand, between its publishing and its settling it expires."""
     steps = rig.store.relay
     connection = rig.store.connect(name="zombie", factory=steps.connection_factory)
-    who = {"pid": 1, "host": "h", "lease_s": 4.0, "former": None}
+    who = {"pid": 1, "host": "h", "lease_s": NEVER_S, "former": None}
     zombie = run(steps.leases.register(name="zombie", **who), connection)
     assert len(run(steps.leases.take(zombie, 64), connection)) == 64
     rig.broker.create_topic("t", 1)
     rig.add("t", b"k", b"1", b"2")
     seqs = [row[0] for row in rig.sql(f"select seq from {rig.table('outbox')} order by seq")]
 
-    relay = rig.start(**SOON)
+    relay = rig.start()
     expire(rig, zombie)
     rig.until(rig.drained)
-    before = rig.sql(f"select max(id), count(*) from {rig.table('relay_progress')}")
     segment = Segment(EVERY_LANE, 10**9, "" if rig.sqlite else "1:1:", 2, ([(0, seq) for seq in seqs],))
     held = steps.held
     assert run(steps.rows.settle(zombie, [segment], [], []), connection) is False
@@ -197,7 +194,7 @@ def test_a_zombie_can_mark_nothing_after_another_has_taken_over(rig: Rig) -> Non
     assert run(held.delayed_done(zombie, seqs, []), connection) is False
     assert run(steps.leases.take(zombie, 64), connection) == []
     assert run(steps.leases.renew(zombie, lease_s=4, state="ok", detail=""), connection) is False
-    assert rig.sql(f"select max(id), count(*) from {rig.table('relay_progress')}") == before
+    assert rig.sql(f"select id from {rig.table('relay_progress')} where relay = {zombie} or hwm = {segment.hwm}") == []
     connection.close()
     rig.add("t", b"k", b"3")
     rig.until(lambda: rig.bodies("t", b"k")[-1] == b"3")
@@ -208,26 +205,20 @@ def test_what_was_confirmed_but_not_recorded_is_published_again_under_its_id(rig
     """Killed between the broker's confirmation and the settling: the window is forgotten with the process."""
     rig.broker.create_topic("t", 1)
     rig.add("t", b"k", b"1", b"2", b"3")
-    died = threading.Event()
-    killed = rig.start(**SOON)
     original = type(rig.store.relay.rows).settle
 
     def dies(self, me, segments, holds, delays):  # type: ignore[no-untyped-def]
-        if not died.is_set():
-            died.set()
+        if any(segment.published for segment in segments):
             raise KeyboardInterrupt("killed")
         return original(self, me, segments, holds, delays)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(type(rig.store.relay.rows), "settle", dies)
-        with contextlib.suppress(AssertionError):
-            rig.until(lambda: not killed.thread.is_alive(), timeout_s=5)
-    rig.running.remove(killed)
-    assert isinstance(killed.error, KeyboardInterrupt) or rig.drained()
-    if not rig.drained():
-        rig.start(**SOON)
-        rig.until(rig.drained)
-    assert list(dict.fromkeys(rig.bodies("t"))) == [b"1", b"2", b"3"]
+        assert isinstance(rig.start().failure(), KeyboardInterrupt)
+    expire(rig)
+    rig.start()
+    rig.until(rig.drained)
+    assert rig.bodies("t") == [b"1", b"2", b"3"] * 2
     for body in (b"1", b"2", b"3"):
         assert len({dict(r.headers)["ce_id"] for r in rig.records("t") if r.value == body}) == 1
 
@@ -236,10 +227,10 @@ def test_held_keys_move_with_their_lanes(polling_rig: Rig) -> None:
     """The head waits in the database, not in a process: the next owner of its lane goes on with it."""
     rig = polling_rig
     rig.broker.create_topic("t", 2)
-    first = rig.start(**SOON)
+    first = rig.start()
     rig.add("gone", b"k", b"1", b"2")
     rig.until(lambda: len(rig.held()) == 2)
-    rig.start(**SOON)
+    rig.start()
     rig.until(lambda: lanes(rig) == [32, 32])
     first.stop()
     rig.until(lambda: lanes(rig) == [64])

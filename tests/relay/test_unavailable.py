@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import threading
-import time
+from collections import Counter
 from typing import Any
 
 import pytest
 
 from bothends.brokers.contract import Outgoing
+from bothends.core.backoff import Backoff
 from bothends.core.retry import Retry
 from bothends.errors import Blame
 from bothends.relay.events import BrokerPaused, BrokerResumed, Registered, Rejected, TopicAway, TopicBack
@@ -178,25 +179,23 @@ def test_a_topic_that_is_back_is_looked_through_to_its_end(rig: Rig, waiting: in
 
 def test_a_broker_that_is_away_costs_no_turns(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """With records on their way too: the relay turned 45,000 times a second, on a processor of its own."""
-    turns, plain = 0, RelayLease._turn
+    turns, plain = Counter[int](), RelayLease._turn
 
     def turn(self: RelayLease, *arguments: Any, **options: Any) -> None:
-        nonlocal turns
-        turns += 1
+        turns[self._breaker.failures] += 1
         plain(self, *arguments, **options)
 
     monkeypatch.setattr(RelayLease, "_turn", turn)
+    rig.haste.setattr("bothends.core.backoff._PAUSES", Backoff(0.1, 0.1))
     rig.broker.create_topic("t", 1)
-    relay = rig.start(silence_s=0.2, lease_s=2.0, renew_s=0.25)
+    relay = rig.start(silence_s=0.2, renew_s=0.25)
     rig.until(lambda: relay.saw(Registered))
     rig.broker.silent.set()
     rig.broker.down.set()
     rig.add("t", b"k", b"1")
     rig.until(lambda: relay.saw(BrokerPaused))
-    rig.until(lambda: len(relay.saw(BrokerPaused)) > 2)
-    before, began_s = turns, time.monotonic()
     rig.until(lambda: len(relay.saw(BrokerPaused)) > 4)
-    assert (turns - before) / (time.monotonic() - began_s) < 1_500, "a second"
+    assert 0 < turns[3] + turns[4] < 300, "in two pauses of 0.1 s"
     rig.broker.silent.clear()
     rig.broker.down.clear()
     rig.until(rig.drained)
