@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-import random
 import signal
-import socket
 import sys
 from pathlib import Path
 from typing import Self
@@ -20,24 +18,6 @@ from serving.kafka import Kafka
 from serving.machine import HOST, port_taken
 from serving.rabbitmq import RabbitMQ
 from serving.service import Service
-
-_TRIES_MAX = 100
-
-
-def free_ports(count: int) -> int:
-    """The first of ``count`` ports in a row that nobody has, below those that the system gives to clients. Each process of
-    pytest-xdist has its own range, since the ports stay free until a server has started."""
-    lowest = 27_000 + int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % 10 * 500
-    for _ in range(_TRIES_MAX):
-        first = random.randrange(lowest, lowest + 500 - count)
-        with contextlib.ExitStack() as held:
-            try:
-                for port in range(first, first + count):
-                    held.enter_context(socket.create_server((HOST, port)))
-            except OSError:
-                continue
-            return first
-    raise RuntimeError("no free ports")
 
 
 class Node(Service):
