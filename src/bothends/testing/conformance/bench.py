@@ -21,7 +21,7 @@ from bothends.stores.inbox_types import Entry, RegisteredConsumer
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage, pack_headers
 from bothends.stores.steps import Executor, Sql, Steps, run
 from bothends.testing.clock import clock_forward, earlier, table
-from bothends.testing.conformance.members import until
+from bothends.testing.conformance.members import WITHIN_S, until
 
 __all__ = [
     "KEY", "LEASE_S", "OTHER", "RELAY_LEASE_S", "Bench", "ManualRelay", "Work", "added", "concerns", "hash_of", "message",
@@ -31,7 +31,8 @@ __all__ = [
 T = TypeVar("T")
 Test = TypeVar("Test", bound=Callable[..., None])
 
-LEASE_S = 4.0
+LEASE_S = 600.0
+"""No test takes so long. A lease ends when the test moves the clock."""
 RELAY_LEASE_S = 1_000.0
 KEY = OrderingKey("orders", True, b"17")
 OTHER = OrderingKey("orders", True, b"18")
@@ -71,6 +72,7 @@ def waiting(work: Work, action: Callable[[], T]) -> Iterator[Future[T]]:
             with pytest.raises(TimeoutError):
                 future.result(_WAITS_S)
             yield future
+            future.exception(WITHIN_S)
         except BaseException:
             work.connection.cancel()
             raise
@@ -294,7 +296,7 @@ class Bench:
         entries = [Entry("shop", name, hash_of(b"{}")) for name in names]
         with work.transaction():
             admitted = work.do(work.store.inbox.admit(
-                consumer, entries, lock_timeout_ms=lock_timeout_ms, lease_s=60.0))
+                consumer, entries, lock_timeout_ms=lock_timeout_ms, lease_s=LEASE_S))
             yield set(admitted.fresh)
             work.do(work.store.inbox.check_commit(None, admitted.transaction, last=True))
 

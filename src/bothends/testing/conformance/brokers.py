@@ -18,7 +18,7 @@ import pytest
 from bothends.brokers.contract import Broker, Outgoing, Partition
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.testing.conformance.groups import GroupConformance
-from bothends.testing.conformance.members import Reader, publish, reports_of
+from bothends.testing.conformance.members import WITHIN_S, Reader, publish, reports_of
 from bothends.testing.conformance.topics import MakeTopic, in_order, log_of, numbered, values
 
 __all__ = ["BrokerConformance"]
@@ -43,7 +43,7 @@ class BrokerConformance(GroupConformance):
 
     def test_it_answers_and_has_an_identity(self, broker: Broker) -> None:
         """Fails: a relay takes another broker for its own, or does not notice that the broker is away."""
-        broker.ping(10.0)
+        broker.ping(WITHIN_S)
         assert broker.cluster_id()
         assert broker.cluster_id() == broker.cluster_id()
 
@@ -60,7 +60,7 @@ class BrokerConformance(GroupConformance):
         assert publisher.pending() == 0
         assert publisher.broken() is None
         assert publisher.poll(0) == []
-        assert publisher.close(1.0) == []
+        assert publisher.close(WITHIN_S) == []
         assert len(log_of(broker, topic)) == 1000
 
     def test_an_empty_batch_is_reported_too(self, broker: Broker) -> None:
@@ -68,7 +68,7 @@ class BrokerConformance(GroupConformance):
         publisher = broker.publisher("conformance")
         publisher.send(7, [])
         assert reports_of(publisher, 1) == {7: {}}
-        publisher.close(1.0)
+        publisher.close(WITHIN_S)
 
     def test_order_per_key_across_batches(self, broker: Broker, make_topic: MakeTopic) -> None:
         """Fails: events of one key are published out of order."""
@@ -77,7 +77,7 @@ class BrokerConformance(GroupConformance):
         for batch in range(30):
             publisher.send(batch, numbered(topic, batch * 37, batch * 37 + 37, keys=11))
         reports_of(publisher, 30)
-        publisher.close(1.0)
+        publisher.close(WITHIN_S)
         by_key: dict[bytes | None, list[int]] = defaultdict(list)
         places: dict[bytes | None, set[int]] = defaultdict(set)
         for record in log_of(broker, topic):
@@ -174,7 +174,7 @@ class BrokerConformance(GroupConformance):
         with pytest.raises(PublishError) as refusal:
             publisher.send(1, numbered(topic, 10, 20))
         assert (refusal.value.blame, refusal.value.reason) == (Blame.BROKER, "closed")
-        assert publisher.close(1.0) == []
+        assert publisher.close(WITHIN_S) == []
         assert len(log_of(broker, topic)) <= 10
 
     def test_close_waits_for_what_is_queued(self, broker: Broker, make_topic: MakeTopic) -> None:
@@ -183,7 +183,7 @@ class BrokerConformance(GroupConformance):
         publisher = broker.publisher("conformance")
         for batch in range(5):
             publisher.send(batch, numbered(topic, batch * 100, batch * 100 + 100))
-        assert sorted(publisher.close(10.0)) == [(batch, {}) for batch in range(5)]
+        assert sorted(publisher.close(WITHIN_S)) == [(batch, {}) for batch in range(5)]
         assert len(log_of(broker, topic)) == 500
 
     # Reading without a group

@@ -73,7 +73,7 @@ class EffectConformance(Bench):
 
     def test_a_lease_that_ends_later_than_it_could_is_over(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: after a clock was set back, a call waits for hours."""
-        self.start(work, lease_s=3_600.0)
+        self.start(work, lease_s=100 * LEASE_S)
         row = self.read(workers())
         assert row is not None
         assert not row.leased

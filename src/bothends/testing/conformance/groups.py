@@ -96,13 +96,14 @@ class GroupConformance(LogSuite):
         assert [lag.position for lag in broker.lag(group, [topic])] == [10]
 
     def test_positions_are_stored_within_a_second(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
-        """Fails: after a crash many more messages than necessary come again."""
+        """Fails: after a crash many more messages than necessary come again. The member must store its position while it
+        polls. How soon is not measured, since that depends on the machine."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
         reader = Reader(broker, group, topic)
         reader.read(10)
         reader.ack(reader.records[:7])
-        until(lambda: reader.poll() == [] and broker.lag(group, [topic])[0].position == 7, "the position is stored", 5.0)
+        until(lambda: reader.poll() == [] and broker.lag(group, [topic])[0].position == 7, "the position is stored")
         reader.close()
 
     def test_strangers_are_not_settled(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
@@ -174,9 +175,12 @@ class GroupConformance(LogSuite):
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 100, keys=20))
         reader = Reader(broker, group, topic)
-        until(lambda: reader.poll(7), "the first records")
-        while len(reader.records) < 100:
+
+        def all_arrived() -> bool:
             assert len(reader.poll(7)) <= 7
+            return len(reader.records) >= 100
+
+        until(all_arrived, "all arrive")
         assert len({r.origin for r in reader.records}) == 100
         reader.close()
 

@@ -117,7 +117,7 @@ class InboxConformance(Bench):
         other = workers()
         work.connection.begin()
         entries = [Entry("shop", "m1", hash_of(b"{}"))]
-        admitted = work.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=None, lease_s=60.0))
+        admitted = work.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=None, lease_s=LEASE_S))
         assert admitted.fresh
         with waiting(other, lambda: self.process(other, consumer, "m1", lock_timeout_ms=None)) as fresh:
             if committed:
@@ -133,11 +133,11 @@ class InboxConformance(Bench):
         other = workers()
         work.connection.begin()
         entries = [Entry("shop", "m1", hash_of(b"{}"))]
-        admitted = work.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=None, lease_s=60.0))
+        admitted = work.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=None, lease_s=LEASE_S))
 
         def admit() -> set[OrderingKey]:
             with other.transaction():
-                seen = other.do(other.store.inbox.admit(consumer, entries, lock_timeout_ms=None, lease_s=60.0))
+                seen = other.do(other.store.inbox.admit(consumer, entries, lock_timeout_ms=None, lease_s=LEASE_S))
                 other.do(other.store.inbox.check_commit(None, seen.transaction, last=True))
             return set(seen.waiting or ())
 
@@ -176,10 +176,10 @@ class InboxConformance(Bench):
         inbox, frozen, other = work.store.inbox, workers(), workers()
         frozen.do(inbox.mark_start(consumer, "frozen", '[["shop","m1"]]'))
         frozen.connection.begin()
-        frozen.do(inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=60.0))
+        frozen.do(inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=LEASE_S))
         waits = [self.session_number(other)]
         with waiting(other, lambda: self.process(other, consumer, "m1", lock_timeout_ms=None)) as fresh:
-            assert work.do(inbox.end_frozen(waits, "w2", 60.0)) == 0, "it may be alive"
+            assert work.do(inbox.end_frozen(waits, "w2", LEASE_S)) == 0, "it may be alive"
             until(lambda: work.do(inbox.end_frozen(waits, "w2", 0.05)), "it is ended")
         assert fresh.result() == {("shop", "m1")}
 
@@ -269,7 +269,7 @@ class InboxConformance(Bench):
             try:
                 await connection.begin()
                 admitted = await run_async(
-                    store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=60.0), connection)
+                    store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S), connection)
                 await run_async(store.inbox.check_commit(None, admitted.transaction, last=True), connection)
                 await connection.commit()
                 with pytest.raises(CommitRefused):

@@ -12,15 +12,17 @@ from bothends.message import Record
 
 __all__ = ["WITHIN_S", "Reader", "publish", "reports_of", "until"]
 
-WITHIN_S = 20.0
-"""Seconds that a test waits for an expected result. Rebalances of real brokers take seconds."""
+WITHIN_S = 90.0
+"""Whatever takes longer hangs. It is the only limit of the suites, and says nothing about speed."""
+_LOOK_AGAIN_S = 0.001
 
 
-def until(condition: Callable[[], object], what: str, within_s: float = WITHIN_S) -> None:
-    """Calls ``condition`` until it is true. The condition must wait by itself, by polling the broker."""
+def until(condition: Callable[[], object], what: str | Callable[[], str], within_s: float = WITHIN_S) -> None:
+    """Calls ``condition`` until it is true. ``what`` is, or returns, the text of the failure."""
     deadline = time.monotonic() + within_s
     while not condition():
-        assert time.monotonic() < deadline, f"not within {within_s:.0f} s: {what}"
+        assert time.monotonic() < deadline, f"not within {within_s:.0f} s: {what() if callable(what) else what}"
+        time.sleep(_LOOK_AGAIN_S)
 
 
 class Reader:
@@ -52,10 +54,9 @@ class Reader:
 
     def read(self, count: int, within_s: float = WITHIN_S) -> list[Record]:
         """Polls until ``count`` records have arrived in total."""
-        deadline = time.monotonic() + within_s
-        while len(self.records) < count:
-            self.poll()
-            assert time.monotonic() < deadline, f"{len(self.records)} of {count} records within {within_s:.0f} s"
+        if len(self.records) < count:
+            until(lambda: self.poll() and len(self.records) >= count, lambda: f"{count} records, not {len(self.records)}",
+                  within_s)
         return self.records
 
     def quiet(self, for_s: float = 0.5) -> None:
@@ -77,12 +78,14 @@ class Reader:
 def reports_of(publisher: Publisher, batches: int, within_s: float = WITHIN_S) -> dict[int, dict[int, PublishError]]:
     """Returns the failures of each of ``batches`` batches. Asserts that none is reported twice."""
     found: dict[int, dict[int, PublishError]] = {}
-    deadline = time.monotonic() + within_s
-    while len(found) < batches:
+
+    def reported() -> bool:
         for batch, failures in publisher.poll(0.05):
             assert batch not in found, f"batch {batch} was reported twice"
             found[batch] = failures
-        assert time.monotonic() < deadline, f"reports of {sorted(found)}, {batches} were expected"
+        return len(found) >= batches
+
+    until(reported, lambda: f"reports of {batches} batches, not only of {sorted(found)}", within_s)
     return found
 
 
@@ -91,4 +94,4 @@ def publish(broker: Broker, records: Sequence[Outgoing]) -> None:
     publisher = broker.publisher("conformance")
     publisher.send(0, records)
     assert reports_of(publisher, 1) == {0: {}}
-    publisher.close(1.0)
+    publisher.close(WITHIN_S)

@@ -70,7 +70,7 @@ class OperatorConformance(Bench):
         """Fails: ``bothends status`` and ``health`` are wrong about consumers."""
         self.process(work, consumer, "m0")
         self.dies(work, consumer)
-        self.park(work, consumer, message("m2"), message("m3"), delay_s=60)
+        self.park(work, consumer, message("m2"), message("m3"), delay_s=600)
         work.do(work.store.inbox.consumed(consumer, 1, joined=True))
         (found,) = work.do(status.consumer_status(work.store.admin))
         wanted = {"consumer": NAME, "owner": "team", "paused": False, "parked_keys": 1, "held_keys": 0, "parked": 2, "dead": 1,
@@ -84,7 +84,7 @@ class OperatorConformance(Bench):
         admin = work.store.admin
         for wanted, count in (
             (dead.Filter(), 2), (dead.Filter(ids=[number]), 1), (dead.Filter(fingerprint="f"), 2), (dead.Filter(reason="x"), 0),
-            (dead.Filter(older_than_s=60.0), 0), (dead.Filter(prefixes=["shop."]), 2), (dead.Filter(prefixes=["other."]), 0),
+            (dead.Filter(older_than_s=DAY_S), 0), (dead.Filter(prefixes=["shop."]), 2), (dead.Filter(prefixes=["other."]), 0),
         ):
             assert len(work.do(dead.letters(admin, wanted))) == count, wanted
         shown = work.do(dead.show(admin, number))

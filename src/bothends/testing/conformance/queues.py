@@ -24,7 +24,7 @@ class QueueConformance(Bench):
 
     def test_a_parked_message_makes_its_key_wait_and_no_other(self, work: Work, consumer: int) -> None:
         """Fails: a later message overtakes a failed one of its key, or other keys stop."""
-        self.park(work, consumer, message("m1"), delay_s=30)
+        self.park(work, consumer, message("m1"), delay_s=300)
         assert self.state(work, consumer, "m1") == "k"
         with work.transaction():
             assert work.do(work.store.inbox.blocked(consumer, [KEY, OTHER])) == {KEY: "retrying"}
@@ -58,9 +58,9 @@ class QueueConformance(Bench):
         self, work: Work, workers: Callable[[], Work], consumer: int
     ) -> None:
         """Fails: two workers run the same parked message, or one before its time."""
-        self.park(work, consumer, message("m1"), delay_s=30)
+        self.park(work, consumer, message("m1"), delay_s=300)
         assert self.lease(work, consumer) == []
-        self.forward(work, 31)
+        self.forward(work, 301)
         (held,) = self.lease(work, consumer)
         assert held.key == KEY
         assert self.lease(workers(), consumer, "d2") == []
@@ -83,9 +83,9 @@ class QueueConformance(Bench):
         """Fails: a message whose handler is slow runs twice side by side."""
         self.park(work, consumer, message("m1"))
         (held,) = self.lease(work, consumer)
-        self.forward(work, LEASE_S - 1)
+        self.forward(work, LEASE_S * 0.6)
         work.do(work.store.inbox.renew(consumer, [held], lease_s=LEASE_S))
-        self.forward(work, LEASE_S - 1)
+        self.forward(work, LEASE_S * 0.6)
         assert self.lease(workers(), consumer, "d2") == []
 
     def test_a_lease_that_is_given_up_is_free_at_once(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
@@ -128,12 +128,12 @@ class QueueConformance(Bench):
         with work.transaction():
             assert work.do(inbox.hold(consumer, held))
             work.do(inbox.postpone(consumer, head._replace(attempts=2, reason="transient", error="E", history="[1]")))
-            work.do(inbox.reset(consumer, held, state="retrying", delay_s=8))
+            work.do(inbox.reset(consumer, held, state="retrying", delay_s=300))
         (after, behind) = work.do(inbox.heads(consumer, KEY, 2))
         assert (after.id, after.attempts, after.reason, after.error, after.history) == ("m1", 2, "transient", "E", "[1]")
         assert (behind.id, behind.attempts) == ("m2", 0)
         assert self.lease(work, consumer) == []
-        self.forward(work, 9)
+        self.forward(work, 301)
         assert len(self.lease(work, consumer)) == 1
 
     def test_a_held_key_is_never_due(self, work: Work, consumer: int) -> None:
@@ -166,14 +166,14 @@ class QueueConformance(Bench):
         (head,) = work.do(inbox.heads(consumer, KEY, 1))
 
         def retry() -> bool:
-            with self.admitting(other, consumer):
+            with self.admitting(other, consumer, lock_timeout_ms=None):
                 other.do(inbox.take(consumer, [("shop", "m1")]))
                 assert other.do(inbox.hold(consumer, lease))
                 other.do(inbox.remove(consumer, KEY, [position_of(head)], redriven=[]))
                 return bool(other.do(inbox.free(consumer, KEY)))
 
         work.connection.begin()
-        admitted = work.do(inbox.admit(consumer, [Entry("shop", "m2", b"h")], lock_timeout_ms=None, lease_s=60.0))
+        admitted = work.do(inbox.admit(consumer, [Entry("shop", "m2", b"h")], lock_timeout_ms=None, lease_s=LEASE_S))
         assert work.do(inbox.blocked(consumer, [KEY])) == {KEY: "retrying"}
         with waiting(other, retry) as freed:
             work.do(inbox.park(consumer, [message("m2")], []))
