@@ -4,6 +4,8 @@ import ctypes
 
 from confluent_kafka import cimpl
 
+from tests.waiting import HANG_S
+
 _END, _TOPIC, _VALUE, _KEY, _FLAGS, _HEADERS = 0, 1, 4, 5, 7, 10
 _COPY = 2
 _PRODUCER = 0
@@ -26,5 +28,5 @@ def produce(servers: str, topic: str, key: bytes, value: bytes, headers: list[tu
         number(_FLAGS), number(_COPY), number(_HEADERS), packed, number(_END),
     )
     assert refused == 0
-    assert library.rd_kafka_flush(client, 10_000) == 0
+    assert library.rd_kafka_flush(client, int(HANG_S * 1000)) == 0
     library.rd_kafka_destroy(client)

@@ -8,6 +8,9 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.testing.conformance.brokers import BrokerConformance
+from tests.waiting import HANG_S
+
+pytestmark = pytest.mark.usefixtures("patient")
 
 
 class TestMemory(BrokerConformance):
@@ -46,4 +49,4 @@ class TestKafka(BrokerConformance):
 
         admin = AdminClient({"bootstrap.servers": broker.url.split("/")[2], "log_level": 0})
         for done in admin.delete_records([TopicPartition(topic, 0, before)]).values():
-            done.result(10)
+            done.result(HANG_S)

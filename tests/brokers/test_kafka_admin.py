@@ -1,7 +1,6 @@
 """What Kafka's administrator says: topics, lag, records read without a group, and settings that go astray."""
 
 import threading
-import time
 
 import pytest
 
@@ -10,8 +9,12 @@ from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.records import raw_headers
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import Reader, publish, until
+from bothends.testing.conformance.members import Reader, publish
 from tests.brokers.foreign import produce
+from tests.brokers.patience import returned
+from tests.waiting import HANG_S, until
+
+pytestmark = pytest.mark.usefixtures("patient")
 
 
 def numbered(topic: str, start: int, stop: int) -> list[Outgoing]:
@@ -77,7 +80,7 @@ def test_reading_does_not_touch_any_group(kafka: KafkaBroker, topic: str) -> Non
     reader.ack(reader.records[:1])
     for number in (0, 1):
         kafka.read(topic, partition=number, offset=0, max_records=100)
-    until(lambda: reader.poll() == [] and sum(max(0, lag.position) for lag in kafka.lag(topic + "-g", [topic])) == 1, "stored")
+    until(lambda: reader.poll() == [] and sum(max(0, lag.position) for lag in kafka.lag(topic + "-g", [topic])) == 1)
     reader.close()
 
 
@@ -97,7 +100,8 @@ def test_several_threads_may_ask_at_once(kafka: KafkaBroker, topic: str) -> None
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join()
+        thread.join(HANG_S)
+        assert not thread.is_alive()
     assert wrong == []
 
 
@@ -111,10 +115,12 @@ def test_headers_are_read_again_from_the_log(kafka: KafkaBroker, topic: str) -> 
     assert raw_headers(RecordPosition(topic, partition, 1), settings) == []
 
 
-def test_headers_that_cannot_be_read_again_are_an_error(topic_prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_headers_that_cannot_be_read_again_are_an_error(
+    nowhere: str, topic_prefix: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.records._FETCH_S", 0.2)
     with pytest.raises(OSError, match="again"):
-        raw_headers(RecordPosition(topic_prefix, 0, 0), {"bootstrap.servers": "127.0.0.1:1"})
+        raw_headers(RecordPosition(topic_prefix, 0, 0), {"bootstrap.servers": nowhere})
 
 
 def test_a_record_whose_headers_cannot_be_read_now_comes_later(
@@ -141,17 +147,15 @@ def test_a_record_whose_headers_cannot_be_read_now_comes_later(
     reader.close()
 
 
-def test_requests_to_a_broker_that_is_away_are_bounded_and_blame_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_requests_to_a_broker_that_is_away_are_bounded_and_blame_it(nowhere: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.REQUEST_S", 0.3)
-    away = KafkaBroker("kafka://127.0.0.1:1")
-    started = time.monotonic()
+    away = KafkaBroker(f"kafka://{nowhere}")
     for ask in (lambda: away.topic("t"), lambda: away.lag("g", ["t"]),
                 lambda: away.read("t", partition=0, offset=0, max_records=1)):
         with pytest.raises(PublishError) as refusal:
-            ask()
+            returned(ask)
         assert refusal.value.blame is Blame.BROKER
-        assert "127.0.0.1:1" in str(refusal.value)
-    assert time.monotonic() - started < 5.0
+        assert nowhere in str(refusal.value)
     away.close()
 
 

@@ -8,11 +8,12 @@ import textwrap
 import pytest
 
 from bothends.demo.deployment import address_of
+from tests.waiting import HANG_S
 
 
 def run(script: str, *arguments: str) -> tuple[int, str]:
-    command = [sys.executable, "-c", textwrap.dedent(script), *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=110, check=False)
+    command = [sys.executable, "-c", f"HANG_S = {HANG_S}\n{textwrap.dedent(script)}", *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=HANG_S, check=False)
     return done.returncode, done.stdout + done.stderr[-4000:]
 
 
@@ -37,7 +38,7 @@ def test_a_collection_in_a_clients_own_thread_does_not_free_it(kafka_url: str, c
         gc.disable()
         for _ in range(5):
             broker = KafkaBroker(url.replace(f"{host}:{port}", f"{at.host}:{at.port}"))
-            broker.ping(10)
+            broker.ping(HANG_S)
             proxies.silence("kafka", "answers")
             [answer] = broker._ask_topic_ids(["some-topic"]).values()
             answer.add_done_callback(lambda _: gc.collect())
@@ -46,7 +47,7 @@ def test_a_collection_in_a_clients_own_thread_does_not_free_it(kafka_url: str, c
             del broker
             proxies.restore("kafka")
             if closed != "closed":  # the end of a client answers nothing
-                assert isinstance(answer.exception(20), KafkaException)
+                assert isinstance(answer.exception(HANG_S), KafkaException)
         proxies.close()
         print("alive")
     """
@@ -57,6 +58,7 @@ def test_connections_that_end_while_positions_are_asked_for_and_set(kafka_url: s
     """An admin client does not survive this for long: so positions are no business of one."""
     script = """
         import sys, threading
+        from bothends.brokers import kafka
         from bothends.brokers.contract import DatabaseId
         from bothends.brokers.kafka import KafkaBroker
         from bothends.demo.proxies import Address, Proxies
@@ -68,6 +70,7 @@ def test_connections_that_end_while_positions_are_asked_for_and_set(kafka_url: s
         at = proxies.addresses["kafka"]
         broker = KafkaBroker(url.replace(f"{host}:{port}", f"{at.host}:{at.port}"))
         asked = 0
+        kafka.REQUEST_S = 1.0  # a request whose connection has ended may wait for all of it
 
         def ask(group):
             global asked
@@ -84,9 +87,12 @@ def test_connections_that_end_while_positions_are_asked_for_and_set(kafka_url: s
         threads = [threading.Thread(target=ask, args=(f"{topic}-{n}",)) for n in range(4)]
         for thread in threads:
             thread.start()
-        while any(thread.is_alive() for thread in threads):
+        while alive := [thread for thread in threads if thread.is_alive()]:
             proxies.drop("kafka")
-            threads[0].join(0.2)
+            alive[0].join(0.2)
+        for thread in threading.enumerate():
+            if thread.name == "bothends-kafka-commit":
+                thread.join(HANG_S)
         broker.close()
         proxies.close()
         print(asked)
@@ -106,7 +112,7 @@ def test_a_group_is_deleted_while_the_broker_falls_silent(kafka_url: str, topic_
         proxies = Proxies({"kafka": Address(host, int(port))}, kafka=["kafka"])
         at = proxies.addresses["kafka"]
         broker = kafka.KafkaBroker(url.replace(f"{host}:{port}", f"{at.host}:{at.port}"))
-        broker.ping(10)
+        broker.ping(HANG_S)
         broker._cluster_id = lambda timeout_s: "it has just answered"
         for end in (proxies.drop, proxies.restore):
             proxies.silence("kafka", "answers")
@@ -117,7 +123,7 @@ def test_a_group_is_deleted_while_the_broker_falls_silent(kafka_url: str, topic_
                 print(error.blame.name)
             end("kafka")
             proxies.restore("kafka")
-            kafka.REQUEST_S = 10.0
+            kafka.REQUEST_S = HANG_S
             broker.forget(group)
         broker.close()
         proxies.close()

@@ -1,6 +1,7 @@
 """The text beside committed offsets: written by every commit, read from anybody's."""
 
 import json
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from unittest.mock import Mock
@@ -16,6 +17,9 @@ from bothends.demo.proxies import Proxies
 from bothends.errors import ConfigError, PublishError
 from bothends.message import RecordPosition
 from bothends.testing.conformance.members import Reader, publish
+from tests.waiting import HANG_S, until
+
+pytestmark = pytest.mark.usefixtures("patient")
 
 
 def test_a_note_survives_its_text() -> None:
@@ -41,7 +45,7 @@ def test_every_commit_names_the_topics_id(kafka: KafkaBroker, topic: str, at_mos
     reading = Consumer({"bootstrap.servers": kafka.url.removeprefix("kafka://"), "group.id": group, "log_level": 0})
 
     def stored() -> list[tuple[int, Note]]:
-        found = reading.committed([TopicPartition(topic, number) for number in (0, 1)], timeout=10)
+        found = reading.committed([TopicPartition(topic, number) for number in (0, 1)], timeout=HANG_S)
         return [(one.offset, decode(one.metadata)) for one in found]
 
     note = Note(kafka.topic_ids([topic])[topic])
@@ -65,7 +69,7 @@ def test_a_position_in_a_topic_of_the_same_name_before_is_none(kafka: KafkaBroke
     group = topic + "-g"
     publish(kafka, [Outgoing(topic, b"%d" % n, b"%d" % n, []) for n in range(100)])
     late = Consumer({"bootstrap.servers": kafka.url.removeprefix("kafka://"), "group.id": group, "log_level": 0})
-    committed(late, [Partition(topic, 0)], 10)  # waits for the group's coordinator
+    committed(late, [Partition(topic, 0)], HANG_S)  # waits for the group's coordinator
     late.commit(offsets=[TopicPartition(topic, 0, 7, encode(Note("the-one-before"))), TopicPartition(topic, 1, 7, "")],
                 asynchronous=False)
     late.close()
@@ -85,25 +89,36 @@ def test_a_commit_ends_if_the_broker_falls_silent_just_before_it(
     assert address is not None
     proxies = Proxies({"kafka": address}, kafka=["kafka"])
     at, group = proxies.addresses["kafka"], topic + "-g"
+    silenced = threading.Event()
 
     class Silenced(Consumer):
         def commit(self, *arguments: Any, **options: Any) -> Any:
             proxies.silence("kafka", "answers")
+            silenced.set()
             monkeypatch.setattr("bothends.brokers.kafka.positions._REQUEST_S", 0.2)
             return super().commit(*arguments, **options)
 
     monkeypatch.setattr("bothends.brokers.kafka.Consumer", Silenced)
     broker = KafkaBroker(f"kafka://{at.host}:{at.port}")
+    alter = broker._alter
+
+    def hasty_alter(*arguments: Any) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr("bothends.brokers.kafka.REQUEST_S", 0.3)
+            alter(*arguments)
+
     with broker._client_of(group) as client, ThreadPoolExecutor() as pool:
         try:
             if by == "member":
                 commit = pool.submit(Positions(client, {}, group, None).commit, {Partition(topic, 0): 1}, wait=True)
             else:
-                monkeypatch.setattr("bothends.brokers.kafka.REQUEST_S", 2.0)
+                monkeypatch.setattr(broker, "_alter", hasty_alter)
                 commit = pool.submit(broker.set_position, group, RecordPosition(topic, 0, 1))
-            assert isinstance(commit.exception(20), KafkaException if by == "member" else PublishError)
+            assert isinstance(commit.exception(HANG_S), KafkaException if by == "member" else PublishError)
+            assert silenced.wait(HANG_S)
         finally:
             proxies.restore("kafka")
+    until(lambda: "bothends-kafka-commit" not in {thread.name for thread in threading.enumerate()})
     broker.close()
     proxies.close()
 

@@ -1,7 +1,6 @@
 """What only Kafka's publisher does: rejections by the real broker, outages, and names that the client cannot carry."""
 
 import gc
-import time
 import weakref
 from collections import defaultdict
 
@@ -12,17 +11,21 @@ from confluent_kafka.cimpl import NewTopic
 
 from bothends.brokers.contract import Checked, Outgoing
 from bothends.brokers.kafka import KafkaBroker
-from bothends.brokers.kafka.client import PRODUCER, publish_error
+from bothends.brokers.kafka.client import PRODUCER, free, publish_error
 from bothends.brokers.kafka.publisher import PUSH_MAX
 from bothends.errors import Blame, PublishError
-from bothends.testing.conformance.members import publish, reports_of, until
+from bothends.testing.conformance.members import publish, reports_of
+from tests.brokers.patience import returned
+from tests.waiting import HANG_S, until
+
+pytestmark = pytest.mark.usefixtures("patient")
 
 
 def small_topic(kafka: KafkaBroker, name: str) -> str:
     """A topic whose broker takes batches of at most 2,000 bytes."""
     admin = AdminClient({"bootstrap.servers": kafka.url.removeprefix("kafka://"), "log_level": 0})
-    admin.create_topics([NewTopic(name, 2, 1, config={"max.message.bytes": "2000"})])[name].result(10)
-    until(lambda: kafka.topic(name).state == "ok", "the topic is known")
+    admin.create_topics([NewTopic(name, 2, 1, config={"max.message.bytes": "2000"})])[name].result(HANG_S)
+    until(lambda: kafka.topic(name).state == "ok")
     return name
 
 
@@ -70,9 +73,7 @@ def test_a_rejection_leaves_no_holes(kafka: KafkaBroker, topic_prefix: str) -> N
     broken = publisher.broken()
     assert broken is not None
     assert broken.blame is Blame.BROKER
-    started = time.monotonic()
-    publisher.abandon()
-    assert time.monotonic() - started < 2.5
+    returned(publisher.abandon)
     log: dict[bytes | None, list[bytes | None]] = defaultdict(list)
     for partition in (0, 1):
         for record in kafka.read(topic, partition=partition, offset=0, max_records=1000):
@@ -92,11 +93,11 @@ def test_who_waits_has_nothing_more_to_send(kafka_url: str, kafka: KafkaBroker, 
     few, many = patient.publisher("few"), patient.publisher("many")
     few.send(0, [Outgoing(topic, b"k", b"v", [])])
     assert few.poll(0) == [], "a look is no wait"
-    until(lambda: few.poll(0.1), "the broker has it")
+    until(lambda: few.poll(0.1))
     many.send(0, [Outgoing(topic, b"k", b"v", [])] * (PUSH_MAX + 1))
     assert many.poll(0.3) == []
-    assert len(many.close(10)) == 1
-    few.close(1)
+    assert len(many.close(HANG_S)) == 1
+    few.close(HANG_S)
     patient.close()
 
 
@@ -112,31 +113,30 @@ def test_alone_only_the_large_one_is_rejected(kafka: KafkaBroker, topic_prefix: 
     kafka.delete_topic(topic)
 
 
-def test_an_outage_fails_nothing() -> None:
+def test_an_outage_fails_nothing(nowhere: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """recorded-as-sent-before-the-broker-said-so: without a broker nothing is reported, and giving up is quick."""
-    publisher = KafkaBroker("kafka://127.0.0.1:1").publisher("p")
+    publisher = KafkaBroker(f"kafka://{nowhere}").publisher("p")
     records = [Outgoing("t", b"k", b"v", [])] * 10
     for batch in range(5):
         publisher.send(batch, records)
     assert publisher.poll(1.0) == []
     assert publisher.pending() == 50
     assert publisher.broken() is None
-    started = time.monotonic()
-    publisher.abandon()
-    assert time.monotonic() - started < 2.5
+    limits_s: list[float] = []
+    monkeypatch.setattr("bothends.brokers.kafka.publisher.free", lambda doomed, s: (limits_s.append(s), free(doomed, s)))
+    returned(publisher.abandon)
+    assert max(limits_s) < 1.0
     assert publisher.pending() == 0
 
 
-def test_a_close_without_a_broker_is_bounded_and_reports_nothing() -> None:
-    publisher = KafkaBroker("kafka://127.0.0.1:1").publisher("p")
+def test_a_close_without_a_broker_is_bounded_and_reports_nothing(nowhere: str) -> None:
+    publisher = KafkaBroker(f"kafka://{nowhere}").publisher("p")
     publisher.send(0, [Outgoing("t", b"k", b"v", [])])
-    started = time.monotonic()
-    assert publisher.close(0.3) == []
-    assert time.monotonic() - started < 3.0
+    assert returned(lambda: publisher.close(0.3)) == []
 
 
-def test_room_is_bounded_and_all_or_nothing() -> None:
-    publisher = KafkaBroker("kafka://127.0.0.1:1/?queue.buffering.max.messages=100").publisher("p")
+def test_room_is_bounded_and_all_or_nothing(nowhere: str) -> None:
+    publisher = KafkaBroker(f"kafka://{nowhere}/?queue.buffering.max.messages=100").publisher("p")
     records = [Outgoing("t", b"k", b"v", [])] * 60
     publisher.send(0, records)
     for batch in (records, records * 2):
@@ -153,11 +153,11 @@ def test_a_batch_that_is_larger_than_the_queue_goes_out_in_parts(topic: str, kaf
     publisher = KafkaBroker(f"{kafka.url}?queue.buffering.max.messages=100").publisher("p")
     publisher.send(0, [Outgoing(topic, b"k", b"%d" % n, []) for n in range(350)])
     assert reports_of(publisher, 1) == {0: {}}
-    publisher.close(1.0)
+    publisher.close(HANG_S)
 
 
-def test_a_queue_that_is_full_of_bytes_lets_nothing_overtake() -> None:
-    publisher = KafkaBroker("kafka://127.0.0.1:1/?queue.buffering.max.kbytes=100").publisher("p")
+def test_a_queue_that_is_full_of_bytes_lets_nothing_overtake(nowhere: str) -> None:
+    publisher = KafkaBroker(f"kafka://{nowhere}/?queue.buffering.max.kbytes=100").publisher("p")
     publisher.send(0, [Outgoing("t", b"k", b"x" * 30_000, [])] * 10)
     for _ in range(2):
         with pytest.raises(PublishError, match="send again after a report") as refusal:
@@ -168,10 +168,10 @@ def test_a_queue_that_is_full_of_bytes_lets_nothing_overtake() -> None:
     publisher.abandon()
 
 
-def test_handing_over_never_waits_for_the_broker(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_handing_over_never_waits_for_the_broker(nowhere: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its relay renews its lease each second: it was away for five, and others took its lanes."""
     waited: list[float] = []
-    publisher = KafkaBroker("kafka://127.0.0.1:1/?queue.buffering.max.messages=100").publisher("p")
+    publisher = KafkaBroker(f"kafka://{nowhere}/?queue.buffering.max.messages=100").publisher("p")
     plain = publisher._serve  # type: ignore[attr-defined]
     monkeypatch.setattr(publisher, "_serve", lambda producer, timeout_s: (waited.append(timeout_s), plain(producer, timeout_s)))
     publisher.send(0, [Outgoing("t", b"k", b"v", [])] * 350)
@@ -188,12 +188,12 @@ def test_what_is_cut_into_parts_by_bytes_arrives_in_order(topic: str, kafka: Kaf
     assert reports_of(publisher, 1) == {0: {}}
     found = [r for n in range(kafka.topic(topic).partitions) for r in kafka.read(topic, partition=n, offset=0, max_records=99)]
     assert [record.value for record in found] == bodies
-    publisher.close(1.0)
+    publisher.close(HANG_S)
 
 
-def test_a_record_that_is_larger_than_the_whole_queue_is_to_blame_itself() -> None:
+def test_a_record_that_is_larger_than_the_whole_queue_is_to_blame_itself(nowhere: str) -> None:
     """No report will ever make room for it: its relay waited, and began anew, for ever."""
-    publisher = KafkaBroker("kafka://127.0.0.1:1/?queue.buffering.max.kbytes=100").publisher("p")
+    publisher = KafkaBroker(f"kafka://{nowhere}/?queue.buffering.max.kbytes=100").publisher("p")
     publisher.send(0, [Outgoing("t", b"k", b"x" * 200_000, []), Outgoing("t", b"k", b"small", [])])
     [report] = publisher.poll(0)
     assert [(n, f.blame, f.reason) for n, f in sorted(report.failures.items())] == [
@@ -210,7 +210,7 @@ def test_a_header_name_that_would_end_the_process_is_refused(kafka: KafkaBroker,
     assert publisher.pending() == 0
     publisher.send(0, [Outgoing(topic, b"k", b"v", [("ok", b"1")])])
     assert reports_of(publisher, 1) == {0: {}}
-    publisher.close(1.0)
+    publisher.close(HANG_S)
 
 
 def test_keys_go_where_java_puts_them(kafka: KafkaBroker, topic_prefix: str) -> None:
@@ -237,8 +237,8 @@ def test_a_reported_batch_is_freed_at_once(kafka: KafkaBroker, topic_prefix: str
     try:
         publisher.send(1, records)
         del records
-        until(lambda: bool(publisher.poll(0.1)), "the batch is reported")
+        until(lambda: bool(publisher.poll(0.1)))
         assert gone() is None
     finally:
         gc.enable()
-        publisher.close(5.0)
+        publisher.close(HANG_S)

@@ -1,11 +1,9 @@
 """What only Kafka's members do: names that are not UTF-8, new partitions, gaps, soft pauses, broken callbacks, death."""
 
-import os
 import signal
-import subprocess
 import sys
 import textwrap
-import time
+import threading
 from collections.abc import Sequence
 from concurrent.futures import Future
 from typing import Any
@@ -22,8 +20,12 @@ from bothends.brokers.kafka.positions import Positions
 from bothends.errors import PublishError
 from bothends.message import RecordPosition
 from bothends.telemetry import outages
-from bothends.testing.conformance.members import Reader, publish, reports_of, until
+from bothends.testing.conformance.members import Reader, publish, reports_of
 from tests.brokers.foreign import produce
+from tests.brokers.patience import LONG_S, returned, running
+from tests.waiting import HANG_S, until
+
+pytestmark = pytest.mark.usefixtures("patient")
 
 
 def servers(kafka: KafkaBroker) -> str:
@@ -67,7 +69,7 @@ def test_header_names_that_are_not_utf8_stop_nobody(kafka: KafkaBroker, topic: s
 def test_a_header_without_a_value_is_empty(kafka: KafkaBroker, topic: str) -> None:
     producer = Producer({"bootstrap.servers": servers(kafka), "log_level": 0})
     producer.produce(topic, None, b"k", headers=[("none", None), ("empty", b"")])
-    producer.flush(10)
+    producer.flush(HANG_S)
     reader = Reader(kafka, topic + "-g", topic)
     assert list(reader.read(1)[0].headers) == [("none", b""), ("empty", b"")]
     assert reader.records[0].value is None
@@ -76,14 +78,15 @@ def test_a_header_without_a_value_is_empty(kafka: KafkaBroker, topic: str) -> No
 
 def test_aborted_and_committed_transactions_leave_gaps(kafka: KafkaBroker, topic: str) -> None:
     """Markers and aborted records take offsets; they are not delivered, and do not hold the position."""
-    producer = Producer({"bootstrap.servers": servers(kafka), "transactional.id": topic, "log_level": 0})
-    producer.init_transactions(10)
+    producer = Producer({"bootstrap.servers": servers(kafka), "transactional.id": topic, "log_level": 0,
+                         "transaction.timeout.ms": int(LONG_S * 1000)})
+    producer.init_transactions(HANG_S)
     for n, commit in enumerate((True, False, True)):
         producer.begin_transaction()
         for i in range(3):
             producer.produce(topic, b"%d-%d" % (n, i), b"k", partition=0)
-        producer.flush(10)
-        (producer.commit_transaction if commit else producer.abort_transaction)(10)
+        producer.flush(HANG_S)
+        (producer.commit_transaction if commit else producer.abort_transaction)(HANG_S)
     reader = Reader(kafka, topic + "-g", topic)
     reader.read(6)
     assert [r.value for r in reader.records] == [b"%d-%d" % (n, i) for n in (0, 2) for i in range(3)]
@@ -104,8 +107,8 @@ def test_new_partitions_begin_at_their_first_record(kafka: KafkaBroker, topic: s
     reader.ready(2)
     reader.close()
     admin = AdminClient({"bootstrap.servers": servers(kafka), "log_level": 0})
-    admin.create_partitions([NewPartitions(topic, 4)])[topic].result(10)
-    until(lambda: kafka.topic(topic) and kafka.topic(topic).partitions == 4, "four partitions")
+    admin.create_partitions([NewPartitions(topic, 4)])[topic].result(HANG_S)
+    until(lambda: kafka.topic(topic) and kafka.topic(topic).partitions == 4)
     publish(kafka, numbered(topic, 0, 40))
     again = Reader(kafka, topic + "-g", topic, start=StartAt("latest"))
     again.read(40)
@@ -117,9 +120,9 @@ def test_latest_is_recorded_for_all_partitions_at_once(kafka: KafkaBroker, topic
     """Two members of a new group: whoever comes second must not take its partition for a new one."""
     publish(kafka, numbered(topic, 0, 20))
     members = [Reader(kafka, topic + "-g", topic, start=StartAt("latest")) for _ in range(2)]
-    until(lambda: [m.poll() for m in members] and all(len(m.held) == 1 for m in members), "one partition each")
+    until(lambda: [m.poll() for m in members] and all(len(m.held) == 1 for m in members))
     publish(kafka, numbered(topic, 20, 40))
-    until(lambda: [m.poll() for m in members] and sum(len(m.records) for m in members) >= 20, "the new records")
+    until(lambda: [m.poll() for m in members] and sum(len(m.records) for m in members) >= 20)
     assert sorted(int(r.value or b"") for m in members for r in m.records) == list(range(20, 40))
     for member in members:
         member.close()
@@ -152,7 +155,7 @@ def test_records_stay_with_the_client_while_all_partitions_are_briefly_paused(
         assert subscription.poll(500, 0.01) == []
     assert not subscription._stopped, "the client has thrown away what it had fetched"
     monkeypatch.setattr("bothends.brokers.kafka.subscription._LEAVE_S", 0)
-    until(lambda: not subscription.poll(500, 0.01) and bool(subscription._stopped), "a full buffer")
+    until(lambda: not subscription.poll(500, 0.01) and bool(subscription._stopped))
     subscription.resume(sorted(reader.held))
     reader.read(8000)
     assert len({record.origin for record in reader.records}) == len(reader.records) == 8000
@@ -186,29 +189,31 @@ def test_a_partition_that_left_with_a_full_buffer_is_read_when_it_comes_back(
     kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.subscription._BUFFER_BYTES_MAX", 1)
+    monkeypatch.setattr("bothends.brokers.kafka.subscription._LEAVE_S", 0)
     reader = Reader(kafka, topic + "-g", topic)
     reader.ready(2)
     subscription: Any = reader.subscription
     subscription.pause(sorted(reader.held))
     publish(kafka, numbered(topic, 0, 40))
-    until(lambda: [reader.poll()] and len(subscription._stopped) == 2, "full buffers")
+    until(lambda: [reader.poll()] and len(subscription._stopped) == 2)
     other = Reader(kafka, topic + "-g", topic)
-    until(lambda: [reader.poll(), other.poll()] and len(other.held) == 1, "one partition each")
+    until(lambda: [reader.poll(), other.poll()] and len(other.held) == 1)
     other.close()
-    until(lambda: [reader.poll()] and len(reader.held) == 2, "both partitions")
+    until(lambda: [reader.poll()] and len(reader.held) == 2)
     subscription.resume(sorted(reader.held))
-    until(lambda: [reader.poll()] and len(reader.records) >= 40, "all records")
+    until(lambda: [reader.poll()] and len(reader.records) >= 40)
     assert sorted(int(r.value or b"") for r in reader.records) == list(range(40))
     reader.close()
 
 
-def test_headers_count_towards_a_full_buffer(kafka: KafkaBroker, topic: str) -> None:
+def test_headers_count_towards_a_full_buffer(kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.brokers.kafka.subscription._LEAVE_S", 0)
     publish(kafka, [Outgoing(topic, b"k", b"", [("large", bytes(50_000))])] * 200)
     reader = Reader(kafka, topic + "-g", topic)
     subscription: Any = reader.subscription
-    until(lambda: subscription.poll(1, 0.05), "a record")
+    until(lambda: subscription.poll(1, 0.05))
     subscription.pause(sorted(reader.held))
-    until(lambda: not subscription.poll(500, 0.01) and bool(subscription._stopped), "a full buffer")
+    until(lambda: not subscription.poll(500, 0.01) and bool(subscription._stopped))
     reader.close()
 
 
@@ -239,7 +244,7 @@ def test_an_error_in_a_callback_is_raised_and_costs_no_record(kafka: KafkaBroker
 
     reader.subscription._assigned = fails  # type: ignore[attr-defined]
     with pytest.raises(ZeroDivisionError):
-        until(lambda: reader.poll() is None, "the error comes out")
+        until(lambda: reader.poll() is None)
     reader.read(50)
     assert len({r.origin for r in reader.records}) == 50
     assert len(calls) == 1
@@ -252,7 +257,7 @@ def test_a_name_that_is_taken_over_fences_the_old_member(kafka: KafkaBroker, top
     second = Reader(kafka, topic + "-g", topic, member="one")
     second.ready(2)
     with pytest.raises(PublishError) as refusal:
-        until(lambda: second.poll() is first.poll(), "the first hears of it")
+        until(lambda: second.poll() is first.poll())
     assert "instance" in str(refusal.value)
     second.close()
     first.close()
@@ -262,8 +267,10 @@ MEMBER = """
     import sys
     from bothends.brokers import open_broker
     from bothends.brokers.contract import StartAt
+    from bothends.brokers.kafka import subscription
 
     url, group, topic = sys.argv[1:]
+    subscription.STORE_EVERY_S = 0
     nothing = lambda *_: None
     member = open_broker(url).subscribe(group, [topic], start=StartAt(), member="one", assigned=nothing, revoked=nothing)
     got = []
@@ -277,24 +284,19 @@ MEMBER = """
 
 
 def test_killed_with_the_oldest_still_in_hand(kafka: KafkaBroker, topic_prefix: str) -> None:
-    """later-offset-committed-first, with SIGKILL; a static member that is restarted goes on within a second or two."""
+    """later-offset-committed-first, with SIGKILL; a static member that is restarted does not wait for its old session."""
     topic = topic_prefix + "one"
     kafka.create_topic(topic, 1)
     publish(kafka, numbered(topic, 0, 10))
-    process = subprocess.Popen(
-        [sys.executable, "-c", textwrap.dedent(MEMBER), kafka.url, topic + "-g", topic], stdout=subprocess.PIPE, text=True,
-    )
-    assert process.stdout is not None
-    for _ in range(15):  # a position would have been stored by now
-        assert process.stdout.readline()
-    os.kill(process.pid, signal.SIGKILL)
-    process.wait()
-    process.stdout.close()
+    url = f"{kafka.url}/?session.timeout.ms={int(LONG_S * 1000)}"
+    command = [sys.executable, "-c", textwrap.dedent(MEMBER), url, topic + "-g", topic]
+    with running(command) as process:
+        for _ in range(5):  # each poll stores the positions that have moved
+            assert returned(process.stdout.readline)
+    assert process.returncode == -signal.SIGKILL
     assert kafka.lag(topic + "-g", [topic])[0].position == 0
-    started = time.monotonic()
     again = Reader(kafka, topic + "-g", topic, member="one")
     assert [r.origin.offset for r in again.read(10)] == list(range(10))
-    assert time.monotonic() - started < 5.0, "sooner than the session timeout"
     again.close()
     kafka.delete_topic(topic)
 
@@ -347,7 +349,7 @@ def test_starting_positions_are_asked_for_until_they_come(
 
     monkeypatch.setattr(Positions, "starting", fails)
     reader = Reader(kafka, topic + "-g", topic, start=StartAt("latest"))
-    until(lambda: reader.poll() == [] and len(calls) >= 4, "positions are found")
+    until(lambda: reader.poll() == [] and len(calls) >= 4)
     publish(kafka, numbered(topic, 20, 30))
     assert sorted(int(r.value or b"") for r in reader.read(10)) == list(range(20, 30))
     reader.close()
@@ -370,7 +372,7 @@ def test_at_most_once_hands_out_nothing_that_is_not_stored(
     monkeypatch.setattr(Positions, "commit", fails)
     for _ in range(2):
         with pytest.raises(PublishError):
-            until(lambda: reader.poll(5) is None, "the failure comes out")
+            until(lambda: reader.poll(5) is None)
     assert reader.records == []
     reader.read(20)
     for number in (0, 1):
@@ -379,12 +381,17 @@ def test_at_most_once_hands_out_nothing_that_is_not_stored(
     reader.close()
 
 
-def test_a_group_without_a_broker_waits(topic_prefix: str) -> None:
-    reader = Reader(KafkaBroker("kafka://127.0.0.1:1"), topic_prefix + "g", topic_prefix + "t")
+def test_a_group_without_a_broker_waits(nowhere: str, topic_prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its member ends although the client has not left the group yet."""
+    monkeypatch.setattr("bothends.brokers.kafka.subscription._CLOSE_S", 0.1)
+    reader = Reader(KafkaBroker(f"kafka://{nowhere}"), topic_prefix + "g", topic_prefix + "t")
     reader.quiet(0.3)
-    started = time.monotonic()
-    reader.close()
-    assert time.monotonic() - started < 5.5
+    member: Any = reader.subscription
+    leave, closed, left = member._leave, threading.Event(), threading.Event()
+    member._leave = lambda partitions: (closed.wait(LONG_S), leave(partitions), left.set())
+    returned(reader.close)
+    closed.set()
+    assert left.wait(HANG_S)
 
 
 def test_throughput_of_a_group_is_not_one_by_one(kafka: KafkaBroker, topic: str) -> None:
@@ -392,12 +399,11 @@ def test_throughput_of_a_group_is_not_one_by_one(kafka: KafkaBroker, topic: str)
     for batch in range(10):
         publisher.send(batch, numbered(topic, batch * 1000, batch * 1000 + 1000))
     reports_of(publisher, 10)
-    publisher.close(1.0)
+    publisher.close(HANG_S)
     reader = Reader(kafka, topic + "-g", topic)
-    polls = 0
-    while len(reader.records) < 10_000:
-        polls += bool(reader.poll(1000, 1.0))
-    assert polls < 200
+    polls: list[bool] = []
+    until(lambda: len(reader.records) >= 10_000, meanwhile=lambda: polls.append(bool(reader.poll(1000, 1.0))))
+    assert sum(polls) < 200
     reader.close()
 
 
@@ -431,9 +437,11 @@ def test_a_member_that_comes_back_with_other_topics_gets_them(kafka: KafkaBroker
     other = f"{topic}-other"
     kafka.create_topic(other, 2)
     publish(kafka, numbered(other, 0, 10))
-    before = Reader(kafka, topic + "-g", topic, member="one")
+    # The group waits for the end of this session, on the broker's clock. The broker allows no shorter one.
+    before = Reader(brief := KafkaBroker(f"{kafka.url}/?session.timeout.ms=6000"), topic + "-g", topic, member="one")
     before.ready(2)
     before.close()
+    brief.close()
     after = Reader(kafka, topic + "-g", other, member="one")
     after.read(10)
     assert {record.origin.topic for record in after.records} == {other}
@@ -449,7 +457,7 @@ def test_a_missing_topic_is_one_warning_that_says_what_to_do(
     caplog.set_level("INFO", "bothends")
     kafka.delete_topic(topic)
     reader = Reader(kafka, topic + "-g", topic)
-    until(lambda: reader.poll() == [] and bool(caplog.records), "a line in the log")
+    until(lambda: reader.poll() == [] and bool(caplog.records))
     kafka.create_topic(topic, 1)
     publish(kafka, numbered(topic, 0, 1))
     reader.read(1)
@@ -472,7 +480,7 @@ def test_records_that_wait_for_the_id_of_their_topic_are_an_outage(
     reader.read(1)
     with monkeypatch.context() as dead:
         dead.setattr(AdminClient, "describe_topics", lambda *_, **__: {topic: failed})
-        until(lambda: reader.poll() or "lost" in said, "the outage is reported")
+        until(lambda: reader.poll() or "lost" in said)
     publish(kafka, numbered(topic, 1, 2))
     reader.read(2)
     assert said[-2:] == ["lost", "back"]
