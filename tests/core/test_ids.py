@@ -6,6 +6,7 @@ import uuid
 import pytest
 
 from bothends import ids
+from tests.waiting import HANG_S
 
 
 def test_is_a_uuid_of_version_7_with_the_time_in_front() -> None:
@@ -47,7 +48,8 @@ def test_threads_never_make_the_same_id() -> None:
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join()
+        thread.join(HANG_S)
+        assert not thread.is_alive()
     assert len({one for mine in made for one in mine}) == 16_000
     assert all(mine == sorted(mine) for mine in made)
 

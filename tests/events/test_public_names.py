@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 import bothends
+from tests.waiting import HANG_S
 
 PUBLIC = [
     "AddError", "AddOptions", "AsyncBatchContext", "AsyncContext", "AsyncTransaction", "BatchContext",
@@ -52,7 +53,7 @@ def test_importing_needs_no_extra(statement: str) -> None:
         f"import sys\nfor name in {extras!r}: sys.modules[name] = None\n"  # importing one of them raises now
         f"{statement}\nassert not [m for m in sys.modules if m.split('.')[0] in {extras!r} and sys.modules[m]]"
     )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=HANG_S)
     assert done.returncode == 0, done.stderr
 
 

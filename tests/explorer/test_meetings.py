@@ -11,10 +11,11 @@ import psycopg
 import pytest
 
 from bothends import AsyncContext, Context, Service
-from bothends.explorer import explore, recorded
+from bothends.explorer import explore, recorded, simulations
 from bothends.explorer.causes import Cause
 from tests.explorer.planted import say, script
 from tests.explorer.planted.events import ONE, TWO, Cancelled, Paid
+from tests.waiting import HANG_S
 
 EVENTS = [ONE, TWO]
 TABLES = """
@@ -171,7 +172,16 @@ def test_the_one_that_comes_first_may_be_the_one_that_is_met() -> None:
     assert [finding.cause for finding in report.findings] == [Cause.RACE], str(report)
 
 
-def test_a_lock_of_the_process_keeps_them_apart() -> None:
+def test_a_lock_of_the_process_keeps_them_apart(monkeypatch: pytest.MonkeyPatch) -> None:
+    close = simulations._Run.close
+
+    def close_patiently(run: Any) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(simulations, "MEETING_S", HANG_S)
+            close(run)
+
+    monkeypatch.setattr(simulations, "MEETING_S", 0.5)  # the second handler waits for the lock, so this must run out
+    monkeypatch.setattr(simulations._Run, "close", close_patiently)
     service = Service("locked")
     lock = threading.Lock()
 

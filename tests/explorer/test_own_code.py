@@ -214,15 +214,16 @@ OTHERS: dict[str, tuple[dict[str, str], set[Cause]]] = {
     "charges last": ({CHARGE: "pass", COMMIT: f"db.commit(); {CHARGE}"}, {Cause.CALL_LOST}),
     "bare except": ({"message = consumer.poll(1)": "try: message = consumer.poll(1)\n            except: continue"}, set()),
     "a typo": ({CHARGE: "gatway"}, {Cause.FAILS}),
-    "a real call": ({CHARGE: "import socket; socket.create_connection(('10.0.0.7', 25))"}, {Cause.REAL_CALL}),
+    "a real call": ({CHARGE: "import socket; socket.create_connection(('127.0.0.1', PORT))"}, {Cause.REAL_CALL}),
     "a method that is not simulated": ({ACK: "consumer.pause([])"}, {Cause.REAL_CALL}),
     "does nothing": ({"  pay(id, order)": "  pass"}, {Cause.NOTHING_RAN}),
 }
 
 
 @pytest.mark.parametrize("name", OTHERS)
-def test_other_loops_are_judged_by_what_they_do(check: Check, name: str) -> None:
+def test_other_loops_are_judged_by_what_they_do(check: Check, name: str, nowhere: str) -> None:
     changes, expected = OTHERS[name]
+    changes = {old: new.replace("PORT", nowhere.rpartition(":")[2]) for old, new in changes.items()}
     report = check(changes, messages=ORDERS[:1])
     assert causes(report) == expected, str(report)
 

@@ -60,9 +60,9 @@ def test_it(survives_every_crash):
 
 
 def test_the_postgresql_of_the_environment_is_not_taken_unasked(
-    suite: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+    suite: pytest.Pytester, nowhere: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("BOTHENDS_DATABASE_URL", "postgresql://nobody@127.0.0.1:1/production")
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://nobody@{nowhere}/production")
     run(suite, """
 def test_it(survives_every_crash):
     survives_every_crash(shop(inbox=True), [Paid("1")], start=tables, budget=3)
@@ -71,8 +71,8 @@ def test_it_is_where_it_is_named(survives_every_crash):
     from bothends.errors import StoreUnavailable
     with pytest.raises(StoreUnavailable):
         survives_every_crash(
-            shop(inbox=True), [Paid("1")], start=tables, budget=3, database="postgresql://nobody@127.0.0.1:1/production")
-""").assert_outcomes(passed=2)
+            shop(inbox=True), [Paid("1")], start=tables, budget=3, database="postgresql://nobody@NOWHERE/production")
+""".replace("NOWHERE", nowhere)).assert_outcomes(passed=2)
 
 
 def test_the_marker_says_how(suite: pytest.Pytester) -> None:

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.waiting import HANG_S
+
 PROGRAMS = Path(__file__).parents[1] / "programs"
 CASES = '''
 import json
@@ -67,7 +69,7 @@ def project(tmp_path: Path) -> Path:
 def check(project: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "bothends", "check", "cases", *arguments], cwd=project, capture_output=True, text=True,
-        timeout=110, check=False,
+        timeout=HANG_S, check=False,
     )
 
 

@@ -213,12 +213,14 @@ producer: Any = None
 
 
 @pytest.mark.parametrize("before", [False, True], ids=["made in the handler", "made at import"])
-def test_librdkafka_which_connects_in_c_is_refused_and_found(before: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    made = Counting({"bootstrap.servers": "127.0.0.1:1", "log_level": 0}) if before else None
+def test_librdkafka_which_connects_in_c_is_refused_and_found(
+    before: bool, nowhere: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made = Counting({"bootstrap.servers": nowhere, "log_level": 0}) if before else None
     monkeypatch.setitem(globals(), "producer", made)
 
     def action(paid: Paid, ctx: Context[Any]) -> None:
-        own = confluent_kafka.Producer({"bootstrap.servers": "127.0.0.1:1"}) if producer is None else producer  # here
+        own = confluent_kafka.Producer({"bootstrap.servers": nowhere}) if producer is None else producer  # here
         own.produce("shop.mails", b"paid")  # here
 
     the_one(explored(action), Cause.REAL_CALL, "a Kafka client")

@@ -25,6 +25,7 @@ from bothends.explorer.server_clock import lent
 from bothends.explorer.simulations import Simulation
 from tests.explorer.planted import marks
 from tests.explorer.planted.events import ONE, STOCK, Paid
+from tests.waiting import HANG_S, until
 
 DB = Context[psycopg.Connection[Any]]
 
@@ -90,11 +91,11 @@ def test_the_service_s_own_database_is_left_alone(own: str, server: psycopg.Conn
     assert not names & databases(server)
 
 
-def test_an_exploration_with_several_hosts(own: str) -> None:
+def test_an_exploration_with_several_hosts(own: str, nowhere: str) -> None:
     """As a URL for a failover has them: the driver goes from one to the other."""
     parts = urlsplit(own)
     place = f"{parts.hostname}:{parts.port}"
-    service = naming(parts._replace(netloc=f"{parts.username}@127.0.0.1:1,{place}").geturl())
+    service = naming(parts._replace(netloc=f"{parts.username}@{nowhere},{place}").geturl())
     said: list[tuple[str, str]] = []
 
     def look(db: Any) -> bool:
@@ -143,10 +144,9 @@ def test_what_a_killed_exploration_left_is_swept(postgresql_url: str, server: ps
         with_sweep = Scratch(postgresql_url, uuid.uuid4().hex[:16])
         assert left <= databases(server)  # it lives
         process.send_signal(signal.SIGKILL)
-        process.wait()
+        process.wait(HANG_S)
     asked = "select 1 from pg_stat_activity where application_name = %s"
-    while server.execute(asked, [f"{PREFIX}{token}"]).fetchone():
-        pass
+    until(lambda: not server.execute(asked, [f"{PREFIX}{token}"]).fetchone())
     with_sweep.close()
     Scratch(postgresql_url, uuid.uuid4().hex[:16]).close()
     assert not left & databases(server)

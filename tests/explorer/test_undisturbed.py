@@ -17,6 +17,7 @@ from bothends.explorer import explore
 from bothends.explorer.causes import Cause
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, Cancelled, Paid
+from tests.waiting import HANG_S
 
 Handler = Callable[[Any, Any], Any]
 
@@ -111,7 +112,8 @@ def an_order(db):
     return [Paid("1")]
 """, "utf-8")
     done = subprocess.run(
-        [sys.executable, "-m", "bothends", "check", "typo"], cwd=tmp_path, capture_output=True, text=True, check=False)
+        [sys.executable, "-m", "bothends", "check", "typo"], cwd=tmp_path, capture_output=True, text=True, check=False,
+        timeout=HANG_S)
     assert done.returncode == 1, done.stdout + done.stderr
     assert "no such table: stok" in done.stdout
     assert "at typo.py:" in done.stdout

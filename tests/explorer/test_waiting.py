@@ -5,6 +5,8 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +19,7 @@ from bothends.explorer.simulations import Simulation
 from tests.explorer.planted import connect, say, script
 from tests.explorer.planted.events import ONE, STOCK, Paid
 from tests.explorer.test_scratch import as_role, role
+from tests.waiting import HANG_S
 
 APP = """
 import sys
@@ -65,13 +68,17 @@ async def take(paid: Paid, ctx: Context) -> None:
 }
 
 
-def waiting(folder: Path, handler: str, *options: str) -> subprocess.Popen[str]:
+@contextmanager
+def waiting(folder: Path, handler: str, *options: str) -> Iterator[subprocess.Popen[str]]:
     (folder / "stuck.py").write_text(APP.format(handler=WAITS[handler]), "utf-8")
-    process = subprocess.Popen(
-        [sys.executable, "-m", "bothends", "check", "stuck", *options], cwd=folder, stderr=subprocess.PIPE, text=True)
-    assert process.stderr is not None
-    assert process.stderr.readline() == "waiting\n"
-    return process
+    command = [sys.executable, "-m", "bothends", "check", "stuck", *options]
+    with subprocess.Popen(command, cwd=folder, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stderr is not None
+            assert process.stderr.readline() == "waiting\n"
+            yield process
+        finally:
+            process.kill()
 
 
 @pytest.mark.parametrize("handler", WAITS)
@@ -79,17 +86,17 @@ def waiting(folder: Path, handler: str, *options: str) -> subprocess.Popen[str]:
 def test_a_signal_ends_a_check_whatever_its_handler_waits_for(tmp_path: Path, handler: str, sent: signal.Signals) -> None:
     with waiting(tmp_path, handler) as process:
         process.send_signal(sent)
-        assert process.wait(60) == 128 + sent
+        assert process.wait(HANG_S) == 128 + sent
 
 
 def test_its_scratch_database_goes_as_well(tmp_path: Path, postgresql_url: str) -> None:
-    """It has a role of its own, since other tests explore on the same server at the same time."""
+    """A role of its own tells its databases from those of other tests."""
     asked = "select datname from pg_database where datdba = %s::regrole"
     with psycopg.connect(postgresql_url, autocommit=True) as server, role(server, "superuser") as owner:
         with waiting(tmp_path, "a lock", "--database", as_role(postgresql_url, owner)) as process:
             assert server.execute(asked, [owner]).fetchall()
             process.send_signal(signal.SIGINT)
-            assert process.wait(60) == 130
+            assert process.wait(HANG_S) == 130
         assert server.execute(asked, [owner]).fetchall() == []
 
 

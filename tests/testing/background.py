@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from logging.handlers import SocketHandler
 
+from tests.waiting import HANG_S
+
 
 def connecting(port: int) -> Callable[[], None]:
     """A library's function that connects to this port, and ignores errors."""
@@ -22,10 +24,11 @@ def library_thread() -> Iterator[Callable[..., None]]:
     jobs: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
 
     def now(*given: Callable[[], object]) -> None:
-        done = threading.Event()
-        for job in (*given, done.set):
+        done = threading.Lock()  # an exploration would simulate the wait for an event
+        done.acquire()
+        for job in (*given, done.release):
             jobs.put(job)
-        done.wait()
+        assert done.acquire(timeout=HANG_S)
 
     thread = threading.Thread(target=deque, args=(map(operator.call, iter(jobs.get, None)), 0))
     thread.start()
@@ -33,4 +36,5 @@ def library_thread() -> Iterator[Callable[..., None]]:
         yield now
     finally:
         jobs.put(None)
-        thread.join()
+        thread.join(HANG_S)
+        assert not thread.is_alive()

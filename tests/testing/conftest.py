@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from bothends.testing.databases import StageDatabase, memory_url
+from tests.brokers.conftest import nowhere  # noqa: F401
 
 
 @pytest.fixture(params=["memory", "file", pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))])

@@ -44,16 +44,17 @@ class Counting(confluent_kafka.Producer):  # type: ignore[misc]
 made: Any = None
 
 
-def test_guards_end_in_any_order(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guards_end_in_any_order(nowhere: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """A ``Scenario`` ends when it is collected, and another one, or an exploration, may have begun meanwhile."""
     plain = confluent_kafka.Producer, psycopg.connect, socket.socket.send, threading.Thread.start
-    monkeypatch.setitem(globals(), "made", Counting({"bootstrap.servers": "127.0.0.1:1", "log_level": 0}))
+    monkeypatch.setitem(globals(), "made", Counting({"bootstrap.servers": nowhere, "log_level": 0}))
     first, second = OutsideGuard().ready(), (guard := OutsideGuard()).ready()
     first.__enter__()
     second.__enter__()
     first.__exit__(None, None, None)
+    other = f"postgresql://{nowhere}"
     with guard.up():
-        for ask in (lambda: made.produce("topic"), lambda: confluent_kafka.Producer({}), lambda: psycopg.connect("host=other")):
+        for ask in (lambda: made.produce("topic"), lambda: confluent_kafka.Producer({}), lambda: psycopg.connect(other)):
             with pytest.raises(OutsideRefused):
                 ask()
     second.__exit__(None, None, None)

@@ -18,6 +18,7 @@ from bothends.explorer import answering
 from bothends.testing import Harness, Scenario
 from tests.testing.background import connecting, library_thread
 from tests.testing.shops import OrderPlaced
+from tests.waiting import HANG_S
 
 
 class Counting(http.server.BaseHTTPRequestHandler):
@@ -44,7 +45,8 @@ class Bank:
 
     def close(self) -> None:
         self._server.shutdown()
-        self._thread.join()
+        self._thread.join(HANG_S)
+        assert not self._thread.is_alive()
         self._server.server_close()
 
 
