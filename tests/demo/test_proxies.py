@@ -2,23 +2,25 @@
 
 import socket
 import threading
-import time
 from collections.abc import Iterator
+from contextlib import closing, suppress
 
 import pytest
 
 from bothends.demo.deployment import address_of, moved
 from bothends.demo.proxies import Address, Proxies
+from tests.ports import reserved_port
+from tests.waiting import HANG_S, until
 
 
 class Echo:
-    """Sends back what it gets, in upper case; after ``end`` it closes."""
+    """Sends back what it gets, in upper case; after ``end`` it closes. ``heard`` has what is answered."""
 
     def __init__(self) -> None:
         self._socket = socket.create_server(("127.0.0.1", 0))
         self.address = Address(*self._socket.getsockname())
-        self.heard = b""
-        self._news = threading.Condition()
+        self.connections: list[socket.socket] = []
+        self.heard: list[bytes] = []
         threading.Thread(target=self._accept, daemon=True).start()
 
     def _accept(self) -> None:
@@ -27,24 +29,16 @@ class Echo:
                 connection, _ = self._socket.accept()
             except OSError:
                 return
+            self.connections.append(connection)
             threading.Thread(target=self._serve, args=(connection,), daemon=True).start()
 
     def _serve(self, connection: socket.socket) -> None:
-        with connection:
-            try:
-                while data := connection.recv(65536):
-                    with self._news:
-                        self.heard = (self.heard + data)[-1000:]
-                        self._news.notify_all()
-                    connection.sendall(data.upper())
-                    if data == b"end":
-                        return
-            except OSError:
-                return
-
-    def wait_for(self, text: bytes) -> None:
-        with self._news:
-            assert self._news.wait_for(lambda: text in self.heard, 5)
+        with connection, suppress(OSError):
+            while data := connection.recv(65536):
+                connection.sendall(data.upper())
+                if data == b"end":
+                    connection.shutdown(socket.SHUT_RDWR)
+                self.heard.append(data)
 
     def close(self) -> None:
         self._socket.shutdown(socket.SHUT_RDWR)
@@ -66,7 +60,7 @@ def proxies(echo: Echo) -> Iterator[Proxies]:
 
 
 def say(to: Address, text: bytes) -> bytes:
-    with socket.create_connection(to, 5) as connection:
+    with socket.create_connection(to, HANG_S) as connection:
         return exchange(connection, text)
 
 
@@ -78,15 +72,16 @@ def exchange(connection: socket.socket, text: bytes) -> bytes:
     return heard
 
 
-def is_silent(connection: socket.socket) -> bool:
-    """For a moment, and then patient again."""
-    connection.settimeout(0.2)
+def is_silent(connection: socket.socket, proxies: Proxies) -> bool:
+    """One loop serves all proxies. When a new connection has its answer, that loop has seen all that was sent before."""
+    assert say(proxies.addresses["other"], b"after") == b"AFTER"
+    connection.setblocking(False)
     try:
         connection.recv(1)
-    except TimeoutError:
+    except BlockingIOError:
         return True
     finally:
-        connection.settimeout(5)
+        connection.settimeout(HANG_S)
     return False
 
 
@@ -105,19 +100,20 @@ def test_bytes_pass_both_ways(proxies: Proxies) -> None:
 
 def test_much_passes_without_being_kept(proxies: Proxies) -> None:
     text = b"abcdefgh" * 500_000
-    with socket.create_connection(proxies.addresses["database"], 5) as connection:
+    with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         sender = threading.Thread(target=connection.sendall, args=(text,))
         sender.start()
         heard = 0
         while heard < len(text) and (part := connection.recv(65536)):
             assert part.isupper()
             heard += len(part)
-        sender.join()
+        sender.join(HANG_S)
+        assert not sender.is_alive()
     assert heard == len(text)
 
 
 def test_a_cut_breaks_and_refuses_and_leaves_others_alone(proxies: Proxies) -> None:
-    with socket.create_connection(proxies.addresses["database"], 5) as connection:
+    with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         assert exchange(connection, b"a") == b"A"
         proxies.cut("database")
         assert is_broken(connection)
@@ -129,8 +125,14 @@ def test_a_cut_breaks_and_refuses_and_leaves_others_alone(proxies: Proxies) -> N
     assert say(proxies.addresses["database"], b"e") == b"E"
 
 
+def test_a_cut_keeps_the_port(proxies: Proxies) -> None:
+    proxies.cut("database")
+    with socket.socket() as another, pytest.raises(OSError, match="in use"):
+        another.bind(proxies.addresses["database"])
+
+
 def test_a_drop_resets_and_lets_in_again(proxies: Proxies) -> None:
-    with socket.create_connection(proxies.addresses["database"], 5) as connection:
+    with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         assert exchange(connection, b"a") == b"A"
         proxies.drop("database")
         assert is_broken(connection)
@@ -140,38 +142,46 @@ def test_a_drop_resets_and_lets_in_again(proxies: Proxies) -> None:
 def test_a_turn_resets_and_leads_there_from_now_on(proxies: Proxies, echo: Echo) -> None:
     other = Echo()
     try:
-        with socket.create_connection(proxies.addresses["database"], 5) as connection:
+        with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
             assert exchange(connection, b"a") == b"A"
             proxies.turn("database", other.address)
             assert is_broken(connection)
         proxies.cut("database")
         proxies.restore("database")
         assert say(proxies.addresses["database"], b"moved") == b"MOVED"
-        assert (b"moved" in other.heard, b"moved" in echo.heard) == (True, False)
+        until(lambda: b"moved" in other.heard)
+        assert b"moved" not in echo.heard
     finally:
         other.close()
 
 
-def test_delayed_bytes_come_late_whole_and_in_order(proxies: Proxies) -> None:
-    text = b"".join(b"%06d;" % n for n in range(100_000))
-    with socket.create_connection(proxies.addresses["database"], 5) as connection:
+def test_delayed_bytes_come_late_whole_and_in_order(proxies: Proxies, echo: Echo) -> None:
+    with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         assert exchange(connection, b"a") == b"A"
-        proxies.delay("database", 0.2)
+        proxies.delay("database", 3600)
+        connection.sendall(b"there")
+        echo.connections[0].sendall(b"back")
+        assert is_silent(connection, proxies)
+        assert b"there" not in echo.heard
+    proxies.restore("database")
+    text = b"".join(b"%06d;" % n for n in range(100_000))
+    with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
+        assert exchange(connection, b"a") == b"A"
+        proxies.delay("database", 0.05)
         sender = threading.Thread(target=connection.sendall, args=(text,))
-        began = time.monotonic()
         sender.start()
         heard = connection.recv(1)
-        assert time.monotonic() - began >= 0.4  # 0.2 s each way
         proxies.restore("database")  # what is on its way is not overtaken by what comes now
         while len(heard) < len(text) and (part := connection.recv(65536)):
             heard += part
-        sender.join()
+        sender.join(HANG_S)
+        assert not sender.is_alive()
     assert heard == text.upper()
 
 
 def test_a_delayed_end_comes_after_what_was_sent_before_it(proxies: Proxies) -> None:
     proxies.delay("database", 0.05)
-    with socket.create_connection(proxies.addresses["database"], 5) as connection:
+    with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         connection.sendall(b"end")
         heard = b""
         while part := connection.recv(100):
@@ -181,15 +191,15 @@ def test_a_delayed_end_comes_after_what_was_sent_before_it(proxies: Proxies) -> 
 
 def test_silent_answers_are_lost_and_their_connection_is_reset_at_the_end(proxies: Proxies, echo: Echo) -> None:
     with (
-        socket.create_connection(proxies.addresses["database"], 5) as robbed,
-        socket.create_connection(proxies.addresses["database"], 5) as idle,
+        socket.create_connection(proxies.addresses["database"], HANG_S) as robbed,
+        socket.create_connection(proxies.addresses["database"], HANG_S) as idle,
     ):
         assert exchange(robbed, b"a") == b"A"
         assert exchange(idle, b"a") == b"A"
         proxies.silence("database", "answers")
         robbed.sendall(b"does it arrive?")
-        echo.wait_for(b"does it arrive?")
-        assert is_silent(robbed)
+        until(lambda: b"does it arrive?" in echo.heard)
+        assert is_silent(robbed, proxies)
         proxies.restore("database")
         assert is_broken(robbed)
         assert exchange(idle, b"b") == b"B"
@@ -197,9 +207,9 @@ def test_silent_answers_are_lost_and_their_connection_is_reset_at_the_end(proxie
 
 def test_silent_requests_do_not_arrive(proxies: Proxies, echo: Echo) -> None:
     proxies.silence("database", "requests")
-    with socket.create_connection(proxies.addresses["database"], 5) as robbed:
+    with socket.create_connection(proxies.addresses["database"], HANG_S) as robbed:
         robbed.sendall(b"lost")
-        assert is_silent(robbed)
+        assert is_silent(robbed, proxies)
         proxies.restore("database")
         assert is_broken(robbed)
     assert say(proxies.addresses["database"], b"c") == b"C"
@@ -207,24 +217,22 @@ def test_silent_requests_do_not_arrive(proxies: Proxies, echo: Echo) -> None:
 
 
 def test_silence_hides_that_the_other_side_has_ended(proxies: Proxies, echo: Echo) -> None:
-    with socket.create_connection(proxies.addresses["database"], 5) as connection:
+    with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         assert exchange(connection, b"a") == b"A"
         proxies.silence("database", "answers")
         connection.sendall(b"end")
-        echo.wait_for(b"end")
-        assert is_silent(connection)
+        until(lambda: b"end" in echo.heard)
+        assert is_silent(connection, proxies)
         proxies.restore("database")
         assert is_broken(connection)
 
 
 def test_a_server_that_is_not_there_shows_as_a_closed_connection() -> None:
-    proxies = Proxies({"database": Address("127.0.0.1", 9)})
-    with socket.create_connection(proxies.addresses["database"], 5) as connection:
-        try:
-            assert connection.recv(1) == b""
-        except ConnectionResetError:
-            pass
-    proxies.close()
+    with (
+        reserved_port() as nobody, closing(Proxies({"database": Address("127.0.0.1", nobody)})) as proxies,
+        suppress(ConnectionResetError), socket.create_connection(proxies.addresses["database"], HANG_S) as connection,
+    ):
+        assert connection.recv(1) == b""
 
 
 def test_an_unknown_name_is_an_error(proxies: Proxies) -> None:

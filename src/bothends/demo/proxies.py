@@ -38,6 +38,8 @@ _LISTENERS_MAX = 100
 _ANSWER_S = 10.0
 _DELAYED_MAX = 4 * 1024 * 1024
 """Largest number of buffered bytes per direction. Beyond it the sender waits."""
+_HOLDER_HOST = "127.0.0.1" if sys.platform == "linux" else ""
+"""BSD lets two sockets have one port only if their addresses differ."""
 
 
 class Address(NamedTuple):
@@ -230,14 +232,20 @@ class Proxy:
 
 
 class _Listener:
-    """One port of the loopback address, which stays the same as long as the process lives."""
+    """One port of the loopback address, which is this listener's as long as the process lives.
+
+    A second socket holds it and never listens. So during a cut connections are refused, and no other program gets the port.
+    """
 
     def __init__(self, proxy: Proxy, target: Address) -> None:
         self._proxy, self.target = proxy, target
-        self._socket: socket.socket | None = socket.create_server(("127.0.0.1", 0), backlog=256)
+        self._holder = socket.socket()
+        self._holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        self._holder.bind((_HOLDER_HOST, 0))
+        self.address: tuple[str, int] = ("127.0.0.1", self._holder.getsockname()[1])
+        self._socket: socket.socket | None = socket.create_server(self.address, backlog=256)
         self._server: asyncio.Server | None = None
         self._opening = False
-        self.address: tuple[str, int] = self._socket.getsockname()[:2]
 
     async def open(self) -> None:
         if self._server is not None or self._opening:
