@@ -12,6 +12,8 @@ from bothends import cli
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.admin.shelf import Shelf
+from tests.ports import reserved_port
+from tests.waiting import HANG_S
 
 SHOP = '''
 import sqlite3
@@ -70,7 +72,15 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 
 @pytest.fixture
-def bothends(project: Path, capsys: pytest.CaptureFixture[str]) -> Cli:
+def nobody() -> Iterator[str]:
+    """host:port at which connections are refused."""
+    with reserved_port() as port:
+        yield f"127.0.0.1:{port}"
+
+
+@pytest.fixture
+def bothends(project: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Cli:
+    monkeypatch.setattr("bothends.admin.console._PING_S", HANG_S)  # a slow machine is no broker that is away
     return Cli(project, capsys)
 
 

@@ -22,7 +22,7 @@ from bothends.telemetry.metrics import text
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import SHOP, Cli
 from tests.docs.pages import ROOT
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 
 class Receiver(HTTPServer):
@@ -54,6 +54,7 @@ def receiver(project: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Receive
     with Receiver() as server:
         monkeypatch.setenv("BOTHENDS_INVENTORY_ALERT_WEBHOOK_URL", server.url)
         monkeypatch.setenv("no_proxy", "127.0.0.1")
+        monkeypatch.setattr(webhook, "_TIMEOUT_S", HANG_S)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield server
         server.shutdown()
@@ -159,8 +160,8 @@ def test_the_process_sends_without_a_scrape_and_without_a_relay(
     command = [sys.executable, "-m", "bothends", "metrics", "--port", "0"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         try:
-            until(lambda: any(one["kind"] == "no_relay" for one in watch.receiver.got), 90)
+            until(lambda: any(one["kind"] == "no_relay" for one in watch.receiver.got))
         finally:
             process.terminate()
-        log = process.communicate()[0]
+        log = process.communicate(timeout=HANG_S)[0]
     assert (process.returncode, "alert_firing" in log, "s3cret" in log) == (0, True, False)

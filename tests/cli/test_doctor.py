@@ -1,7 +1,6 @@
 """`bothends doctor` names each fault that is planted in a real server, and is silent without it. `bothends plan` adds up."""
 
 import os
-import socket
 import sqlite3
 import subprocess
 import uuid
@@ -16,12 +15,13 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from bothends.brokers.kafka.risks import topic_risks
 from bothends.stores import drift, open_store
-from bothends.testing.conformance.members import until
 from tests.acceptance.servers import Server, servers
 from tests.admin.shelf import Shelf
 from tests.brokers.test_redis import Server as Redis
 from tests.cli.conftest import SHOP, Cli
+from tests.ports import reserved_port
 from tests.stores.objects import text_of
+from tests.waiting import HANG_S, until
 
 
 def rules(bothends: Cli, *options: str, status: int = 0) -> list[str]:
@@ -33,6 +33,12 @@ def rules(bothends: Cli, *options: str, status: int = 0) -> list[str]:
 def set_up(bothends: Cli) -> None:
     bothends("schema", "apply")
     bothends("topics", "create")
+
+
+@pytest.fixture
+def port() -> Iterator[int]:
+    with reserved_port() as reserved:
+        yield reserved
 
 
 @pytest.fixture
@@ -55,9 +61,11 @@ def test_missing_tables_hide_no_other_risk(bothends: Cli, monkeypatch: pytest.Mo
     assert rules(bothends, status=1) == ["topic", "unknown-variable", "unusable"]
 
 
-def test_servers_that_do_not_answer_are_errors_without_secrets(bothends: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("BOTHENDS_DATABASE_URL", "postgresql://shop:hunter%402@127.0.0.1:1/shop")
-    monkeypatch.setenv("BOTHENDS_BROKER_URL", "redis://:hunter%402@127.0.0.1:1")
+def test_servers_that_do_not_answer_are_errors_without_secrets(
+    bothends: Cli, monkeypatch: pytest.MonkeyPatch, nobody: str,
+) -> None:
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://shop:hunter%402@{nobody}/shop")
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", f"redis://:hunter%402@{nobody}")
     assert rules(bothends, status=1) == ["unusable", "unusable"]
     assert "hunter" not in bothends.out + bothends.err
 
@@ -134,7 +142,7 @@ def test_a_server_with_a_standby_seen_by_a_role_that_only_reads(bothends: Cli, m
             db.execute("alter role web set synchronous_commit = off")
             standby = primary.copy("standby")
             standby.up()
-            until(lambda: db.execute("select from pg_replication_slots where active").rowcount > 0, "the standby follows")
+            until(lambda: db.execute("select from pg_replication_slots where active").rowcount > 0)
         monkeypatch.setenv("BOTHENDS_DATABASE_URL", primary.url.replace("postgres@", "reader@"))
         assert rules(bothends, status=1) == ["asynchronous-standby", "fsync", "full-page-writes", "synchronous-commit"]
         monkeypatch.setenv("BOTHENDS_DATABASE_URL", standby.url)
@@ -143,12 +151,9 @@ def test_a_server_with_a_standby_seen_by_a_role_that_only_reads(bothends: Cli, m
 
 @pytest.mark.needs("pgbouncer")
 @pytest.mark.usefixtures("postgresql")
-def test_pgbouncer_is_noticed(bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pgbouncer_is_noticed(bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch, port: int) -> None:
     server = urlsplit(pg_database)
-    with servers() as folder, socket.socket() as reserved:
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reserved.bind(("127.0.0.1", 0))
-        port = reserved.getsockname()[1]
+    with servers() as folder:
         (folder / "pool.ini").write_text(
             f"[databases]\n* = host={server.hostname} port={server.port} user={server.username}\n[pgbouncer]\n"
             f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n")
@@ -175,8 +180,8 @@ def test_settings_of_a_kafka_topic(
         "owner=", "inbox_keep=timedelta(hours=1), owner="))
     monkeypatch.setenv("BOTHENDS_BROKER_URL", kafka_url)
     admin = AdminClient({"bootstrap.servers": kafka_url.removeprefix("kafka://")})
-    admin.create_topics([NewTopic(topic, 1, 1, config=settings)])[topic].result(30)
-    until(lambda: admin.list_topics(topic, timeout=30).topics[topic].error is None, "the broker has the topic")
+    admin.create_topics([NewTopic(topic, 1, 1, config=settings)])[topic].result(HANG_S)
+    until(lambda: admin.list_topics(topic, timeout=HANG_S).topics[topic].error is None)
     bothends("schema", "apply")
     assert rules(bothends, status=1) == found
     assert "retention" not in rules(bothends, "--outage", "1h", status=1)
@@ -188,8 +193,8 @@ def test_three_replicas_need_two_in_sync(in_sync: str, found: list[str]) -> None
 
 
 @pytest.mark.needs("redis")
-def test_settings_of_redis(bothends: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    server = Redis(tmp_path)
+def test_settings_of_redis(bothends: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, port: int) -> None:
+    server = Redis(tmp_path, port)
     try:
         monkeypatch.setenv("BOTHENDS_BROKER_URL", server.url)
         set_up(bothends)
@@ -236,10 +241,12 @@ def test_counts_of_dead_letters_that_a_restore_has_falsified(bothends: Cli, shel
     assert (risk["rule"], rules(bothends)) == ("dead-counts", [])
 
 
-def test_a_consumer_of_avro_without_its_registry(bothends: Cli, project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_consumer_of_avro_without_its_registry(
+    bothends: Cli, project: Path, monkeypatch: pytest.MonkeyPatch, nobody: str,
+) -> None:
     (project / "shop.py").write_text(SHOP.replace('key="order_id"', 'key="order_id", codec="avro"'))
     monkeypatch.delenv("BOTHENDS_REGISTRY_URL", raising=False)
     set_up(bothends)
     assert rules(bothends, status=1) == ["registry"]
-    monkeypatch.setenv("BOTHENDS_REGISTRY_URL", "http://me:hunter2@127.0.0.1:1")
+    monkeypatch.setenv("BOTHENDS_REGISTRY_URL", f"http://me:hunter2@{nobody}")
     assert (rules(bothends, status=1), "hunter2" in bothends.out) == (["registry"], False)

@@ -10,7 +10,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 SCRIPT = Path(__file__).parents[1] / "programs" / "operator.sh"
 BIN = Path(sys.executable).parent
@@ -60,12 +60,12 @@ class Shop:
         keep = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")}
         self.environ = {
             **keep, "PATH": f"{BIN}:{os.environ['PATH']}", "BOTHENDS_DATABASE_URL": database, "BOTHENDS_BROKER_URL": broker,
-            "BOTHENDS_GROUP_PREFIX": prefix[:20], "SHOP_TOPIC": f"{prefix}orders", "BOTHENDS_APP": "shop.app",
+            "BOTHENDS_GROUP_PREFIX": prefix[-20:], "SHOP_TOPIC": f"{prefix}orders", "BOTHENDS_APP": "shop.app",
             "PYTHONPATH": str(folder), "BOTHENDS_RUNTIME_DIR": str(folder / "run")}
 
     def run(self, *command: str, status: int = 0) -> str:
         done = subprocess.run(
-            command, cwd=self.folder, env=self.environ, capture_output=True, text=True, timeout=250, check=False)
+            command, cwd=self.folder, env=self.environ, capture_output=True, text=True, timeout=HANG_S, check=False)
         assert done.returncode == status, (command, done.stdout[-4000:], done.stderr[-4000:])
         return done.stdout
 
@@ -91,15 +91,15 @@ def test_the_script_runs_line_by_line(shop: Shop) -> None:
     shop.run("bothends", "schema", "apply")
     shop.run("bothends", "topics", "create")
     shop.run(sys.executable, "-m", "shop.app")
-    command = [str(BIN / "bothends"), "run", "--stop-timeout", "5"]
+    command = [str(BIN / "bothends"), "run", "--stop-timeout", str(HANG_S)]
     with subprocess.Popen(command, cwd=shop.folder, env=shop.environ, stderr=subprocess.DEVNULL) as week_before:
         try:
             dead = "select count(*) from bothends.dead_letters where state = 'open'"
-            until(lambda: shop.rows(dead) == [(4,)] and shop.rows("select count(*) from bothends.parked") == [(1,)], 60,
-                  lambda: shop.run("bothends", "status", "--json"))
+            until(lambda: shop.rows(dead) == [(4,)] and shop.rows("select count(*) from bothends.parked") == [(1,)],
+                  said=lambda: shop.run("bothends", "status", "--json"))
         finally:
             week_before.terminate()
-            week_before.wait(30)
+            week_before.wait(HANG_S)
     [group] = json.loads(shop.run("bothends", "dead", "list", "--group", "fingerprint", "--json"))
     assert (group["count"], group["owner"]) == (4, "team-stock")
     (shop.folder / "broken").unlink()  # fixed in 4.2

@@ -1,10 +1,12 @@
 """``topics``: what the code declares, what events wait for, and the default topic; a broker that is away."""
 
-import time
 from pathlib import Path
+from typing import Any
 
 import pytest
+from confluent_kafka.admin import AdminClient
 
+from bothends.admin.console import _PING_S
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
@@ -81,9 +83,11 @@ def test_services_that_share_an_outbox_have_each_its_own(bothends: Cli, shelf: S
     assert set(states(bothends, "two", "--service", "billing", status=0)) == {"free", "billing.events"}
 
 
-@pytest.mark.parametrize("url", ["postgresql://u:secret@127.0.0.1:1/none", "sqlite:///no-tables.db"])
-def test_without_a_database_what_is_declared_is_made(bothends: Cli, monkeypatch: pytest.MonkeyPatch, url: str) -> None:
-    monkeypatch.setenv("BOTHENDS_DATABASE_URL", url)
+@pytest.mark.parametrize("url", ["postgresql://u:secret@{nobody}/none", "sqlite:///no-tables.db"])
+def test_without_a_database_what_is_declared_is_made(
+    bothends: Cli, monkeypatch: pytest.MonkeyPatch, url: str, nobody: str,
+) -> None:
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", url.format(nobody=nobody))
     assert bothends.json("topics", "create") == {"created": ["orders.events"], "there": []}
     assert "note: topics that only waiting events of inventory name" in bothends.err
     assert "secret" not in bothends.err
@@ -91,14 +95,21 @@ def test_without_a_database_what_is_declared_is_made(bothends: Cli, monkeypatch:
 
 @pytest.mark.parametrize("command", ["check", "create"])
 def test_a_kafka_that_is_away_is_two_lines_within_three_seconds(
-    bothends: Cli, monkeypatch: pytest.MonkeyPatch, command: str
+    bothends: Cli, monkeypatch: pytest.MonkeyPatch, command: str, nobody: str,
 ) -> None:
-    monkeypatch.setenv("BOTHENDS_BROKER_URL", "kafka://127.0.0.1:1")
-    began = time.monotonic()
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", f"kafka://{nobody}")
+    monkeypatch.setattr("bothends.admin.console._PING_S", _PING_S)
+    waits_s, ask = [], AdminClient.list_topics
+
+    def briefly(client: AdminClient, *topic: str, timeout: float) -> Any:
+        waits_s.append(timeout)
+        return ask(client, *topic, timeout=0.01)
+
+    monkeypatch.setattr(AdminClient, "list_topics", briefly)
     bothends("topics", command, status=1)
-    assert time.monotonic() - began < 9  # two, and what a busy machine adds; a request that is waited for takes ten
+    assert waits_s == [2]
     what, fix = [line for line in bothends.err.splitlines() if not line.startswith("note: ")]
-    assert what.startswith("error: kafka://127.0.0.1:1: ")
+    assert what.startswith(f"error: kafka://{nobody}: ")
     assert fix == "  do: see that the broker is up, and that `bothends config` shows the right URL"
 
 

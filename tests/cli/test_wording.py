@@ -98,9 +98,9 @@ def test_a_schema_is_named_only_where_there_are_schemas(
     assert "has no tables of bothends (schema bothends)\n" in bothends.err
 
 
-@pytest.mark.parametrize("where", ["127.0.0.1:1/none", "/none?host=/not/there"])
-def test_a_database_that_is_away_is_two_sentences(bothends: Cli, monkeypatch: pytest.MonkeyPatch, where: str) -> None:
-    monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://{where}")
+@pytest.mark.parametrize("where", ["{nobody}/none", "/none?host=/not/there"])
+def test_a_database_that_is_away_is_two_sentences(bothends: Cli, monkeypatch: pytest.MonkeyPatch, where: str, nobody: str) -> None:
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://{where.format(nobody=nobody)}")
     bothends("dead", "list", status=1)
     what, fix = bothends.err.splitlines()
     assert re.search(r"failed: (Connection refused|No such file or directory)$", what)

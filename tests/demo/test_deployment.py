@@ -1,6 +1,8 @@
 """Where a run lives: its names, its environment, and that nothing of it stays."""
 
 import re
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -15,6 +17,7 @@ from bothends.stores.postgresql.wal.pgoutput import PgOutput
 from bothends.stores.postgresql.wal.replication import Replication
 from bothends.stores.postgresql.wal.slots import SlotSteps, publication_of
 from bothends.stores.steps import Sql, run
+from tests.waiting import HANG_S, until
 
 
 def test_names_of_runs_differ_and_fit_a_group_prefix() -> None:
@@ -64,8 +67,9 @@ def test_preparing_twice_changes_nothing(fresh_deployment: Deployment) -> None:
 
 
 @pytest.fixture
-def on_servers(tmp_path: Path, pg_database: str, kafka_url: str) -> Deployment:
-    return Deployment(names.new_run(), tmp_path, pg_database, kafka_url)
+def on_servers(tmp_path: Path, pg_database: str, kafka_url: str) -> Iterator[Deployment]:
+    with closing(Deployment(names.new_run(), tmp_path, pg_database, kafka_url)) as deployment:
+        yield deployment
 
 
 def logs_of(deployment: Deployment) -> set[str]:
@@ -97,11 +101,10 @@ def test_nothing_stays_on_servers_and_others_are_left_alone(on_servers: Deployme
     assert left == {other.schema_of(service) for service in names.SERVICES}
     assert kept == theirs
     assert published == {publication_of(other.schema_of("orders"), messages=messages) for messages in (False, True)}
-    assert on_servers.broker.topic(on_servers.topics["orders"]).state == "missing"
+    until(lambda: on_servers.broker.topic(on_servers.topics["orders"]).state == "missing")
     assert other.broker.topic(other.topics["orders"]).state == "ok"
     other.remove()
     other.close()
-    on_servers.close()
 
 
 def slots(url: str) -> set[str]:
@@ -115,8 +118,8 @@ def end(deployment: Deployment) -> None:
     assert deployment.database
     with psycopg.connect(deployment.database) as db:
         ended = db.execute(
-            "select pg_terminate_backend(pid, 5000) from pg_stat_activity where application_name = %s",
-            [f"bothends {deployment.run}"])
+            "select pg_terminate_backend(pid, %s) from pg_stat_activity where application_name = %s",
+            [int(HANG_S * 1000), f"bothends {deployment.run}"])
         assert ended.fetchall() == [(True,)]
 
 
@@ -137,17 +140,14 @@ def test_slots_of_runs_that_were_killed_are_swept(on_servers: Deployment, pg_dat
     end(other)
     reader = Replication(pg_database, "still reading")
     reader.start(read, 0, "any", PgOutput("", messages=True, covers=None))
-    while reader.answer() is None:
-        pass
+    until(lambda: reader.answer() is not None)
     assert set(sweep(pg_database)) == theirs - {read}
     reader.close()
     other.close()
-    on_servers.close()
 
 
 def test_removing_what_was_never_made_is_fine(on_servers: Deployment) -> None:
     on_servers.remove()
-    on_servers.close()
 
 
 def test_one_database_url_serves_all_services_in_schemas(on_servers: Deployment) -> None:

@@ -19,7 +19,8 @@ from bothends.demo import wallet as wallet_module
 from bothends.demo.audit import Charge
 from bothends.demo.gateway import Gateway, read_charges
 from bothends.demo.wallet import Wallet
-from tests.waiting import until
+from tests.ports import reserved_port
+from tests.waiting import HANG_S, until
 
 
 @contextmanager
@@ -32,13 +33,14 @@ def running(ledger: Path, **options: float) -> Iterator[Gateway]:
     finally:
         gateway.shutdown()
         gateway.server_close()
-        thread.join()
+        thread.join(HANG_S)
+    assert not thread.is_alive()
 
 
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine, an answer can take longer than the second that the demo's wallet waits."""
-    monkeypatch.setattr(wallet_module, "TIMEOUT_S", 30.0)
+    monkeypatch.setattr(wallet_module, "TIMEOUT_S", HANG_S)
 
 
 @pytest.fixture
@@ -94,8 +96,8 @@ def test_a_late_answer_comes_after_the_charge(ledger: Path) -> None:
 
 
 def test_nobody_there_means_nothing_was_sent() -> None:
-    with pytest.raises(NotSent):
-        Wallet("http://127.0.0.1:9").charge("charge-1", Decimal(1))
+    with reserved_port() as nobody, pytest.raises(NotSent):
+        Wallet(f"http://127.0.0.1:{nobody}").charge("charge-1", Decimal(1))
 
 
 @pytest.mark.parametrize(
@@ -116,7 +118,7 @@ def test_nobody_there_means_nothing_was_sent() -> None:
 def test_what_is_no_charge_is_refused(ledger: Path, path: str, key: str, body: bytes, status: int) -> None:
     with running(ledger) as gateway:
         parts = urlsplit(gateway.url)
-        connection = HTTPConnection(str(parts.hostname), parts.port, timeout=5)
+        connection = HTTPConnection(str(parts.hostname), parts.port, timeout=HANG_S)
         connection.request("POST", path, body, {"Idempotency-Key": key} if key else {})
         response = connection.getresponse()
         assert response.status == status
@@ -133,6 +135,6 @@ def test_it_is_a_process_that_ends_with_its_parent(ledger: Path) -> None:
     assert process.stdout is not None
     wallet = Wallet(process.stdout.readline().strip())
     wallet.charge("charge-1", Decimal("2.50"))
-    process.communicate(timeout=10)
+    process.communicate(timeout=HANG_S)
     assert process.returncode == 0
     assert read_charges(ledger) == [Charge("charge-1", Decimal("2.50"))]

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from bothends.demo.kafka_addresses import Rewriter
 from bothends.demo.proxies import Address, Proxies
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 
 def moved(host: str, port: int) -> tuple[str, int]:
@@ -133,25 +133,25 @@ def test_kafkas_clients_stay_behind_the_proxy(kafka_url: str, topic_prefix: str)
     here = proxies.addresses["broker"]
     client: dict[str, Any] = {"bootstrap.servers": f"{here.host}:{here.port}", "log_level": 0}
     admin = AdminClient(client)
-    found = admin.list_topics(timeout=10).brokers
+    found = admin.list_topics(timeout=HANG_S).brokers
     assert {(b.host, b.port) for b in found.values()} == {tuple(here)}
     topic = f"{topic_prefix}proxied"
-    admin.create_topics([NewTopic(topic, 2, 1)])[topic].result()
-    until(lambda: topic in admin.list_topics(timeout=10).topics)  # the controller answers before the broker knows of it
+    admin.create_topics([NewTopic(topic, 2, 1)])[topic].result(HANG_S)
+    until(lambda: topic in admin.list_topics(timeout=HANG_S).topics)  # the broker learns of it after the controller
     producer = Producer(client | {"enable.idempotence": True})
     consumer = Consumer(client | {"group.id": topic, "auto.offset.reset": "earliest", "group.protocol": "classic"})
     consumer.subscribe([topic])
     producer.produce(topic, b"1")
-    assert producer.flush(10) == 0
-    (first,) = consumer.consume(1, 20)
+    assert producer.flush(HANG_S) == 0
+    (first,) = consumer.consume(1, HANG_S)
     assert first.value() == b"1"
 
     proxies.cut("broker")
     producer.produce(topic, b"2")
     assert producer.flush(0.5) == 1
     proxies.restore("broker")
-    assert producer.flush(20) == 0
-    (second,) = consumer.consume(1, 20)
+    assert producer.flush(HANG_S) == 0
+    (second,) = consumer.consume(1, HANG_S)
     assert second.value() == b"2"
     consumer.close()
     proxies.close()

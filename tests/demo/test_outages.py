@@ -1,10 +1,13 @@
 """Outages of SQLite files: the writers wait, the readers do not."""
 
 import sqlite3
+from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from bothends.demo import lockholder
 from bothends.demo.outages import LockOutage
 from tests.waiting import until
 
@@ -34,20 +37,27 @@ def can_write(file: Path) -> bool:
         db.close()
 
 
-def test_one_file_after_another_is_away(files: list[Path]) -> None:
-    outage = LockOutage(files, seconds=2.0)  # a busy machine must get to look while each is held
-    for file in files:
-        until(lambda file=file: not can_write(file))  # type: ignore[misc]
-        db = sqlite3.connect(file)
-        assert db.execute("select count(*) from t").fetchone() == (0,)
-        db.close()
+def test_one_file_after_another_is_away(files: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
+    seen = []
+
+    def look(seconds: float) -> None:
+        seen.append((seconds, *map(can_write, files)))
+        for file in files:
+            with closing(sqlite3.connect(file)) as db:
+                assert db.execute("select count(*) from t").fetchone() == (0,)
+
+    monkeypatch.setattr(lockholder, "time", SimpleNamespace(sleep=look))
+    monkeypatch.setattr("sys.argv", ["lockholder", "2", *map(str, files)])
+    lockholder.main()
+    assert seen == [(2, False, True), (2, True, False)]
+    outage = LockOutage(files, seconds=0.01)
     until(outage.ended)
     assert outage.happened
     assert all(map(can_write, files))
 
 
 def test_it_can_be_ended_early_and_then_did_not_happen(files: list[Path]) -> None:
-    outage = LockOutage(files, seconds=60)
+    outage = LockOutage(files, seconds=3600)
     until(lambda: not can_write(files[0]))
     assert not outage.ended()
     outage.end()

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from bothends.demo.processes import RESTARTS_MAX, Fleet, Process, children_of
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 # A supervisor with one child: both live until they are told to end.
 SUPERVISOR = (
@@ -32,7 +32,7 @@ def fleet(tmp_path: Path) -> Iterator[Fleet]:
             for pid in children_of(process.running.pid):
                 os.kill(pid, signal.SIGKILL)
             process.running.kill()
-            process.running.wait()
+            process.running.wait(HANG_S)
 
 
 def started(fleet: Fleet, tmp_path: Path, program: str = SUPERVISOR) -> Process:
@@ -134,7 +134,7 @@ def test_who_dies_on_and_on_ends_the_run(fleet: Fleet, tmp_path: Path) -> None:
     def die_on() -> None:
         for _ in range(RESTARTS_MAX + 2):
             assert process.running is not None
-            process.running.wait()
+            process.running.wait(HANG_S)
             fleet.tend()
 
     with pytest.raises(RuntimeError, match=r"work-stock ended with status 1(?s:.*)no such database"):
@@ -144,7 +144,7 @@ def test_who_dies_on_and_on_ends_the_run(fleet: Fleet, tmp_path: Path) -> None:
 def test_wrong_configuration_is_not_tried_twice(fleet: Fleet, tmp_path: Path) -> None:
     process = started(fleet, tmp_path, "import sys; print('wrong URL'); sys.exit(2)")
     assert process.running is not None
-    process.running.wait()
+    process.running.wait(HANG_S)
     with pytest.raises(RuntimeError, match="wrong URL"):
         fleet.tend()
 
@@ -176,6 +176,6 @@ def test_who_does_not_stop_is_killed(fleet: Fleet, tmp_path: Path, monkeypatch: 
 def test_log_lines_are_the_json_ones(fleet: Fleet, tmp_path: Path) -> None:
     process = started(fleet, tmp_path, "print('{\"a\":1}\\nTraceback\\n{broken\\n{\"b\":2}')")
     assert process.running is not None
-    process.running.wait()
+    process.running.wait(HANG_S)
     assert list(process.log_lines()) == [{"a": 1}, {"b": 2}]
     assert process.last_words(1) == '{"b":2}'

@@ -17,7 +17,7 @@ from bothends.demo.seeded import make_orders
 from bothends.demo.settling import Waiting, behind, look
 from bothends.relay import Relay, RelaySettings
 from bothends.relay.events import SourceChanged
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 ORDERS = make_orders(5, 40)
 
@@ -26,15 +26,16 @@ def relay_all(deployment: Deployment) -> None:
     """An ordinary relay, until the outbox is empty."""
     broker = open_broker(deployment.broker_url)
     stop = threading.Event()
-    relay = Relay(deployment.store("orders"), broker)
+    relay = Relay(deployment.store("orders"), broker, settings=RelaySettings(lease_s=3600))
     thread = threading.Thread(target=relay.run, args=(stop,))
     thread.start()
     try:
         until(lambda: look(deployment).outbox == 0)
     finally:
         stop.set()
-        thread.join()
+        thread.join(HANG_S)
         broker.close()
+    assert not thread.is_alive()
 
 
 def ids(deployment: Deployment) -> Counter[str]:
@@ -57,7 +58,10 @@ def test_an_order_waits_in_the_outbox_then_in_the_log(fresh_deployment: Deployme
     assert not waiting.settled
 
 
-def test_a_relay_that_dies_with_the_confirmation_publishes_again_under_the_same_ids(fresh_deployment: Deployment) -> None:
+def test_a_relay_that_dies_with_the_confirmation_publishes_again_under_the_same_ids(
+    fresh_deployment: Deployment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bothends.demo.forgetful.PATIENCE_S", HANG_S)
     (fresh_deployment.folder / "logs").mkdir()
     place_all(iter(ORDERS), lambda: fresh_deployment.connect("orders"))
     forgetting = Forgetting("orders", [], fresh_deployment.environ({}), fresh_deployment.folder)
@@ -115,11 +119,11 @@ def test_a_relay_that_reads_the_log_is_seen_to_be_done(
         if isinstance(record, SourceChanged) and record.source == source:
             reads.set()
 
-    relay = Relay(deployment.store("orders"), broker, settings=RelaySettings(source=source), observe=observe)
+    relay = Relay(deployment.store("orders"), broker, settings=RelaySettings(source=source, lease_s=3600), observe=observe)
     thread = threading.Thread(target=relay.run, args=(stop,))
     thread.start()
     try:
-        assert reads.wait(30)
+        assert reads.wait(HANG_S)
         place_all(iter(ORDERS), lambda: deployment.connect("orders"))
         marks: dict[str, str] = {}
         # Not sooner than everything is in the topic; that nothing was handled is all that is left.
@@ -127,8 +131,9 @@ def test_a_relay_that_reads_the_log_is_seen_to_be_done(
         assert sorted(ids(deployment).values()) == [1] * 40
     finally:
         stop.set()
-        thread.join()
+        thread.join(HANG_S)
         broker.close()
+    assert not thread.is_alive()
     deployment.remove()
     deployment.close()
 

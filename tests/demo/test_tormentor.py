@@ -17,10 +17,15 @@ from bothends.demo.report import Display
 from bothends.demo.rewinding import Rewinding
 from bothends.demo.tormentor import Tormentor
 from bothends.message import RecordPosition
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 IDLE = "import signal; signal.pause()"
 GROUP, TOPIC = "inventory.stock", "orders"
+
+
+@pytest.fixture(autouse=True)
+def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.demo.rewinding.PATIENCE_S", HANG_S)
 
 
 @pytest.fixture
@@ -50,7 +55,7 @@ def handled(deployment: Deployment, records: int) -> None:
     publisher = broker.publisher("test")
     publisher.send(1, [Outgoing(topic, b"one key", b"%d" % n, []) for n in range(records)])
     until(lambda: publisher.poll(0.1))
-    publisher.close(1)
+    publisher.close(HANG_S)
     owned: list[Partition] = []
     subscription = broker.subscribe(
         group, [topic], start=StartAt(), assigned=owned.extend, revoked=lambda partitions, lost: None
@@ -79,7 +84,7 @@ def test_nothing_is_done_before_its_time(torment: Callable[..., Tormentor], flee
     assert (tormentor.kills, tormentor.idle) == (1, True)
     process = fleet.processes["relay-1"].running
     assert process is not None
-    assert process.wait(10) == -9
+    assert process.wait(HANG_S) == -9
 
 
 def test_several_may_be_due_at_once(torment: Callable[..., Tormentor]) -> None:
@@ -142,7 +147,7 @@ def test_nothing_handled_is_nothing_lost(torment: Callable[..., Tormentor]) -> N
 def test_one_outage_at_a_time_and_kills_meanwhile(
     torment: Callable[..., Tormentor], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bothends.demo.outages.HOLD_S", 0.2)
+    monkeypatch.setattr("bothends.demo.outages.HOLD_S", 0.01)
     tormentor = torment(
         PlannedFault(0.1, "broker outage"), PlannedFault(0.2, "database outage"), PlannedFault(0.3, "kill", "relay-1")
     )  # fmt: skip
@@ -170,10 +175,11 @@ def test_a_server_that_cannot_be_cut_off_is_said_and_not_counted(
     assert [text.partition(":")[0] for text in tormentor.not_done()] == ["not applied"] * 2
 
 
-def test_closing_ends_what_was_going_on(torment: Callable[..., Tormentor]) -> None:
+def test_closing_ends_what_was_going_on(torment: Callable[..., Tormentor], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.demo.outages.HOLD_S", 3600)
     tormentor = torment(PlannedFault(0.1, "database outage"))
     tormentor.tick(0.5)
-    holders = [pid for pid in children_of(os.getpid()) if b"lockholder" in Path(f"/proc/{pid}/cmdline").read_bytes()]
-    assert holders
+    holders = until(lambda: [
+        pid for pid in children_of(os.getpid()) if b"lockholder" in Path(f"/proc/{pid}/cmdline").read_bytes()])
     tormentor.close()
     assert not [pid for pid in holders if Path(f"/proc/{pid}").exists()]

@@ -18,7 +18,8 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from tests.programs.processes import eventually, running
+from tests.programs.processes import prefix_topics, running
+from tests.waiting import HANG_S, until
 
 HERE = Path(__file__).parent
 
@@ -69,7 +70,7 @@ def gateway() -> Iterator[str]:
         yield process.stdout.readline().strip()
     finally:
         process.terminate()
-        process.wait(10)
+        process.wait(HANG_S)
         process.stdout.close()
 
 
@@ -82,23 +83,23 @@ def database(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 
 def calls_of(gateway: str) -> list[str]:
-    with urllib.request.urlopen(f"{gateway}/calls", timeout=10) as answer:
+    with urllib.request.urlopen(f"{gateway}/calls", timeout=HANG_S) as answer:
         found: list[str] = json.load(answer)
     return found
 
 
 def prepare(folder: Path, gateway: str) -> None:
-    """The user's files, with the gateway's URL."""
+    """The user's files, with the gateway's URL and patience for its answers."""
     for name in ("events.py", "models.py"):
         shutil.copy(HERE / name, folder / name)
     program = (HERE / "payments.py").read_text().replace("https://pay.example", gateway)
-    (folder / "payments.py").write_text(program)
+    (folder / "payments.py").write_text(program.replace("timeout=10", f"timeout={HANG_S}"))
 
 
 def flow(folder: Path, gateway: str, database: str, token: str) -> dict[str, Any]:
     prepare(folder, gateway)
     done = subprocess.run(
-        [sys.executable, "-c", FLOW, token], cwd=folder, capture_output=True, text=True, timeout=100, check=False,
+        [sys.executable, "-c", FLOW, token], cwd=folder, capture_output=True, text=True, timeout=HANG_S, check=False,
         env=os.environ | {"DATABASE_URL": database, "GATEWAY": gateway},
     )
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
@@ -160,12 +161,13 @@ def test_a_death_between_the_gateway_and_the_commit_charges_once(
     apply(open_store(pg_database))
     broker = open_broker(kafka_url)
     for topic in ("orders.events", "payments.events"):
-        broker.create_topic(topic, 8)
+        prefix_topics(tmp_path, topic_prefix, topic)
+        broker.create_topic(topic_prefix + topic, 2)
     broker.close()
     order = str(uuid4())
     url = pg_database.replace("postgresql://", "postgresql+psycopg://")
     subprocess.run(
-        [sys.executable, "-c", PLACE, "stuck", order], cwd=tmp_path, check=True, timeout=60,
+        [sys.executable, "-c", PLACE, "stuck", order], cwd=tmp_path, check=True, timeout=HANG_S,
         env=os.environ | {"DATABASE_URL": url},
     )
     settings = {
@@ -173,8 +175,8 @@ def test_a_death_between_the_gateway_and_the_commit_charges_once(
     }
     key = f"charge-{order}"
     with running(tmp_path, "-m", "bothends", "run", "app", **settings) as first:
-        first.wait_for("ready")
-        eventually(lambda: key in calls_of(gateway), 60.0)
+        first.line_with("ready")
+        until(lambda: key in calls_of(gateway), said=first.said)
         first.process.send_signal(signal.SIGKILL)
 
     def booked() -> list[tuple[str]]:
@@ -183,7 +185,8 @@ def test_a_death_between_the_gateway_and_the_commit_charges_once(
 
     assert booked() == []
     with running(tmp_path, "-m", "bothends", "run", "app", **settings) as second:
-        (row,) = eventually(booked, 60.0)
+        (row,) = until(booked, said=second.said)
+        second.line_with('"running"')
         assert second.stop() == 0
     assert row[0].startswith("r-")
     assert calls_of(gateway).count(key) == 1

@@ -17,7 +17,8 @@ from bothends.brokers.contract import Broker, Outgoing
 from bothends.message import Record
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from tests.programs.processes import eventually, running
+from tests.programs.processes import prefix_topics, running
+from tests.waiting import HANG_S, until
 
 HERE = Path(__file__).parent
 
@@ -30,35 +31,31 @@ def kafka(kafka_url: str) -> Iterator[Broker]:
 
 
 @pytest.fixture
-def project(tmp_path: Path) -> Path:
+def project(tmp_path: Path, topic_prefix: str) -> Path:
     for name in ("events.py", "fastapi_orders.py", "models.py", "two_consumers.py"):
         shutil.copy(HERE / name, tmp_path / name)
+    prefix_topics(tmp_path, topic_prefix, "orders.events", "shipping.events", "legacy.shipments")
     return tmp_path
 
 
-def ends(broker: Broker, topic: str) -> dict[int, int]:
-    return {lag.partition: lag.high for lag in broker.lag("bothends-tests-look", [topic])}
-
-
-def since(broker: Broker, topic: str, begin: dict[int, int]) -> list[Record]:
-    """Everything that came after ``begin``."""
-    return [
-        record for partition, offset in begin.items()
-        for record in broker.read(topic, partition=partition, offset=offset, max_records=1000)
-    ]
+def records_of(broker: Broker, topic: str) -> list[Record]:
+    return [record for n in range(2) for record in broker.read(topic, partition=n, offset=0, max_records=1000)]
 
 
 def publish(broker: Broker, *records: Outgoing) -> None:
     publisher = broker.publisher("bothends-tests")
     publisher.send(1, records)
-    (report,) = eventually(lambda: publisher.poll(0.1))
+    (report,) = until(lambda: publisher.poll(0.1))
     assert not report.failures
-    publisher.close(5.0)
+    publisher.close(HANG_S)
 
 
-def test_an_api_publishes_what_it_has_committed(project: Path, pg_database: str, kafka: Broker, kafka_url: str) -> None:
-    kafka.create_topic("orders.events", 8)
-    begin = ends(kafka, "orders.events")
+def test_an_api_publishes_what_it_has_committed(
+    project: Path, pg_database: str, kafka: Broker, kafka_url: str, topic_prefix: str,
+) -> None:
+    topic = f"{topic_prefix}orders.events"
+    kafka.create_topic(topic, 2)
+    until(lambda: kafka.topic(topic).state == "ok")
     apply(open_store(pg_database))
     with psycopg.connect(pg_database) as connection:
         connection.execute(
@@ -68,25 +65,25 @@ def test_an_api_publishes_what_it_has_committed(project: Path, pg_database: str,
     api = running(
         project, "-m", "uvicorn", "fastapi_orders:app", "--port", "0",
         DATABASE_URL=pg_database.replace("postgresql://", "postgresql+asyncpg://"),
-        BOTHENDS_ORDERS_DATABASE_URL=pg_database, BOTHENDS_ORDERS_BROKER_URL=kafka_url,
+        BOTHENDS_ORDERS_DATABASE_URL=pg_database, BOTHENDS_ORDERS_BROKER_URL=kafka_url, BOTHENDS_LEASE_S="60",
     )
     with api as process:
         # It says so when it listens; "startup complete" comes before that.
-        (url,) = re.findall(r"http://\S+", process.wait_for("Uvicorn running on"))
+        (url,) = re.findall(r"http://\S+", process.line_with("Uvicorn running on"))
         request = urllib.request.Request(
             f"{url}/orders", method="POST", headers={"Content-Type": "application/json"},
             data=json.dumps({"customer": "anna", "sku": "brie", "quantity": 2, "amount": "29.00"}).encode(),
         )
-        with urllib.request.urlopen(request, timeout=30) as answer:
+        with urllib.request.urlopen(request, timeout=HANG_S) as answer:
             assert answer.status == 201
             placed = json.load(answer)
 
         def arrived() -> list[Record]:
-            return [r for r in since(kafka, "orders.events", begin) if dict(r.headers)["ce_id"] == placed["event"].encode()]
+            return [r for r in records_of(kafka, topic) if dict(r.headers)["ce_id"] == placed["event"].encode()]
 
-        (record,) = eventually(arrived)
+        (record,) = until(arrived)
         assert process.stop() in (0, -signal.SIGTERM)  # uvicorn raises the signal again when it has shut down
-        assert any("Application shutdown complete" in line for line in process.said)
+        assert "Application shutdown complete" in process.said()
     assert record.key == placed["order"].encode()
     assert json.loads(record.value or b"") == {
         "order_id": placed["order"], "customer": "anna", "sku": "brie", "quantity": 2, "amount": "29.00",
@@ -96,14 +93,11 @@ def test_an_api_publishes_what_it_has_committed(project: Path, pg_database: str,
 
 
 @pytest.fixture
-def shipping_topics(kafka: Broker) -> Iterator[None]:
-    """The topics of two_consumers.py, which no other program reads."""
-    for topic in ("shipping.events", "legacy.shipments"):
+def shipping_topics(kafka: Broker, topic_prefix: str) -> None:
+    """The topics of two_consumers.py."""
+    for topic in (f"{topic_prefix}shipping.events", f"{topic_prefix}legacy.shipments"):
         kafka.create_topic(topic, 2)
-        eventually(lambda topic=topic: kafka.topic(topic).state == "ok")  # type: ignore[misc]
-    yield
-    for topic in ("shipping.events", "legacy.shipments"):
-        kafka.delete_topic(topic)
+        until(lambda topic=topic: kafka.topic(topic).state == "ok")  # type: ignore[misc]
 
 
 @pytest.mark.usefixtures("shipping_topics")
@@ -121,7 +115,9 @@ def test_two_consumers_one_of_a_foreign_format(
     body = b'{"order_id": "17", "carrier": "post"}'
     foreign = b'{"shipmentId": "s-9", "orderNo": "18", "order_id": "18", "carrier": "rail"}'
     # Each one twice, as brokers do.
-    records = [Outgoing("shipping.events", b"17", body, ours), Outgoing("legacy.shipments", None, foreign, [])]
+    records = [
+        Outgoing(f"{topic_prefix}shipping.events", b"17", body, ours),
+        Outgoing(f"{topic_prefix}legacy.shipments", None, foreign, [])]
     publish(kafka, *records, *records)
     work = running(
         project, "-m", "bothends", "work", "two_consumers", BOTHENDS_CRM_DATABASE_URL=pg_database,
@@ -136,8 +132,8 @@ def test_two_consumers_one_of_a_foreign_format(
             )
 
     with work as process:
-        process.wait_for("ready")
-        eventually(lambda: all(rows()))
+        process.line_with("ready")
+        until(lambda: all(rows()))
         assert process.stop() == 0
     assert rows() == ([("17", "post")], [("s-9", "18")])
 
@@ -147,5 +143,5 @@ def test_processes_are_ended_even_when_a_test_fails(tmp_path: Path) -> None:
         pytest.raises(AssertionError, match="no 'ready'"),
         running(tmp_path, "-c", "print('born'); raise SystemExit(3)") as process,
     ):
-        process.wait_for("ready")
+        process.line_with("ready")
     assert process.process.returncode == 3
