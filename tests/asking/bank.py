@@ -20,6 +20,7 @@ from bothends.brokers import open_broker
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql
+from tests.waiting import HANG_S
 
 
 @event("card.authorized")
@@ -68,7 +69,7 @@ class Deployment:
     def program(self, role: str) -> list[str]:
         return [sys.executable, "-m", "tests.asking.bank", role, *self.arguments]
 
-    async def ask(self, number: int, timeout_s: float = 300) -> int:
+    async def ask(self, number: int, timeout_s: float = HANG_S) -> int:
         return (await self.shop.ask_async(self.request(number), reply=Authorized, timeout_s=timeout_s, id=f"r{number}")).number
 
 

@@ -15,7 +15,10 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from tests.asking.bank import Authorized, Deployment
 from tests.asking.conftest import on
-from tests.waiting import until
+from tests.brokers.conftest import patient  # noqa: F401
+from tests.waiting import HANG_S, until
+
+pytestmark = pytest.mark.usefixtures("patient")
 
 
 @on("embedded", "kafka", "amqp", "redis")
@@ -31,9 +34,9 @@ async def test_many_requests_wait_for_their_server_and_each_gets_its_own_answer(
     async with running(here.shop), running(here.bank):
         assert await first == list(range(50))
         assert await asyncio.gather(*map(here.ask, [*range(100), 99])) == [*range(100), 99]
-        assert await asyncio.to_thread(here.shop.ask, here.request(100), reply=Authorized, timeout_s=300) == Authorized(100)
+        assert await asyncio.to_thread(here.shop.ask, here.request(100), reply=Authorized, timeout_s=HANG_S) == Authorized(100)
         with pytest.raises(PayloadConflict):
-            await here.shop.ask_async(here.request(1), reply=Authorized, timeout_s=300, id="r2")
+            await here.shop.ask_async(here.request(1), reply=Authorized, timeout_s=HANG_S, id="r2")
     assert here.holds() == list(range(101))
 
 
@@ -47,7 +50,7 @@ async def test_replies_arrive_while_every_thread_of_a_consumer_waits(here: Deplo
         ctx.reply(Authorized(await here.ask(int(request))))
 
     async with running(here.shop), running(here.bank):
-        asked = [here.shop.ask_async(Pay(b"%d" % n), reply=Authorized, timeout_s=300) for n in range(8)]
+        asked = [here.shop.ask_async(Pay(b"%d" % n), reply=Authorized, timeout_s=HANG_S) for n in range(8)]
         assert await asyncio.gather(*asked) == [Authorized(n) for n in range(8)]
 
 
@@ -67,9 +70,9 @@ async def test_an_address_that_does_not_exist_holds_back_no_other_reply(here: De
         publisher.send(1, [
             Outgoing(here.topics[0], None, b'{"number":1}', [*envelope, ("ce_id", address), ("ce_replyto", address)])
             for address in (b"queue:gone", f"{here.topics[0]}-gone.replies".encode())])
-        publisher.close(60)
+        publisher.close(HANG_S)
     async with running(here.shop), running(here.bank):
-        await asyncio.to_thread(until, lambda: here.holds() == [1, 1], 120)
+        await asyncio.to_thread(until, lambda: here.holds() == [1, 1])
         assert await here.ask(2) == 2
 
 
@@ -94,11 +97,11 @@ async def test_a_plain_client_gets_answers(here: Deployment, channel: Any, caplo
     async with running(here.bank):
         call("a queue that is gone", "lost")
         call(full, "rejected")
-        await asyncio.to_thread(until, lambda: caplog.text.count("reply_undeliverable") >= 2, 60)
+        await asyncio.to_thread(until, lambda: caplog.text.count("reply_undeliverable") >= 2)
         call(own, "c" * 200)
         call(direct, "direct")
         call(own, "nameless", None)
-        await asyncio.to_thread(until, lambda: len(got) == 3, 60)
+        await asyncio.to_thread(until, lambda: len(got) == 3)
     assert (got["c" * 200], got["direct"], here.holds()) == (b'{"number":7}', b'{"number":7}', [7])
     assert got["nameless"].startswith(b'{"reason":"no_id"')
 
@@ -111,7 +114,7 @@ async def test_a_client_cannot_direct_its_reply_into_a_topic(here: Deployment, c
         for number, queue in enumerate([f"{topic}-0", f"{topic}.about", f"bothends-group.{topic}", own]):
             told = pika.BasicProperties(message_id=f"m{number}", reply_to=queue)
             channel.basic_publish(here.topics[0], "card.authorize", b'{"number": %d}' % number, told)
-        await asyncio.to_thread(until, lambda: got and len(here.holds()) == 4, 60)
+        await asyncio.to_thread(until, lambda: got and len(here.holds()) == 4)
     assert caplog.text.count("reply_undeliverable") >= 3
 
 

@@ -7,7 +7,7 @@ import subprocess
 from bothends import running
 from tests.asking.bank import Deployment
 from tests.asking.conftest import on
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 
 @on("embedded")
@@ -16,13 +16,18 @@ def test_it_is_carried_out_once_and_its_answer_is_found(here: Deployment) -> Non
         try:
             print("[7, 3600]", file=caller.stdin, flush=True)
             with subprocess.Popen(here.program("die"), stdin=subprocess.PIPE) as server:
-                assert server.wait(120) == -signal.SIGKILL
+                try:
+                    assert server.wait(HANG_S) == -signal.SIGKILL
+                finally:
+                    server.kill()
         finally:
             caller.kill()
     assert (here.holds(), here.sql(here.bank, "select 1 from {s}.outbox")) == ([], [])
     with subprocess.Popen(here.program("work"), stdin=subprocess.PIPE) as server:
-        until(here.holds, 120)
-        server.kill()
+        try:
+            until(here.holds)
+        finally:
+            server.kill()
 
     async def ask_again() -> int:
         async with running(here.shop), running(here.bank):

@@ -13,6 +13,8 @@ from bothends.stores import open_store
 from bothends.testing.conformance.brokers import BrokerConformance
 from tests.stores.conftest import pg15_url, sqlite_url  # noqa: F401
 
+pytestmark = pytest.mark.usefixtures("patient")
+
 
 class GroupedBroker(RecordsBroker):
     """Keeps records in memory, and uses none of the groups there."""

@@ -25,10 +25,13 @@ from bothends.brokers.rabbitmq.topics import Notes, refusal_of
 from bothends.codecs.cloudevents import from_record
 from bothends.demo.proxies import Address, Proxies
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
-from bothends.runtime.supervisor import SILENCE_S
 from bothends.stores import Store
-from bothends.testing.conformance.members import Reader, publish, reports_of, until
+from bothends.testing.conformance.members import Reader, publish, reports_of
 from bothends.testing.conformance.topics import log_of, numbered, values
+from tests.brokers.patience import returned
+from tests.waiting import HANG_S, until
+
+pytestmark = pytest.mark.usefixtures("patient")
 
 
 @pytest.fixture
@@ -75,7 +78,7 @@ def test_a_plain_consumer_binds_a_queue_of_its_own(rabbitmq: Broker, topic: str,
             arrived.set()
 
     channel.basic_consume(queue, take, auto_ack=True)
-    assert arrived.wait(20)
+    assert arrived.wait(HANG_S)
     assert [(key, body) for key, _, body in got] == [("order.placed", {"order_id": 1}), ("order.cancelled", {"order_id": 3})]
     properties = got[0][1]
     assert (properties.message_id, properties.type, properties.app_id) == ("1", "order.placed", "shop")
@@ -104,7 +107,7 @@ def test_an_exchange_that_exists_keeps_its_queues(rabbitmq: Broker, topic_prefix
     channel.queue_bind(queue, name, "#")
     assert rabbitmq.create_topic(name, 1)
     publish(rabbitmq, [placed(name, 1)])
-    until(lambda: channel.basic_get(queue, auto_ack=True)[0] is not None, "the queue has the message")
+    until(lambda: channel.basic_get(queue, auto_ack=True)[0] is not None)
     rabbitmq.delete_topic(name)
 
 
@@ -128,12 +131,12 @@ def test_a_queue_of_another_program_that_rejects_messages_is_named(
     channel.queue_bind(queue, topic, "#")
     other = f"{topic}.other"
     rabbitmq.create_topic(other, 1)
-    failures = records.append([placed(other, 0), *(placed(topic, number) for number in range(1, 9))], 20.0)
+    failures = records.append([placed(other, 0), *(placed(topic, number) for number in range(1, 9))], HANG_S)
     assert [(failures[index].blame, failures[index].reason) for index in range(9)] == [
         (Blame.TOPIC, "not_sent"), *[(Blame.TOPIC, "queue_full")] * 8]
     assert f"bound to the exchange {topic!r}" in str(failures[1])
     channel.queue_delete(queue)
-    assert records.append([placed(topic, 1)], 20.0) == {}
+    assert records.append([placed(topic, 1)], HANG_S) == {}
     rabbitmq.delete_topic(other)
 
 
@@ -175,10 +178,10 @@ def test_headers_that_would_be_orders_to_the_server_are_only_headers(
 def test_headers_that_do_not_fit_are_the_messages_fault(
     rabbitmq: Broker, topic: str, records: Records, headers: list[tuple[str, bytes]], reason: str
 ) -> None:
-    failures = records.append([placed(topic, 1), Outgoing(topic, b"k", b"", headers)], 5.0)
+    failures = records.append([placed(topic, 1), Outgoing(topic, b"k", b"", headers)], HANG_S)
     assert {index: (error.blame, error.reason) for index, error in failures.items()} == {
         0: (Blame.MESSAGE, "not_sent"), 1: (Blame.MESSAGE, reason)}
-    assert records.append([placed(topic, 2)], 20.0) == {}
+    assert records.append([placed(topic, 2)], HANG_S) == {}
     assert len(log_of(rabbitmq, topic)) == 1
 
 
@@ -188,7 +191,7 @@ def test_headers_that_do_not_fit_are_the_messages_fault(
 def test_a_creation_that_was_interrupted_is_made_again(rabbitmq: Broker, topic: str, plain: Connection) -> None:
     publish(rabbitmq, numbered(topic, 0, 10))
     plain.channel().queue_delete(f"{topic}.about")
-    until(lambda: rabbitmq.topic(topic).state == "missing", "without its note it is no topic")
+    until(lambda: rabbitmq.topic(topic).state == "missing")
     assert rabbitmq.create_topic(topic, 2)
     assert rabbitmq.topic(topic).partitions == 2
     assert log_of(rabbitmq, topic) == []
@@ -224,7 +227,8 @@ def test_of_two_who_create_a_topic_one_makes_it(amqp_url: str, rabbitmq: Broker,
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join()
+        thread.join(HANG_S)
+        assert not thread.is_alive()
     assert sorted(made) == [False, False, False, True]
     assert [(lag.low, lag.high) for lag in rabbitmq.lag("nobody", [name])] == [(0, 0), (0, 0)]
     rabbitmq.delete_topic(name)
@@ -237,12 +241,12 @@ def test_what_retention_removes_before_it_is_read_is_reported(amqp_url: str, rab
     assert short.create_topic(name, 1)
     reader = Reader(rabbitmq, f"{topic_prefix}slow", name)
     publish(rabbitmq, numbered(name, 0, 3))
+    reader.ack(reader.read(3)[:1])
+    reader.close()
     filling = [Outgoing(name, b"k", b"x" * 30_000, [])]
     publish(rabbitmq, filling)
-    reader.read(4)
-    reader.ack(reader.records[:1])
-    reader.quiet(1.1)  # the first segment is full, and gets older than its retention
-    reader.close()
+    too_old_at = time.time() + 1.1  # the first segment is full, and gets older than its retention by the server's clock
+    until(lambda: time.time() > too_old_at)
     publish(rabbitmq, filling)
 
     def cut() -> bool:
@@ -253,11 +257,11 @@ def test_what_retention_removes_before_it_is_read_is_reported(amqp_url: str, rab
                 return False  # RabbitMQ 3.10 ends a connection that opens a segment while it is removed
             raise
 
-    until(cut, "the first segment is gone")
+    until(cut)
     [left] = log_of(rabbitmq, name)
     again = Reader(rabbitmq, f"{topic_prefix}slow", name)
     with pytest.raises(PositionLost) as loss:
-        until(lambda: again.poll() != [], "the loss is reported")
+        until(lambda: again.poll() != [])
     assert (loss.value.position, loss.value.low) == (1, left.origin.offset)
     again.close()
     short.delete_topic(name)
@@ -288,12 +292,12 @@ def test_a_message_that_is_read_while_it_arrives_breaks_no_connection(amqp_url: 
     class Held(Arrivals):
         def add(self) -> None:
             super().add()
-            was_read.wait(20.0)
+            was_read.wait(HANG_S)
 
     with closing(RabbitConnection(pika.URLParameters(amqp_url))) as connection:
         reader = StreamReader(connection, Partition(topic, 1), 0, "log", Held())
         publish(rabbitmq, [Outgoing(topic, b"k", b"paid", [])])
-        until(lambda: values(reader.read(1)) == [b"paid"], "the message is read")
+        until(lambda: values(reader.read(1)) == [b"paid"])
         was_read.set()
         assert ends_of(connection, topic, [1]) == [(0, 1)]
 
@@ -309,7 +313,7 @@ def test_a_note_that_is_removed_as_its_reader_leaves_breaks_no_connection(
             def close() -> None:
                 plain.channel().queue_delete(name)
                 transport: Any = self._pika._transport
-                select.select([transport._sock], [], [], 20.0)
+                select.select([transport._sock], [], [], HANG_S)
                 channel.close()
                 closed.set()
 
@@ -319,7 +323,7 @@ def test_a_note_that_is_removed_as_its_reader_leaves_breaks_no_connection(
         Notes(writer).write(name, b"text")
     with closing(Held(pika.URLParameters(amqp_url))) as connection:
         assert Notes(connection).read(name) == b"text"
-        assert closed.wait(20.0)
+        assert closed.wait(HANG_S)
         assert Notes(connection).read(name) is None
 
 
@@ -337,7 +341,7 @@ def test_a_stream_that_is_deleted_by_hand_is_named(rabbitmq: Broker, topic: str,
         return None
 
     found: list[PublishError] = []
-    until(lambda: (error := refusal()) is not None and not found.append(error), "the loss is noticed")
+    until(lambda: (error := refusal()) is not None and not found.append(error))
     assert found[0].blame is Blame.TOPIC
     assert f"{topic}-1" in str(found[0])
 
@@ -354,18 +358,18 @@ def test_nothing_is_published_to_a_topic_without_one_of_its_streams(
     rabbitmq: Broker, topic: str, plain: Connection, records: Records, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bothends.brokers.rabbitmq.topics._CHECK_S", 0.0)
-    assert records.append([placed(topic, number) for number in range(14)], 20.0) == {}
+    assert records.append([placed(topic, number) for number in range(14)], HANG_S) == {}
     before = rabbitmq.topic_ids([topic])
     others = [record.value for record in log_of(rabbitmq, topic) if record.origin.partition]
     plain.channel().queue_delete(f"{topic}-0")
-    failures = records.append([placed(topic, number) for number in range(14, 28)], 20.0)
+    failures = records.append([placed(topic, number) for number in range(14, 28)], HANG_S)
     assert {failure.reason for failure in failures.values()} == {"unknown_topic"}
     assert rabbitmq.topic(topic).state == "missing"
     assert rabbitmq.create_topic(topic, 1), "what the error says helps"
     assert rabbitmq.topic_ids([topic]).keys() == before.keys()
     assert rabbitmq.topic_ids([topic]) != before, "so consumers read it from its start"
     assert [record.value for record in log_of(rabbitmq, topic)] == others
-    assert records.append([placed(topic, number) for number in range(14, 28)], 20.0) == {}
+    assert records.append([placed(topic, number) for number in range(14, 28)], HANG_S) == {}
     assert len(log_of(rabbitmq, topic)) == len(others) + 14
     assert not rabbitmq.create_topic(topic, 3)
 
@@ -374,12 +378,12 @@ def test_an_exchange_that_another_program_makes_anew_leads_to_the_streams_again(
     rabbitmq: Broker, topic: str, plain: Connection, records: Records, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bothends.brokers.rabbitmq.topics._CHECK_S", 0.0)
-    assert records.append([placed(topic, 1)], 20.0) == {}
+    assert records.append([placed(topic, 1)], HANG_S) == {}
     channel = plain.channel()
     channel.exchange_delete(topic)
     channel.exchange_declare(topic, "topic", durable=True)
     channel.queue_bind(channel.queue_declare("", exclusive=True).method.queue, topic, "#")
-    assert records.append([placed(topic, 2)], 20.0) == {}
+    assert records.append([placed(topic, 2)], HANG_S) == {}
     assert len(log_of(rabbitmq, topic)) == 2
 
 
@@ -396,8 +400,8 @@ def test_urls_that_mean_nothing_are_refused(url: str, why: str) -> None:
     assert "hunter2" not in str(refusal.value)
 
 
-def test_a_server_that_is_away_is_said_in_time(caplog: pytest.LogCaptureFixture) -> None:
-    broker = open_broker("amqp://127.0.0.1:1")
+def test_a_server_that_is_away_is_said_in_time(nowhere: str, caplog: pytest.LogCaptureFixture) -> None:
+    broker = open_broker(f"amqp://{nowhere}")
     with pytest.raises(PublishError) as refusal:
         broker.ping(0.5)
     assert refusal.value.blame is Blame.BROKER
@@ -405,42 +409,40 @@ def test_a_server_that_is_away_is_said_in_time(caplog: pytest.LogCaptureFixture)
     broker.close()
 
 
-
-
 # Networks
 
 
 def test_a_network_that_swallows_everything_hangs_nobody(
-    amqp_url: str, groups_store: Store, rabbitmq: Broker, topic: str, topic_prefix: str
+    amqp_url: str, groups_store: Store, rabbitmq: Broker, topic: str, topic_prefix: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A poll that hangs for longer than five seconds looks like a handler that hangs, and costs a message its life."""
+    """A poll that hangs looks like a handler that hangs, and costs a message its life. So each wait ends with its poll."""
+    lost: list[str] = []
     there = urlsplit(amqp_url)
     proxies = Proxies({"broker": Address(str(there.hostname), there.port or 5672)})
     try:
         host, port = proxies.addresses["broker"]
-        far = open_broker(there._replace(netloc=f"{there.username}:{there.password}@{host}:{port}").geturl() + "?heartbeat=2")
+        far = open_broker(there._replace(netloc=f"{there.username}:{there.password}@{host}:{port}").geturl())
         reader, publisher = Reader(far.grouped(groups_store), f"{topic_prefix}stock", topic), far.publisher("test")
         publisher.send(0, numbered(topic, 0, 20))
         assert reports_of(publisher, 1) == {0: {}}
         reader.read(20)
         proxies.silence("broker", "answers")
         publisher.send(1, numbered(topic, 20, 40))
-        longest_s, tries, lost = 0.0, 0, False
-        while not (lost and tries > 5):
-            began = time.monotonic()
-            reader.poll()
-            assert publisher.poll(0.05) == []
-            longest_s, tries = max(longest_s, time.monotonic() - began), tries + 1
-            lost = lost or longest_s > 1.0  # the first that asked anew, and waited for an answer
+        with monkeypatch.context() as patch:
+            patch.setattr("bothends.brokers.time_limit.POLL_S", 0.1)
+            patch.setattr("bothends.telemetry.outages.lost", lambda _, user, __: lost.append(user))
+            assert returned(lambda: publisher.poll(0.05)) == []
+            reader.subscription._records._last.topics.forget(topic)  # as after a while: it asks anew
+            until(lambda: lost.count(f"{topic_prefix}stock") > 2, meanwhile=lambda: returned(reader.poll))
+            assert returned(lambda: publisher.poll(0.05)) == []
         proxies.restore("broker")
         assert reports_of(publisher, 1) == {1: {}}
-        until(lambda: reader.poll() is not None and len({r.value for r in reader.records}) == 40, "all arrive")
+        until(lambda: reader.poll() is not None and len({r.value for r in reader.records}) == 40)
         reader.close()
-        publisher.close(1.0)
+        publisher.close(HANG_S)
         far.close()
     finally:
         proxies.close()
-    assert longest_s < SILENCE_S
 
 
 @pytest.mark.parametrize(("code", "text"), [

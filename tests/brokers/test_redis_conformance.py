@@ -12,6 +12,8 @@ from bothends.stores import open_store
 from bothends.testing.conformance.brokers import BrokerConformance
 from tests.stores.conftest import pg15_url, sqlite_url  # noqa: F401
 
+pytestmark = pytest.mark.usefixtures("patient")
+
 
 class Redis(BrokerConformance):
     store = ""
