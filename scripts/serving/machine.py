@@ -101,9 +101,17 @@ def alive(pid: int | None, mark: str) -> bool:
     """Whether the process runs and is the one meant: its command line contains `mark` (process ids are reused)."""
     if pid is None:
         return False
+    process = Path(f"/proc/{pid}")
+
+    def ended() -> bool:
+        return (process / "stat").read_text().rpartition(")")[2].split()[0] == "Z"
+
     try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-        return state != "Z" and mark.encode() in Path(f"/proc/{pid}/cmdline").read_bytes()
+        deadline = time.monotonic() + STOP_S
+        # The command line is empty while the process ends, and while a start script turns into the server.
+        while not (command := (process / "cmdline").read_bytes()) and not ended() and time.monotonic() < deadline:
+            time.sleep(0.001)
+        return mark.encode() in command
     except (OSError, IndexError):
         return False
 

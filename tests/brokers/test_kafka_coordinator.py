@@ -4,11 +4,13 @@ A broker names a group's coordinator before that has loaded the group, and the c
 happens at the first use of a new cluster, and at each restart of a node.
 """
 
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import cycle
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -17,23 +19,26 @@ from confluent_kafka import Consumer, KafkaError, KafkaException
 from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
 from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.positions import Positions
-from bothends.brokers.time_limit import poll_limit
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.testing.conformance.members import Reader, publish
 from tests.brokers.nodes import KafkaNode, Node
+from tests.waiting import HANG_S
+
+
+@pytest.fixture(autouse=True)
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A busy machine may take long to load groups, or to ask again."""
+    monkeypatch.setattr("bothends.brokers.kafka.REQUEST_S", HANG_S)
+    monkeypatch.setattr("bothends.brokers.kafka.positions._REQUEST_S", HANG_S)
 
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
     """With so many partitions for its groups that it needs about a second to load them."""
-    node = KafkaNode(tmp_path, "offsets.topic.num.partitions=200\n")
-    try:
+    with KafkaNode(tmp_path, "offsets.topic.num.partitions=200\n") as node:
         node.up()
         yield node
-    finally:
-        if node.pid():
-            node.kill()
 
 
 def ask_everything_at_once(broker: KafkaBroker, round: int) -> None:
@@ -51,9 +56,7 @@ def ask_everything_at_once(broker: KafkaBroker, round: int) -> None:
 
 
 @pytest.mark.needs("kafka")
-def test_a_new_kafka_and_a_restarted_one_answer_every_request_about_groups(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.brokers.kafka.REQUEST_S", 40.0)  # a busy machine may load them for long
-    monkeypatch.setattr("bothends.brokers.kafka.positions._REQUEST_S", 40.0)
+def test_a_new_kafka_and_a_restarted_one_answer_every_request_about_groups(node: Node) -> None:
     with closing(KafkaBroker(node.url)) as broker:
         broker.create_topic("t", 1)
         publish(broker, [Outgoing("t", b"k", b"", [])] * 2)
@@ -103,6 +106,7 @@ def test_a_lost_position_is_reported_with_what_a_new_leader_has(
     kafka.set_position(topic + "-g", RecordPosition(topic, 0, 7))
     client = refusing("get_watermark_offsets", KafkaError.NOT_LEADER_FOR_PARTITION, 2)
     monkeypatch.setattr("bothends.brokers.kafka.subscription.Consumer", client)
+    monkeypatch.setattr("bothends.brokers.time_limit.POLL_S", HANG_S)
     with closing(Reader(kafka, topic + "-g", topic)) as reader, pytest.raises(PositionLost) as lost:
         reader.read(1)
     assert (lost.value.position, lost.value.high) == (7, 0)
@@ -122,8 +126,10 @@ def test_a_coordinator_that_never_comes_is_the_brokers_fault(
     kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.Consumer", refusing("committed", KafkaError.NOT_COORDINATOR, 10_000))
-    monkeypatch.setattr("bothends.brokers.time_limit.POLL_S", 0.0)
-    with poll_limit(2.0), pytest.raises(PublishError, match="try again") as refusal:
+    pauses: list[float] = []  # on this clock each takes a tenth of the time that the request has
+    clock = SimpleNamespace(sleep=pauses.append, monotonic=lambda: time.monotonic() + len(pauses) * HANG_S / 10)
+    monkeypatch.setattr("bothends.brokers.kafka.client.time", clock)
+    with pytest.raises(PublishError, match="try again") as refusal:
         kafka.lag(topic + "-g", [topic])
     assert (refusal.value.blame, refusal.value.reason) == (Blame.BROKER, "not_coordinator")
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -12,25 +13,24 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.errors import Blame, PublishError
 from bothends.stores import Store
-from bothends.testing.conformance.members import Reader, until
+from bothends.testing.conformance.members import Reader
 from bothends.testing.conformance.topics import log_of, numbered
 from tests.brokers.nodes import Node, RabbitMQNode
+from tests.waiting import HANG_S, until
 
 pytestmark = pytest.mark.needs("amqp")
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    node = RabbitMQNode(tmp_path_factory.mktemp("rabbitmq"))
-    node.up()
-    # RabbitMQ 3.10 forgets the first stream that it ever had when it is killed within seconds of its declaration.
-    first = open_broker(node.url)
-    first.create_topic("first", 1)
-    first.close()
-    node.stop()
-    node.up()
-    yield node
-    node.stop()
+    with RabbitMQNode(tmp_path_factory.mktemp("rabbitmq")) as node:
+        node.up()
+        # RabbitMQ 3.10 forgets the first stream that it ever had when it is killed within seconds of its declaration.
+        with closing(open_broker(node.url)) as first:
+            first.create_topic("first", 1)
+        node.stop()
+        node.up()
+        yield node
 
 
 @pytest.fixture
@@ -69,17 +69,17 @@ def test_what_was_confirmed_survives_a_kill_and_everybody_goes_on(node: Node, br
 
     for _ in range(2):
         goal = len(confirmed) + 40
-        until(lambda goal=goal: step() >= goal, "batches are confirmed", 60.0)
+        until(lambda goal=goal: step() >= goal)
         before = set(confirmed)
         node.kill()
         node.up()
-        until(lambda: is_whole(broker, topic), "the streams are back", 60.0)
+        until(lambda: is_whole(broker, topic))
         there = {int(record.value or b"") // 50 for record in log_of(broker, topic)}
         assert before <= there
-    until(lambda: [step()] and not publisher.pending(), "all is confirmed", 60.0)
-    publisher.close(5.0)
+    until(lambda: [step()] and not publisher.pending())
+    publisher.close(HANG_S)
     numbers = range(sent * 50)
-    until(lambda: reader.poll() is not None and len({r.value for r in reader.records}) == len(numbers), "all is read", 60.0)
+    until(lambda: reader.poll() is not None and len({r.value for r in reader.records}) == len(numbers))
     firsts: dict[bytes | None, list[int]] = defaultdict(list)
     for record in reader.records:
         if int(record.value or b"") not in firsts[record.key]:
@@ -94,29 +94,29 @@ def test_a_server_that_neither_accepts_nor_refuses(node: Node, broker: Broker, t
     broker.create_topic(topic, 1)
     relays: Any = open_broker(node.url)
     records = relays.open_records()
-    assert records.append(numbered(topic, 0, 10), 20.0) == {}
+    assert records.append(numbered(topic, 0, 10), HANG_S) == {}
     node.control("set_vm_memory_high_watermark", "0")
     try:
         batch: list[Outgoing] = numbered(topic, 10, 60)
 
-        def refusal() -> str:
+        def refusal(request: Callable[[], object]) -> str:
+            """It cannot say why if its time is over before the server's notice has come."""
             with pytest.raises(PublishError) as refused:
-                records.append(batch, 0.1)
+                request()
             return str(refused.value)
 
-        until(lambda: "takes no messages now" in refusal(), "it says why")
-        with pytest.raises(PublishError, match="takes no messages now"):
-            relays.ping(5.0)
+        until(lambda: "takes no messages now" in refusal(lambda: records.append(batch, 0.1)))
+        until(lambda: "takes no messages now" in refusal(lambda: relays.ping(1.0)))
         reader = Reader(broker, f"{topic_prefix}stock", topic)
         reader.read(10)
         reader.ack()
         reader.close()
-        broker.ping(5.0)
+        broker.ping(HANG_S)
     finally:
         node.control("set_vm_memory_high_watermark", "0.4")
-    assert records.append(batch, 20.0) == {}
+    assert records.append(batch, HANG_S) == {}
     found = [int(record.value or b"") for record in log_of(broker, topic)]
     assert found == list(range(60)), "each once, though it was asked for often"
-    relays.ping(5.0)
+    relays.ping(HANG_S)
     records.close()
     relays.close()

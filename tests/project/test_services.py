@@ -3,6 +3,7 @@
 import os
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -65,6 +66,16 @@ def test_a_daemon_that_writes_its_pid_file_late_is_not_taken_for_dead(tmp_path, 
     assert (tmp_path / "configuration").exists()
 
 
+def test_a_start_script_that_turns_into_the_server_is_not_taken_for_dead(monkeypatch):
+    monkeypatch.syspath_prepend(SCRIPT.parent)
+    from serving.machine import alive
+
+    command_lines = [b"", b"", b"server\0mark"]
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", lambda _: command_lines.pop(0))
+        assert alive(os.getpid(), "mark")
+
+
 def test_the_shell_reads_back_what_up_printed(services):
     printed = services("up", **ELSEWHERE).stdout
     read = subprocess.run(["bash", "-c", f"{printed}\nenv"], env={}, capture_output=True, text=True, check=True).stdout
@@ -109,6 +120,107 @@ def test_an_unknown_name_is_wrong_use_and_lists_the_known_ones(services):
     done = services("up", "oracle")
     assert (done.returncode, done.stdout) == (2, "")
     assert "postgresql, postgresql18, kafka, rabbitmq, redis" in done.stderr
+
+
+def test_programs_may_be_named_alone_or_beside_services(services):
+    assert services("up", "pgbouncer", **ELSEWHERE).stdout == "export BOTHENDS_TEST_PGBOUNCER=/elsewhere/pgbouncer\n"
+    done = services("up", "chromium", "redis", **ELSEWHERE)
+    assert done.returncode == 0
+    assert re.findall(r"^export (\w+)=", done.stdout, re.MULTILINE) == ["BOTHENDS_TEST_REDIS_URL", "BOTHENDS_TEST_CHROMIUM"]
+
+
+def test_other_versions_are_not_provided_by_the_urls_of_the_usual_ones(services):
+    rows = services("status", "rabbitmq-debian", "valkey", "postgresql14", **ELSEWHERE).stdout.splitlines()[1:]
+    assert [row.split()[1] for row in rows] == ["stopped"] * 3
+
+
+@pytest.fixture
+def path(tmp_path, monkeypatch):
+    """A folder that is the whole PATH, and has only Python."""
+    folder = tmp_path / "bin"
+    folder.mkdir()
+    (folder / "python3").symlink_to(sys.executable)
+    monkeypatch.setenv("PATH", str(folder))
+    return folder
+
+
+def program(file, text=""):
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(f"#!/bin/sh\nPATH=/usr/bin:/bin\n{text}\n")
+    file.chmod(0o755)
+
+
+INSTALLS = """while [ "$1" != -p ]; do shift; done; mkdir -p "$2/conda-meta" "$2/lib/rabbitmq/sbin"
+touch "$2/conda-meta/rabbitmq-server-4.2.5-h0.json" "$2/lib/rabbitmq/sbin/rabbitmq-server"
+"""
+
+
+@pytest.fixture
+def rabbitmq(tmp_path, monkeypatch, path):
+    """Starts no process: ``started`` has the folder of the data for each start. Debian's package is there."""
+    monkeypatch.syspath_prepend(SCRIPT.parent)
+    from serving.conda import Conda
+    from serving.rabbitmq import RabbitMQ
+
+    script = tmp_path / "debian" / "lib" / "rabbitmq_server-3.10.8" / "sbin" / "rabbitmq-server"
+    program(script)
+    (tmp_path / "debian" / "bin").mkdir()
+    (tmp_path / "debian" / "bin" / script.name).symlink_to(script)
+    monkeypatch.setattr("serving.rabbitmq.DEBIAN", tmp_path / "debian")
+    monkeypatch.setattr("serving.conda.CACHE", tmp_path / "cache")
+
+    class Pretended(RabbitMQ):
+        home = tmp_path / "home"
+        running = False
+
+        def start(self):
+            self.running = True
+            self.started.append(Path(self.environment()["RABBITMQ_MNESIA_BASE"]).name)
+
+        def stop(self):
+            self.running = False
+
+        def pid(self):
+            return 1 if self.running else None
+
+        def answers(self):
+            return self.running
+
+    node = Pretended(ports=(0, 0, 0), preferred=Conda("rabbitmq-server=4.2", tmp_path / "four"))
+    node.started = []
+    return node
+
+
+@pytest.mark.parametrize(("micromamba", "why"), [
+    (None, "micromamba is not installed"), (f"{INSTALLS}echo the disk is full; exit 1", "the disk is full"),
+], ids=["missing", "failing"])
+def test_rabbitmq_is_debians_where_version_4_cannot_be_installed(rabbitmq, path, capsys, micromamba, why):
+    if micromamba:
+        program(path / "micromamba", micromamba)
+    rabbitmq.up()
+    assert rabbitmq.version() == "RabbitMQ 3.10.8 from Debian"
+    assert why in capsys.readouterr().err
+
+
+def test_rabbitmq_4_replaces_debians_once_and_has_data_of_its_own(rabbitmq, path):
+    rabbitmq.up()
+    program(path / "micromamba", INSTALLS)
+    rabbitmq.up()
+    program(path / "micromamba", "exit 1")
+    rabbitmq.up()
+    assert rabbitmq.version() == "RabbitMQ 4.2.5 from conda-forge"
+    assert rabbitmq.started == ["data-3.10.8", "data-4.2.5"]
+
+
+@pytest.mark.parametrize(("ci", "status"), [("", 0), ("true", 1)])
+def test_a_version_that_cannot_be_installed_is_one_line_and_fails_only_in_ci(tmp_path, path, ci, status):
+    environment = {"PATH": str(path), "XDG_CACHE_HOME": str(tmp_path), "CI": ci}
+    done = subprocess.run([SCRIPT.with_name("versions"), "python"], env=environment, capture_output=True, text=True)
+    assert done.returncode == status
+    assert done.stderr.splitlines() == [
+        "versions: python: NOT TESTED: python=3.14 comes from conda-forge, and micromamba is not installed",
+        *["versions: FAILED: python"] * status,
+    ]
 
 
 def test_a_taken_port_is_said_on_stderr_and_nothing_is_printed(services, request, kafka_url):
