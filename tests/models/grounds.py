@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tempfile
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -71,6 +71,9 @@ class Ground:
     def forward(self, seconds: float) -> None:
         """Its clock is the simulation's."""
 
+    def set_clock(self) -> None:
+        """Brings the database's clock up to the simulation's."""
+
     def table(self, name: str) -> str:
         return f"bothends_{name}"
 
@@ -89,13 +92,18 @@ class Ground:
 
 
 class PostgresqlGround:
-    """PostgreSQL: one database (``url``) for all examples, emptied for each. Its clock cannot be moved, so what is stored
-    goes back in time."""
+    """PostgreSQL: one database (``url``) for all examples, emptied for each. Its ``clock_timestamp()`` is the
+    simulation's, so real time ends no lease and makes no event due."""
 
     url = _prepared = ""
     writers_max = 3
     LATER_S = 0.2
     """Time that has passed is written down when it is this much."""
+    CLOCK = """
+        create sequence model_clock;
+        create function public.clock_timestamp() returns timestamptz language sql volatile
+            as $$ select to_timestamp(last_value / 1e6) from public.model_clock $$;
+    """
     FENCE = """
         create table model_wrongs (what text);
         create function model_fence() returns trigger language plpgsql as $$ begin
@@ -123,19 +131,20 @@ class PostgresqlGround:
             return
         cls._prepared = cls.url
         store = open_store(cls.url)
+        with closing(store.connect()) as connection:
+            connection.driver.execute(cls.CLOCK)
+            for setting in ("synchronous_commit = off", "search_path = public, pg_catalog"):
+                connection.driver.execute(f'alter database "{connection.driver.info.dbname}" set {setting}')
         apply(store)
-        connection = store.connect()
-        connection.driver.execute(cls.FENCE)
-        name = connection.driver.info.dbname
-        connection.driver.execute(f'alter database "{name}" set synchronous_commit = off')
-        connection.close()
+        with closing(store.connect()) as connection:
+            connection.driver.execute(cls.FENCE)
 
     def __init__(self, simulation: Simulation) -> None:
-        del simulation
+        self._clock = simulation.clock
         self._stack = ExitStack()
         self.store: Store = open_store(self.url)
         self.own = self.connect()
-        self._behind_s = 0.0
+        self.set_clock()
         self.own.driver.execute(
             "truncate bothends.outbox, bothends.held, bothends.delayed, bothends.relay_progress, model_wrongs; "
             "delete from bothends.relays; update bothends.relay_lanes set relay = null; delete from bothends.meta where name "
@@ -151,13 +160,12 @@ class PostgresqlGround:
 
     def forward(self, seconds: float) -> None:
         self._behind_s += seconds
-        if self._behind_s < self.LATER_S:
-            return
-        earlier = f"- make_interval(secs => {self._behind_s:.6f})"
+        if self._behind_s >= self.LATER_S:
+            self.set_clock()
+
+    def set_clock(self) -> None:
         self._behind_s = 0.0
-        self.own.driver.execute("; ".join(
-            f"update bothends.{table} set {column} = {column} {earlier} where {column} is not null" for table, column in (
-                ("relays", "lease_until"), ("held", "next_at"), ("delayed", "deliver_at"), ("outbox", "deliver_at"))))
+        self.own.driver.execute("select setval('model_clock', %s)", [int(self._clock.peek_s() * 1e6)])
 
     def table(self, name: str) -> str:
         return f"bothends.{name}"

@@ -120,6 +120,7 @@ class Relays(Several):
             delay = None
             if delay_s is not None:
                 delay, made.due_s = timedelta(seconds=delay_s), self.simulation.clock.now_s() + delay_s
+                self.ground.set_clock()
             self.service.outbox.add(producer.connection.driver, Happened(key, number), topic=made.topic, delay=delay)
             self.events[number] = made
             producer.events.append(made)

@@ -1,4 +1,7 @@
-"""How long models run: a few examples, always the same, in CI; many new ones with ``HYPOTHESIS_PROFILE=long``."""
+"""How long models run: a few examples, always the same, in CI; many new ones with ``HYPOTHESIS_PROFILE=long``.
+
+``derandomize`` goes before ``--seed``, so the same examples catch the mutants in each run.
+"""
 
 from __future__ import annotations
 
