@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -21,7 +20,7 @@ key.converter=org.apache.kafka.connect.storage.StringConverter
 value.converter=org.apache.kafka.connect.storage.StringConverter
 offset.storage.file.filename={folder}/offsets
 offset.flush.interval.ms=5000
-listeners=http://127.0.0.1:{port}
+listeners=http://127.0.0.1:0
 plugin.discovery=only_scan
 """
 CONNECTOR = """\
@@ -87,10 +86,8 @@ class Debezium(Peer):
 
     def command(self, site: Site) -> Sequence[str | Path]:
         url = urlsplit(site.database)
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
         connect, connector = site.folder / "connect.properties", site.folder / "connector.properties"
-        connect.write_text(CONNECT.format(servers=site.servers, folder=site.folder, port=port))
+        connect.write_text(CONNECT.format(servers=site.servers, folder=site.folder))
         connector.write_text(CONNECTOR.format(
             host=url.hostname, database_port=url.port or 5432, user=unquote(url.username or "postgres"),
             password=unquote(url.password or ""), database=url.path[1:], slot=slot(site), topic=site.topic))

@@ -2,7 +2,6 @@
 
 import json
 import os
-import socket
 import subprocess
 import sys
 import time
@@ -39,9 +38,8 @@ class Market:
         self.urls = {name: self.url_of(name) for name in (*TABLES, "again")}
         self.engines = {name: create_engine(url, pool_pre_ping=True) for name, url in self.urls.items()}
         self.outside = Outside()
-        port = free_port()
         self.stock_api = f"unix:{folder}/stock.sock"
-        self.api = httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=10)
+        self.api = httpx.Client(base_url="http://api", transport=httpx.HTTPTransport(uds=f"{folder}/api.sock"), timeout=10)
         self.environ = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")} | {
             "MARKETPLACE": run, "MARKETPLACE_DEATHS": str(folder),
             "GATEWAY_URL": self.outside.url, "MAPS_URL": self.outside.url,
@@ -50,7 +48,7 @@ class Market:
             **{f"BOTHENDS_{name.upper()}_DATABASE_URL": url for name, url in self.urls.items()},
         }
         self.processes = Processes({
-            "api": ["uvicorn", f"{PACKAGE}.api:app", "--port", str(port)],
+            "api": ["uvicorn", f"{PACKAGE}.api:app", "--uds", f"{folder}/api.sock"],
             "stock-api": [f"{PACKAGE}.play.lost_answers", self.stock_api],
             **{name: ["bothends", "run", APP, "--service", name] for name in TABLES},
             "couriers": [f"{PACKAGE}.couriers"],
@@ -163,13 +161,6 @@ class Market:
     def order(self, order_id: str, product: str, quantity: int, cents: int, city: str = "girona") -> None:
         lines = [{"product": product, "quantity": quantity, "cents": cents}]
         self.request("PUT", f"/orders/{order_id}", params={"customer": "anna", "city": city}, json=lines)
-
-
-def free_port() -> int:
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        port: int = free.getsockname()[1]
-        return port
 
 
 def until(look: Callable[[], Any], wanted: Callable[[Any], object] = bool) -> Any:
