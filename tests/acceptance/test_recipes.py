@@ -14,6 +14,7 @@ from sqlalchemy import create_engine, text
 from bothends import PayloadConflict
 from tests.acceptance import documents, imports, loops
 from tests.acceptance.recipes import invoices, write_files
+from tests.waiting import HANG_S
 
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))])
@@ -42,14 +43,15 @@ def test_an_import_survives_kills_and_refuses_another_block_size(url: str, tmp_p
 def test_the_business_row_lets_one_of_fifty_copies_through(url: str, tmp_path: Path) -> None:
     write_files("other-markers.md", tmp_path, {})
     page, together = runpy.run_path(str(tmp_path / "payments.py")), threading.Barrier(50)
-    engine = create_engine(url.replace("postgresql:", "postgresql+psycopg:").replace(".db", ".db?timeout=100"))
+    engine = create_engine(url.replace("postgresql:", "postgresql+psycopg:").replace(".db", f".db?timeout={HANG_S}"),
+                           pool_timeout=HANG_S)
     with engine.begin() as tx:
         tx.execute(text(page["TABLE"]))
     with engine.connect() as rolled_back:
         assert page["record_payment"](rolled_back, "p1", 1450)
 
     def copy(_: int) -> bool:
-        together.wait()
+        together.wait(HANG_S)
         with engine.begin() as tx:
             return page["record_payment"](tx, "p1", 1450)
 

@@ -9,14 +9,15 @@ from typing import Any
 import psycopg
 import pytest
 
-from bench import enqueue, growth, places
+from bench import children, enqueue, growth, places
 from bench.__main__ import NAMES
 from bench.backlog import growth as memory_growth
 from bench.backlog import rates
-from bench.children import Sample, child, until
+from bench.children import Sample, child
 from bench.kill import KINDS, LEFT
 from bench.peers.rounds import Sizes
 from bench.shop import BODY, backlog, publish, records, sales
+from tests.waiting import HANG_S, until
 
 FIGURES = {
     "idempotency": {"bare_us", "by_hand_us", "inbox_us", "copy_us", "ratio", "ask_ms"},
@@ -149,7 +150,7 @@ def test_a_child_says_how_far_it_is_and_ends_with_its_input() -> None:
         with psycopg.connect(url, autocommit=True) as connection:
             backlog(connection, topic, 50)
         with child("relay", database=url, broker=places.service_url("kafka"), stamp=False) as relay:
-            until(lambda: relay.done >= 50, relay, timeout_s=60)
+            children.until(lambda: relay.done >= 50, relay, timeout_s=HANG_S)
             assert relay.assigned == 64
             assert relay.samples[-1].done == 50
             assert relay.samples[-1].rss_kb > 10_000
@@ -162,7 +163,7 @@ def test_a_child_says_how_far_it_is_and_ends_with_its_input() -> None:
 @pytest.mark.needs("postgresql")
 def test_a_child_that_breaks_is_noticed() -> None:
     with child("no such role") as broken, pytest.raises(SystemExit, match="broke"):
-        until(lambda: broken.done > 0, broken, timeout_s=60)
+        children.until(lambda: broken.done > 0, broken, timeout_s=HANG_S)
 
 
 @pytest.mark.needs("postgresql", "kafka")
@@ -171,7 +172,7 @@ def test_places_are_gone_afterwards() -> None:
         with places.topic(broker, 1) as topic:
             publish(broker, topic, sales(3, 2, 1))
             assert broker.topic(topic).state == "ok"
-        assert broker.topic(topic).state == "missing"
+        until(lambda: broker.topic(topic).state == "missing")
     with places.database() as url:
         pass
     with pytest.raises(psycopg.OperationalError, match="does not exist"):
@@ -190,7 +191,7 @@ def test_what_was_delivered_before_lies_where_it_is_looked_for() -> None:
         site.due += 5
         with site.connection.transaction():
             backlog(site.connection, site.topic, 5, first=1000)
-        until(lambda: site.relay.done >= 5, site.relay, timeout_s=60)
+        children.until(lambda: site.relay.done >= 5, site.relay, timeout_s=HANG_S)
         assert site.relay.done == 5
 
 

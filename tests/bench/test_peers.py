@@ -20,6 +20,7 @@ from bench.peers.peer import BODY, BODY_BYTES, PROGRAMS, Peer, Site, Unavailable
 from bench.peers.processes import Servers, group
 from bench.peers.records import Arrived, Records, number, records
 from bench.peers.rounds import Sizes, drop_slots, one_round
+from tests.waiting import HANG_S, until
 
 FIGURES = {
     "drain_per_s": 1000.0, "cpu_s": 20.0, "postgresql_cpu_s": 10.0, "kafka_cpu_s": 5.0, "rss_mb": 60.0, "swapped": 0,
@@ -149,12 +150,12 @@ def test_a_group_is_measured_and_ended_as_a_whole(tmp_path: Path) -> None:
         assert running.cpu_s() >= 0.3 - 2 * tick_s  # of two processes, each told in whole ticks
         assert running.peak_mb() > 10
         assert len(list(running._members())) == 2
-    assert not [fields for _, fields in running._members() if fields[0] != "Z"]
+    until(lambda: all(fields[0] == "Z" for _, fields in running._members()))
 
 
 def test_a_relay_that_ends_is_told_with_its_log(tmp_path: Path) -> None:
     with group([sys.executable, "-c", "raise SystemExit('no such table')"], tmp_path, {}, tmp_path) as running:
-        running.process.wait()
+        running.process.wait(HANG_S)
         with pytest.raises(Unavailable, match="status 1: no such table"):
             running.check()
 
@@ -169,20 +170,15 @@ def test_what_the_servers_have_used_only_grows(postgresql_url: str, kafka_url: s
     assert all(b >= a >= 0 for a, b in zip(before, after, strict=True))
 
 
-@pytest.fixture
-def swift(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rounds, "_START_S", 0.5)
-
-
 @pytest.mark.needs("postgresql", "kafka")
-@pytest.mark.usefixtures("swift")
-@pytest.mark.parametrize(("program", "reason"), [
-    ("raise SystemExit('no such table')", "ended with status 1: no such table"),
-    ("import sys; print('waits', flush=True); sys.stdin.read()", "0 of 1 events published within 0.5 s"),
+@pytest.mark.parametrize(("program", "start_s", "reason"), [
+    ("raise SystemExit('no such table')", HANG_S, "ended with status 1: no such table"),
+    ("import sys; print('waits', flush=True); sys.stdin.read()", 0.5, "0 of 1 events published within 0.5 s"),
 ])
 def test_a_peer_that_does_not_work_has_its_reason_in_the_result(
-    program: str, reason: str, monkeypatch: pytest.MonkeyPatch
+    program: str, start_s: float, reason: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(rounds, "_START_S", start_s)
     monkeypatch.setattr(peers, "ALL", {"pretended": Pretended(program)})
     found = peers.measure(1, True, ["pretended"])
     (row,) = found["table"]["rows"]

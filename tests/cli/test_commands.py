@@ -29,8 +29,8 @@ def test_schema_is_applied_and_checked(bothends: Cli) -> None:
     assert status(open_store("sqlite:///shop.db")).version == 0
 
 
-def test_schema_sql_has_the_grants(bothends: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("BOTHENDS_DATABASE_URL", "postgresql://nobody@127.0.0.1:1/none")  # nothing is connected to
+def test_schema_sql_has_the_grants(bothends: Cli, monkeypatch: pytest.MonkeyPatch, nobody: str) -> None:
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://nobody@{nobody}/none")  # nothing is connected to
     text = bothends("schema", "sql", "--grants", "app=shop_api,relay=shop_relay")
     assert "create table" in text
     assert '"shop_api"' in text
@@ -173,10 +173,13 @@ def test_status_shows_what_waits_without_anybody_at_work(bothends: Cli, shelf: S
     assert "2 h" in text
 
 
-def test_status_without_its_broker_still_shows_the_rest(bothends: Cli, shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_without_its_broker_still_shows_the_rest(
+    bothends: Cli, shelf: Shelf, monkeypatch: pytest.MonkeyPatch, nobody: str,
+) -> None:
     shelf.outbox(1)
     shelf.consumer()
-    monkeypatch.setenv("BOTHENDS_BROKER_URL", "kafka://127.0.0.1:1")
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", f"kafka://{nobody}")
+    monkeypatch.setattr("bothends.admin.console._PING_S", 0.01)
     numbers = bothends.json("status")
     assert numbers["consumers"][0]["lag"] is None
     assert any("does not answer" in problem for problem in numbers["problems"])
@@ -438,8 +441,8 @@ def test_a_broken_application_is_named_without_a_traceback(bothends: Cli, projec
         bothends("--debug", "status", "broken")
 
 
-def test_an_unreachable_database_is_1(bothends: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("BOTHENDS_DATABASE_URL", "postgresql://u:secret@127.0.0.1:1/none")
+def test_an_unreachable_database_is_1(bothends: Cli, monkeypatch: pytest.MonkeyPatch, nobody: str) -> None:
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://u:secret@{nobody}/none")
     bothends("dead", "list", status=1)
     assert "secret" not in bothends.err
 

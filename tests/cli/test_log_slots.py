@@ -25,20 +25,20 @@ def an_app(folder: Path, monkeypatch: pytest.MonkeyPatch, name: str, service: st
 
 
 def test_commands_take_a_url_with_several_hosts(
-    postgresql_url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    postgresql_url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], nobody: str,
 ) -> None:
     """They show it without its password."""
     with fresh_database(postgresql_url) as url:
         an_app(tmp_path, monkeypatch, "several_app", "Service('several', broker='embedded:///events.db')")
         parts = urlsplit(url)
         place = f"{parts.hostname}:{parts.port}{parts.path}"
-        monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://{parts.username}:secret@127.0.0.1:1,{place}")
+        monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://{parts.username}:secret@{nobody},{place}")
         for command in (["schema", "apply"], ["schema", "status"], ["status"], ["health"], ["config"], ["dead", "list"]):
             assert cli.run([*command, *(["--app"] if command[0] == "dead" else []), "several_app"]) == 0
             said = capsys.readouterr()
             assert "secret" not in said.out + said.err
         assert cli.run(["status", "several_app", "--json"]) == 0
-        assert f"{parts.username}:***@127.0.0.1:1,{place}" in capsys.readouterr().out
+        assert f"{parts.username}:***@{nobody},{place}" in capsys.readouterr().out
 
 
 @pytest.mark.usefixtures("process_logging")

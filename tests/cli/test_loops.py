@@ -80,6 +80,6 @@ def test_a_relay_alone_purges_expired_rows(bothends: Cli, shelf: Shelf, monkeypa
     monkeypatch.setenv("BOTHENDS_PURGE_INTERVAL_S", "0.1")
     with subprocess.Popen([sys.executable, "-m", "bothends", "relay"]) as relay:
         try:
-            until(lambda: [row[0] for row in shelf.sql("select id from {s}.inbox")] == ["kept"], 100)
+            until(lambda: [row[0] for row in shelf.sql("select id from {s}.inbox")] == ["kept"])
         finally:
             relay.terminate()

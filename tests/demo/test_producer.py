@@ -17,6 +17,7 @@ from bothends.demo.producer import ProducerShare, Source, place_all
 from bothends.demo.seeded import make_orders
 from bothends.demo.shop import Connection, open_database
 from tests.demo.conftest import outbox
+from tests.waiting import HANG_S
 
 ORDERS = make_orders(3, 60)
 
@@ -118,7 +119,7 @@ def test_two_processes_place_what_one_would(deployment: Deployment) -> None:
         )
         for n in range(2)
     ]  # fmt: skip
-    assert [process.wait(60) for process in processes] == [0, 0]
+    assert [process.wait(HANG_S) for process in processes] == [0, 0]
     assert rows(deployment) == (60, 60)
 
 

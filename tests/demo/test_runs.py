@@ -23,7 +23,10 @@ from bothends.demo.seeded import make_orders
 from bothends.stores import open_store
 from bothends.stores.postgresql.wal.slots import SlotSteps
 from bothends.stores.steps import run
+from tests.waiting import HANG_S
 
+RUN_S = 5 * HANG_S
+"""A whole run is many waits in a row, and itself says what hangs after two minutes without progress."""
 ZEROS = (
     "lost", "double_effects", "order_violations", "conflicts", "parked", "dead", "unexpected", "wrong_sums",
 )  # fmt: skip
@@ -34,7 +37,7 @@ def demo(*arguments: str, folder: Path, status: int = 0) -> dict[str, Any]:
     environ = os.environ | {"TMPDIR": str(folder)}
     done = subprocess.run(
         [sys.executable, "-m", "bothends", "demo", "--json", *arguments],
-        capture_output=True, text=True, env=environ, cwd=folder, timeout=280,
+        capture_output=True, text=True, env=environ, cwd=folder, timeout=RUN_S,
     )  # fmt: skip
     assert done.returncode == status, done.stdout[-3000:] + done.stderr[-3000:]
     result: dict[str, Any] = json.loads(done.stdout.splitlines()[-1])
@@ -136,7 +139,7 @@ def test_what_is_kept_is_named_and_there(tmp_path: Path) -> None:
     environ = os.environ | {"TMPDIR": str(tmp_path)}
     done = subprocess.run(
         [sys.executable, "-m", "bothends", "demo", "--events", "20", "--faults", "none", "--keep"],
-        capture_output=True, text=True, env=environ, timeout=280,
+        capture_output=True, text=True, env=environ, timeout=RUN_S,
     )  # fmt: skip
     assert done.returncode == 0, done.stdout + done.stderr
     (folder,) = tmp_path.iterdir()
@@ -212,3 +215,14 @@ def test_a_worker_that_adds_twice_is_found_out(monkeypatch: pytest.MonkeyPatch) 
 
 def test_prices_of_three_decimals_are_in_the_made_orders() -> None:
     assert any((line.price * 100) % 1 for order in make_orders(11, 150) for line in order.lines if line.price > Decimal(0))
+
+
+def test_a_small_run_on_postgresql_and_kafka(tmp_path: Path, pg_database: str, kafka_url: str) -> None:
+    export = tmp_path / "sums.csv"
+    result = demo(
+        "--events", "60", "--seed", "15", "--database", pg_database, "--broker", kafka_url, "--export", str(export),
+        folder=tmp_path,
+    )  # fmt: skip
+    assert_good(result, 60)
+    assert result["kills"] >= 5
+    assert read_export(export) == plain_sums(make_orders(15, 60))

@@ -15,7 +15,7 @@ import httpx
 import pytest
 
 from bothends import cli
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 
 @contextmanager
@@ -32,7 +32,7 @@ def demo(folder: Path, port: int) -> Iterator[Any]:
     assert [*folder.glob("shop-*"), *folder.glob("real.db")] == []
 
 
-def read_until(process: Any, pattern: str) -> re.Match[str]:
+def read_up_to(process: Any, pattern: str) -> re.Match[str]:
     said = ""
     for line in process.stdout:
         said += line
@@ -69,26 +69,26 @@ def mend(client: httpx.Client) -> None:
                 post(f"dead-letters/shop/{id}/edit", body=letter["editable"].replace(wrong, right), then="redrive")
     until(lambda: max(consumer["lag"] for consumer in get("status")["consumers"]) >= 3600)
     post("consumer/resume", consumer="shop.bestsellers")
-    until(lambda: get("health")["ok"], 120, lambda: get("health"))
+    until(lambda: get("health")["ok"], said=lambda: get("health"))
 
 
 def test_an_operator_mends_everything_and_ctrl_c_cleans_up(tmp_path: Path) -> None:
     with demo(tmp_path, 0) as process:
-        url, token = read_until(process, r"(http://\S+)/login\?token=(\S+)").groups()
+        url, token = read_up_to(process, r"(http://\S+)/login\?token=(\S+)").groups()
         headers = {"Authorization": f"Bearer {token}"}
-        with httpx.Client(base_url=f"{url}/api", headers=headers, timeout=60, trust_env=False) as api:
+        with httpx.Client(base_url=f"{url}/api", headers=headers, timeout=HANG_S, trust_env=False) as api:
             mend(api)
-        read_until(process, "All is well")
+        read_up_to(process, "All is well")
         os.killpg(process.pid, signal.SIGINT)
-        assert (process.stdout.read(), process.wait()) == ("The shop is closed, and its files are removed.\n", 0)
+        assert (process.stdout.read(), process.wait(HANG_S)) == ("The shop is closed, and its files are removed.\n", 0)
         with pytest.raises(ProcessLookupError):
             os.killpg(process.pid, 0)
 
 
 def test_a_port_that_is_taken_is_said(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken, demo(tmp_path, taken.getsockname()[1]) as process:
-        read_until(process, "error: cannot listen")
-        assert process.wait() == 2
+        read_up_to(process, "error: cannot listen")
+        assert process.wait(HANG_S) == 2
 
 
 def test_it_never_runs_on_a_server(capsys: pytest.CaptureFixture[str]) -> None:

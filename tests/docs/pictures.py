@@ -18,6 +18,7 @@ from PIL import Image
 from playwright.sync_api import Page
 
 from tests.docs.pages import ROOT
+from tests.waiting import HANG_S
 from tests.web.test_browser import DESKTOP, PHONE, chromium, press
 
 __all__ = ["demo", "mend"]
@@ -32,7 +33,7 @@ def demo() -> Iterator[Page]:
             link = next(found[0] for line in process.stdout or () if (found := re.search(r"http://\S+token=\S+", line)))
             with chromium() as browser:
                 page = browser.new_page(base_url=link, viewport=DESKTOP, device_scale_factor=1.25)
-                page.set_default_timeout(120_000)
+                page.set_default_timeout(HANG_S * 1000)
                 page.goto(link)
                 yield page
         finally:

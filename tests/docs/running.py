@@ -20,19 +20,16 @@ import signal
 import subprocess
 import sys
 import tempfile
-import threading
-import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
 from tests.docs.pages import ROOT, Block
 from tests.ports import reserved_port
+from tests.waiting import HANG_S, until
 
 __all__ = ["PageError", "Reader"]
 
-UNTIL_S = 30.0
-COMMAND_S = 60.0
 READING = frozenset({
     "bothends status", "bothends health", "bothends trace", "bothends config", "bothends dead list", "bothends dead show",
     "bothends keys list", "bothends keys show", "bothends schema status", "bothends check", "python show.py",
@@ -69,54 +66,40 @@ class PageError(AssertionError):
 class _Running:
     """A command that does not end."""
 
-    def __init__(self, block: Block, command: str, directory: Path, environment: Mapping[str, str]) -> None:
-        self.block, self.command = block, command
-        self.lines: list[str] = []
-        self._more = threading.Condition()
-        self.process = subprocess.Popen(
-            shlex.split(command), cwd=directory, env=dict(environment), text=True, stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL, start_new_session=True,
-        )
-        self._reader = threading.Thread(target=self._read, daemon=True)
-        self._reader.start()
+    def __init__(self, block: Block, command: str, directory: Path, environment: Mapping[str, str], log: Path) -> None:
+        self.block, self.command, self._log = block, command, log
+        with log.open("wb") as out:
+            self.process = subprocess.Popen(
+                shlex.split(command), cwd=directory, env=dict(environment), stdout=out, stderr=out, stdin=subprocess.DEVNULL,
+                start_new_session=True,
+            )
 
-    def _read(self) -> None:
-        assert self.process.stdout is not None
-        for line in self.process.stdout:
-            with self._more:
-                self.lines.append(line)
-                self._more.notify_all()
-        with self._more:
-            self._more.notify_all()
+    def said(self) -> str:
+        return self._log.read_text("utf-8", "replace")
 
-    def wait_for(self, marks: Sequence[str]) -> None:
-        def ready() -> bool:
-            return not self._reader.is_alive() or all(any(mark in line for line in self.lines) for mark in marks)
+    def ready(self, marks: Sequence[str]) -> None:
+        def missing() -> list[str]:
+            return [mark for mark in marks if mark not in self.said()]
 
-        with self._more:
-            self._more.wait_for(ready, COMMAND_S)
-            missing = [mark for mark in marks if not any(mark in line for line in self.lines)]
-        if missing:
-            self.kill()
-            raise PageError(self.block, f"`{self.command}` was not ready: {missing} missing", "".join(self.lines))
+        until(lambda: not missing() or self.process.poll() is not None, said=lambda: f"{self.block}:\n{self.said()[-4000:]}")
+        if missing():
+            raise PageError(self.block, f"`{self.command}` was not ready: {missing()} missing", self.said())
 
     def stop(self) -> None:
         self.process.terminate()
         try:
-            status = self.process.wait(COMMAND_S)
+            status = self.process.wait(HANG_S)
         except subprocess.TimeoutExpired:
             self.kill()
-            raise PageError(self.block, f"`{self.command}` did not end on SIGTERM", "".join(self.lines)) from None
-        self._reader.join(5)
+            raise PageError(self.block, f"`{self.command}` did not end on SIGTERM", self.said()) from None
         ours = self.command.startswith("bothends")
         if status != 0 and (ours or status not in (-signal.SIGTERM, 128 + signal.SIGTERM)):
-            raise PageError(self.block, f"`{self.command}` ended with {status}", "".join(self.lines))
+            raise PageError(self.block, f"`{self.command}` ended with {status}", self.said())
 
     def kill(self) -> None:
         if self.process.poll() is None:
             os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait()
-        self._reader.join(5)
 
 
 class Reader:
@@ -198,9 +181,10 @@ class Reader:
             return
         if len(commands) == 1 and (marks := _never_ends(commands[0])) is not None:
             command = re.sub(r"\s+#.*$", "", commands[0]).strip().removesuffix("&").strip()
-            started = _Running(block, command, self._cwd, self._environment)
+            log = Path(self._runtime.name) / f"{len(self._running)}.log"
+            started = _Running(block, command, self._cwd, self._environment, log)
             self._running.append(started)
-            started.wait_for(marks)
+            started.ready(marks)
             return
         for command in commands:
             if _never_ends(command) is not None:
@@ -210,21 +194,21 @@ class Reader:
         if shown is None or not reading:
             self._check(block, shown, self._bash(block, script))
             return
-        deadline = time.monotonic() + UNTIL_S
-        while True:
+        output = ""
+
+        def prints_what_is_shown() -> bool:
+            nonlocal output
             output = self._bash(block, script, may_find=True)
-            if self._matches(shown, output):
-                return
-            if time.monotonic() > deadline:
-                self._check(block, shown, output)
-            time.sleep(0.1)  # polls what other processes do; nothing signals a reader of the page either
+            return self._matches(shown, output)
+
+        until(prints_what_is_shown, said=lambda: f"{shown}: this is not what {block} prints, which is:\n{output[-4000:]}")
 
     def _bash(self, block: Block, script: str, *, may_find: bool = False) -> str:
         """Runs it; exports and the directory are kept. ``may_find``: findings (exit 1) are no failure."""
         after = self.directory / ".after"
         done = subprocess.run(
             ["bash", "-eu", "-o", "pipefail", "-c", f"{script}\nenv -0 > {after}; pwd > {after}.pwd"], cwd=self._cwd,
-            env=self._environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=COMMAND_S, check=False,
+            env=self._environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=HANG_S, check=False,
             stdin=subprocess.DEVNULL,
         )
         if done.returncode == 1 and may_find:
@@ -261,6 +245,7 @@ class Reader:
                 return "".join(lines)
             lines.append(line)
         self._session = None
+        session.communicate(timeout=HANG_S)
         raise PageError(block, "the block raises", "".join(lines))
 
     def _pytest(self, block: Block, text: str) -> str:
@@ -270,7 +255,7 @@ class Reader:
         done = subprocess.run(
             [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-o", "asyncio_mode=auto", file.name],
             cwd=self._cwd, env=self._environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-            timeout=COMMAND_S, check=False,
+            timeout=HANG_S, check=False,
         )
         if done.returncode:
             raise PageError(block, "its tests fail", done.stdout)

@@ -23,10 +23,12 @@ def url(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture(params=["sync", "async"])
-async def shop(request: pytest.FixtureRequest, url: str, service: Service):
+async def shop(request: pytest.FixtureRequest, url: str, service: Service, caplog: pytest.LogCaptureFixture):
     made = Shop(service.name, url, request.param == "async")
     yield made
     await made.close()
+    for record in caplog.get_records("call"):
+        record.exc_info = None  # its frames hold the call, and grpcio keeps its polling thread while there is one
 
 
 @pytest.fixture(scope="module")

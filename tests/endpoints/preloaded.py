@@ -7,6 +7,7 @@ import sys
 
 from tests.endpoints.shop import Shop
 from tests.endpoints.test_http import post
+from tests.waiting import HANG_S
 
 if __name__ == "__main__":
     shop = Shop(sys.argv[1], sys.argv[2], asynchronous=False)
@@ -15,7 +16,7 @@ if __name__ == "__main__":
     shop.engine.dispose()  # the engine is the application's own
     for child in range(2):
         if not os.fork():
-            signal.alarm(100)  # ends a child that hangs
+            signal.alarm(int(HANG_S))  # ends a child that hangs
             asyncio.run(post(app, f"child-{child}", raises=True))
             sys.exit()
     assert [os.wait()[1], os.wait()[1]] == [0, 0]

@@ -18,7 +18,7 @@ from sqlalchemy.orm import Session
 from bothends import Service
 from bothends.endpoints.grpc import AsyncIdempotencyInterceptor, IdempotencyInterceptor, current_transaction
 from bothends.endpoints.http import IdempotencyMiddleware, idempotent
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 RESERVE = "/shop.Inventory/ReserveStock"
 
@@ -26,8 +26,8 @@ RESERVE = "/shop.Inventory/ReserveStock"
 class Shop:
     def __init__(self, name: str, url: str, asynchronous: bool) -> None:
         self.service, self.url, self.asynchronous, self.sqlite = Service(name), url, asynchronous, url.startswith("sqlite")
-        url = f"{url}?timeout=100" if self.sqlite else url.replace("postgresql:", "postgresql+psycopg:")
-        pool = {"pool_size": 5, "max_overflow": 0, "pool_timeout": 100}
+        url = f"{url}?timeout={HANG_S}" if self.sqlite else url.replace("postgresql:", "postgresql+psycopg:")
+        pool = {"pool_size": 5, "max_overflow": 0, "pool_timeout": HANG_S}
         self.observer = create_engine(url, poolclass=NullPool)
         if asynchronous:
             self.async_engine = create_async_engine(url.replace("sqlite:", "sqlite+aiosqlite:"), **pool)
@@ -73,14 +73,14 @@ class Shop:
 
     def order(self, tx: Any, extra: Any) -> str:
         id = self._write(tx, extra)
-        assert self.may_finish.wait(100)
+        assert self.may_finish.wait(HANG_S)
         return id
 
     async def order_async(self, tx: Any, extra: Any) -> str:
         if not self.asynchronous:
             return await asyncio.to_thread(self.order, tx, extra)
         id = await tx.run_sync(self._write, extra)
-        assert await asyncio.to_thread(self.may_finish.wait, 100)
+        assert await asyncio.to_thread(self.may_finish.wait, HANG_S)
         return id
 
     def app(self, *, required: bool = True, **options: Any) -> FastAPI:
@@ -122,13 +122,15 @@ class Shop:
         handlers = [grpc.method_handlers_generic_handler("shop.Inventory", {
             "ReserveStock": method, "Other": method, "Unlisted": method,
             "Stream": grpc.unary_stream_rpc_method_handler(plain)})]
+        threads = ThreadPoolExecutor(10)
         if self.asynchronous:
             server = grpc.aio.server(None, handlers, [AsyncIdempotencyInterceptor(self.service, **options)])
         else:
-            server = grpc.server(ThreadPoolExecutor(10), handlers, [IdempotencyInterceptor(self.service, **options)])
+            server = grpc.server(threads, handlers, [IdempotencyInterceptor(self.service, **options)])
         port = server.add_insecure_port("127.0.0.1:0")
         await server.start() if self.asynchronous else server.start()
         try:
             yield port
         finally:
             await server.stop(None) if self.asynchronous else server.stop(None)
+            threads.shutdown(wait=False)

@@ -13,6 +13,7 @@ from grpc import StatusCode
 from bothends import ConfigError, Service
 from bothends.endpoints.grpc import IdempotencyInterceptor
 from tests.endpoints.shop import RESERVE, Shop
+from tests.waiting import HANG_S
 
 REPLAYED = {"idempotent-replayed": "true"}
 
@@ -28,7 +29,7 @@ def fields(**values: str) -> bytes:
     return b"".join(Struct(fields={name: Value(string_value=value)}).SerializeToString() for name, value in values.items())
 
 
-async def reserve(at: int | str, key: str | None = "r1", request=b"", user="anna", method=RESERVE, within_s=100.0) -> Got:
+async def reserve(at: int | str, key: str | None = "r1", request=b"", user="anna", method=RESERVE, within_s=HANG_S) -> Got:
     address = at if isinstance(at, str) else f"127.0.0.1:{at}"
     metadata = [("user", user), *([] if key is None else [("idempotency-key", key)])]
     with grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]) as channel:
@@ -38,8 +39,9 @@ async def reserve(at: int | str, key: str | None = "r1", request=b"", user="anna
 
 
 async def retried(port: int, key: str = "r1") -> Got:
-    while (got := await reserve(port, key)).code is StatusCode.ABORTED:
-        pass
+    async with asyncio.timeout(HANG_S):
+        while (got := await reserve(port, key)).code is StatusCode.ABORTED:
+            pass
     return got
 
 
@@ -63,7 +65,7 @@ async def test_an_answer_that_came_too_late_for_its_caller_is_stored(shop: Shop,
             first = asyncio.create_task(reserve(port))
             await shop.has_run(1)
             first.cancel()
-            assert await asyncio.to_thread(gone.wait, 100)
+            assert await asyncio.to_thread(gone.wait, HANG_S)
         while not arrived.is_set():  # on a busy machine the deadline can pass before the server sees the call
             assert (await reserve(port, within_s=0.2)).code is not StatusCode.OK
         await shop.has_run(1)

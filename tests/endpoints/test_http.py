@@ -23,11 +23,12 @@ from starlette.responses import RedirectResponse, Response, StreamingResponse
 from bothends import ConfigError, InvalidEvent, Service
 from bothends.endpoints.http import transaction
 from tests.endpoints.shop import Shop
+from tests.waiting import HANG_S
 
 
 def client(to: Any, raises: bool = False) -> httpx.AsyncClient:
     if isinstance(to, str):
-        return httpx.AsyncClient(base_url=f"http://{to}", timeout=100, verify=False, trust_env=False)
+        return httpx.AsyncClient(base_url=f"http://{to}", timeout=HANG_S, verify=False, trust_env=False)
     return httpx.AsyncClient(base_url="http://shop", transport=httpx.ASGITransport(to, raise_app_exceptions=raises))
 
 
@@ -38,8 +39,9 @@ async def post(to: Any, key: Any = "k", path="/orders", method="POST", headers=(
 
 
 async def retried(app: Any, key: str) -> httpx.Response:
-    while (answer := await post(app, key)).status_code == 409:
-        pass
+    async with asyncio.timeout(HANG_S):
+        while (answer := await post(app, key)).status_code == 409:
+            pass
     return answer
 
 
@@ -247,5 +249,5 @@ async def test_other_routes_are_left_alone_and_a_missing_middleware_is_named(sho
 
 def test_an_application_that_has_served_can_be_forked(service: Service, sqlite_url: str) -> None:
     program = [sys.executable, "-m", "tests.endpoints.preloaded", service.name, sqlite_url]
-    subprocess.run(program, cwd=Path(__file__).parents[2], check=True)
+    subprocess.run(program, cwd=Path(__file__).parents[2], check=True, timeout=HANG_S)
     assert len(Shop(service.name, sqlite_url, asynchronous=False).orders()) == 4

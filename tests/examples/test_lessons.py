@@ -12,6 +12,7 @@ from examples.lessons.calling import CallingShop, MailIsDown
 from examples.lessons.events import ORDER_1001, ORDER_1002, OrderCancelled, OrderPaid
 from examples.lessons.shop import make_shop
 from tests.docs.pages import blocks
+from tests.waiting import HANG_S
 
 ROOT = Path(__file__).parents[2]
 
@@ -165,7 +166,7 @@ def test_a_lesson_is_the_same_every_time(name: str) -> None:
 def test_the_lessons_can_be_run() -> None:
     told = subprocess.run(
         [sys.executable, "-m", "examples.lessons", "lost_ack", "calling"],
-        cwd=ROOT, capture_output=True, text=True, timeout=60, check=True,
+        cwd=ROOT, capture_output=True, text=True, timeout=HANG_S, check=True,
     ).stdout
     assert told.index("lost_ack: ") < told.index("    warehouse 1 duplicate (8 left)\n") < told.index("calling: ")
 
@@ -173,7 +174,7 @@ def test_the_lessons_can_be_run() -> None:
 def test_an_unknown_lesson_is_wrong_use() -> None:
     run = subprocess.run(
         [sys.executable, "-m", "examples.lessons", "dancing"],
-        cwd=ROOT, capture_output=True, text=True, timeout=60, check=False,
+        cwd=ROOT, capture_output=True, text=True, timeout=HANG_S, check=False,
     )
     assert run.returncode == 2
     assert "there are: calling, publishing" in run.stderr

@@ -15,6 +15,7 @@ import pytest
 
 from bothends.stores import open_store
 from bothends.stores.schema import apply
+from tests.waiting import HANG_S
 
 HERE = Path(__file__).parent
 PROGRAMS = (
@@ -37,7 +38,7 @@ def run(project: Path, *arguments: str, stdin: str = "", **variables: str) -> st
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("BOTHENDS_", "PYTEST_"))}
     done = subprocess.run(
         [sys.executable, *arguments], cwd=project, input=stdin, env=environment | variables, text=True,
-        capture_output=True, timeout=100, check=False,
+        capture_output=True, timeout=HANG_S, check=False,
     )
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
     return done.stdout

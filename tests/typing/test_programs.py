@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.waiting import HANG_S
+
 ROOT = Path(__file__).parents[2]
 PROGRAMS = ROOT / "tests" / "programs"
 WRONG = "must_not_type_check.py"
@@ -35,7 +37,7 @@ def mypy(project: Path) -> Problems:
     found = subprocess.run(
         [sys.executable, "-m", "mypy", "--strict", "--config-file=", "--follow-imports=silent", "--no-error-summary",
          "--cache-dir", str(ROOT / ".mypy_cache" / "programs"), "."],
-        cwd=project, env={**os.environ, "MYPYPATH": str(ROOT / "src")}, capture_output=True, text=True, timeout=300,
+        cwd=project, env={**os.environ, "MYPYPATH": str(ROOT / "src")}, capture_output=True, text=True, timeout=5 * HANG_S,
     )
     assert found.returncode in (0, 1), found.stderr
     problems: Problems = {}
@@ -54,7 +56,7 @@ def pyright(project: Path) -> Problems:
     }))
     found = subprocess.run(
         [sys.executable, "-m", "pyright", "--pythonpath", sys.executable, "--outputjson", "-p", str(project)],
-        cwd=project, capture_output=True, text=True, timeout=300,
+        cwd=project, capture_output=True, text=True, timeout=5 * HANG_S,
     )
     assert found.returncode in (0, 1), found.stdout + found.stderr
     problems: Problems = {}

@@ -26,6 +26,7 @@ from bothends.web.backend import Backend
 from bothends.web.dashboard import Dashboard
 from bothends.web.routes import Route
 from tests.admin.shelf import Shelf
+from tests.waiting import HANG_S
 
 OPERATOR, VIEWER = "anna-0123456789abcdef", "vic-0123456789abcdef"
 STOCK = "inventory.stock"
@@ -156,4 +157,5 @@ def served(app: Any) -> Iterator[str]:
             yield f"http://127.0.0.1:{listener.getsockname()[1]}"
         finally:
             server.should_exit = True
-            thread.join()
+            thread.join(HANG_S)
+        assert not thread.is_alive()

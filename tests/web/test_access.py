@@ -21,6 +21,7 @@ from bothends.app import of
 from bothends.web.access import SESSION_S, tokens_of
 from bothends.web.routes import ROUTES
 from bothends.web.serving import serve
+from tests.waiting import HANG_S
 from tests.web.conftest import one_store
 from tests.web.shop import OPERATOR, STOCK, VIEWER, Shop
 
@@ -164,13 +165,13 @@ def test_the_command_prints_the_only_way_in_and_ends_well(shop: Shop, tmp_path: 
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:
             said = json.loads(process.stdout.readline())
-            with httpx.Client(follow_redirects=True, trust_env=False, timeout=60) as client:
+            with httpx.Client(follow_redirects=True, trust_env=False, timeout=HANG_S) as client:
                 assert client.get(said["url"]).status_code == 401
                 page = client.get(said["login_url"])
                 assert (str(page.url), "team-stock" in page.text) == (said["url"], True)
         finally:
             process.send_signal(signal.SIGTERM)
-        assert said["login_url"].partition("=")[2] not in process.communicate()[1]
+        assert said["login_url"].partition("=")[2] not in process.communicate(timeout=HANG_S)[1]
     assert process.returncode == 0
 
 

@@ -23,7 +23,7 @@ from bothends.ids import derived_id
 from bothends.web import backend
 from bothends.web.routes import ROUTES, Route, openapi
 from bothends.web.showing import frames
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.web.conftest import one_store
 from tests.web.shop import BODY, CAUSE, STOCK, TRACEBACK, OrderCreated, Shop
 
@@ -199,8 +199,8 @@ def test_pages_of_an_application_that_has_never_run(new_shop: Shop) -> None:
 
 
 @one_store
-def test_a_database_that_is_away_never_looks_like_all_is_well(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("BOTHENDS_DATABASE_URL", "postgresql://me:hunter2@127.0.0.1:1/shop")
+def test_a_database_that_is_away_never_looks_like_all_is_well(shop: Shop, monkeypatch: pytest.MonkeyPatch, nobody: str) -> None:
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://me:hunter2@{nobody}/shop")
     client = shop.client()
     for path in ("/", "/causes", "/keys", "/consumers", "/outbox", "/audit", "/settings"):
         text = client.get(path).text
@@ -224,7 +224,7 @@ def test_a_broker_that_comes_back_is_seen_again(shop: Shop, monkeypatch: pytest.
 @on_postgresql
 def test_lost_connections_are_replaced(shop: Shop) -> None:
     assert shop.client().get(LETTER).status_code == 200
-    assert shop.shelf.sql("select pg_terminate_backend(pid, 60000) from pg_stat_activity "
+    assert shop.shelf.sql(f"select pg_terminate_backend(pid, {HANG_S * 1000:.0f}) from pg_stat_activity "
                           "where datname = current_database() and application_name = 'bothends cli'")
     assert shop.client().get(LETTER).status_code == 200
 

@@ -13,11 +13,12 @@ from starlette.routing import compile_path
 
 from bothends.web.access import SESSION_S
 from bothends.web.routes import ROUTES
+from tests.waiting import HANG_S
 from tests.web.conftest import one_store
 from tests.web.shop import EVIL, OPERATOR, STOCK, Shop, served
 
 pytestmark = [one_store, pytest.mark.needs("chromium")]
-expect.set_options(timeout=60_000)
+expect.set_options(timeout=HANG_S * 1000)
 PAGES = [route for route in ROUTES if route.template]
 DESKTOP, PHONE = {"width": 1280, "height": 800}, {"width": 375, "height": 740}
 FLAWS = """() => {
@@ -52,7 +53,7 @@ def browsing(shop: Shop, *expected: str, **options: Any) -> Iterator[Page]:
     complaints: list[str] = []
     with served(shop.dashboard) as url, chromium() as browser:
         page = browser.new_page(base_url=url, **options)
-        page.set_default_timeout(60_000)
+        page.set_default_timeout(HANG_S * 1000)
         page.on("console", lambda said: complaints.append(f"{said.text} at {said.location['url']}")
                 if said.type in ("error", "warning") else None)
         page.on("pageerror", lambda error: complaints.append(str(error)))
