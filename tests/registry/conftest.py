@@ -15,7 +15,9 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 
 from bothends import event
+from tests.brokers.conftest import nowhere  # noqa: F401
 from tests.relay.conftest import pg, pg_log, pg_store, rig, rig_of, sqlite  # noqa: F401
+from tests.waiting import HANG_S
 from tests.worker.conftest import Desk
 
 CODECS = ["avro", "protobuf", "json-schema"]
@@ -62,7 +64,7 @@ def desk(request: pytest.FixtureRequest) -> Iterator[Desk]:
 
 @pytest.fixture(scope="session")
 def api(registry_url: str) -> Iterator[httpx.Client]:
-    with httpx.Client(base_url=registry_url, timeout=60) as client:
+    with httpx.Client(base_url=registry_url, timeout=HANG_S, limits=httpx.Limits(max_keepalive_connections=0)) as client:
         yield client
 
 
@@ -83,7 +85,7 @@ class Forwarding(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         proxy, body = self.server, self.rfile.read(int(self.headers.get("Content-Length", 0)))
         proxy.logins.append(self.headers["Authorization"])
-        proxy.open.wait()
+        assert proxy.open.wait(HANG_S)
         answer = httpx.Response(status, text="no") if (status := proxy.status) else proxy.api.request(
             self.command, self.path, content=body, headers={"Content-Type": self.headers["Content-Type"]})
         self.send_response_only(answer.status_code)

@@ -42,7 +42,7 @@ from bothends.stores.rows import unpack_headers
 from bothends.testing import Harness, context
 from tests.registry.conftest import CODECS, Line, Proxy, paid
 from tests.relay.conftest import Rig
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk, prepared
 from tests.worker.working import working
 
@@ -77,7 +77,7 @@ def restarted(desk: Desk, cls: Any, url: str, handler: Any = None, **options: An
 
 @pytest.mark.parametrize("codec", CODECS)
 def test_confluent_reads_ours_and_we_read_confluents(codec: str, sqlite: Rig, registry_url: str, topic: str) -> None:
-    cls, client = paid(codec, topic), SchemaRegistryClient({"url": registry_url, "timeout": 60})
+    cls, client = paid(codec, topic), SchemaRegistryClient({"url": registry_url, "timeout": HANG_S})
     text, message, value = format_of(describe(cls)).text, describe(cls).codec, PLAIN
     context = SerializationContext(topic, MessageField.VALUE)
     if codec == "avro":
@@ -112,14 +112,14 @@ def test_a_schema_in_a_senders_header_is_not_used(desk: Desk, registry_url: str,
     with working(desk, broker, registry_url=registry_url):
         publisher = broker.publisher("test")
         publisher.send(1, [Outgoing(topic, one.key, one.value, [*one.headers, ("bothends-schema", forged)])])
-        publisher.close(30)
+        publisher.close(HANG_S)
         until(lambda: bool(seen))
     assert seen == [cls(*VALUES)]
 
 
 def test_logical_types_of_other_producers_arrive_exactly(desk: Desk, registry_url: str, topic: str) -> None:
     cls = event("order.placed", codec="avro")(make_dataclass("E", [("total", Decimal), ("at", datetime)]))
-    write = AvroSerializer(SchemaRegistryClient({"url": registry_url, "timeout": 60}), json.dumps({
+    write = AvroSerializer(SchemaRegistryClient({"url": registry_url, "timeout": HANG_S}), json.dumps({
         "type": "record", "name": "Other", "fields": [
             {"name": "at", "type": {"type": "long", "logicalType": "timestamp-micros"}},
             {"name": "total", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}}],
@@ -169,7 +169,7 @@ async def test_a_worker_waits_out_an_outage(
     def publish(id: str) -> None:
         one, publisher = record(desk, cls(*VALUES), schema_id, id), broker.publisher("test")
         publisher.send(1, [Outgoing(topic, one.key, one.value, list(one.headers))])
-        publisher.close(30)
+        publisher.close(HANG_S)
 
     def story() -> None:
         with working(desk, broker, registry_url=proxy.url, loop=loop):
@@ -190,9 +190,11 @@ async def test_a_worker_waits_out_an_outage(
     assert f"/schemas/ids/{schema_id} answered 500" in caplog.text
 
 
-def test_no_error_of_the_registry_kills_a_message_or_shows_the_password(desk: Desk, proxy: Proxy, topic: str) -> None:
+def test_no_error_of_the_registry_kills_a_message_or_shows_the_password(
+    desk: Desk, proxy: Proxy, topic: str, nowhere: str
+) -> None:
     cls = paid("avro", topic)
-    for status, url in ((401, proxy.url), (404, proxy.url), (200, proxy.url), (0, "http://me:s%40cr%2Ft@127.0.0.1:1")):
+    for status, url in ((401, proxy.url), (404, proxy.url), (200, proxy.url), (0, f"http://me:s%40cr%2Ft@{nowhere}")):
         proxy.status = status
         restarted(desk, cls, url)
         with pytest.raises(RegistryError, match=r"^http://127[^@%]*$"):
@@ -298,7 +300,7 @@ async def test_each_format_travels_over_kafka(
             shop.outbox.add(connection.driver, one)
         connection.commit()
         async with running(shop):
-            await asyncio.to_thread(until, lambda: all(one in seen for one in sent.values()), 120)
+            await asyncio.to_thread(until, lambda: all(one in seen for one in sent.values()))
         for codec in CODECS:
             broker.delete_topic(topic_prefix + codec)
 
