@@ -10,6 +10,8 @@ from bothends.stores.connection import Connection
 from bothends.stores.schema import apply
 from tests.admin.shelf import Shelf
 from tests.conftest import fresh_database
+from tests.ports import reserved_port
+from tests.waiting import HANG_S
 
 
 @pytest.fixture(params=[pytest.param("postgresql", marks=pytest.mark.needs("postgresql")), "sqlite"])
@@ -47,3 +49,16 @@ def pg_shelf(postgresql_url: str) -> Iterator[Shelf]:
         connection = found.connect()
         yield Shelf(found, connection)
         connection.close()
+
+
+@pytest.fixture
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Connections to SQLite that are opened from now on wait for each other, however long a thread stalls."""
+    monkeypatch.setattr("bothends.stores.sqlite.connection.BUSY_TIMEOUT_MS", int(HANG_S * 1000))
+
+
+@pytest.fixture
+def nobody() -> Iterator[str]:
+    """A host and port at which connections are refused."""
+    with reserved_port() as port:
+        yield f"127.0.0.1:{port}"

@@ -15,14 +15,14 @@ def ids(shelf: Shelf, wanted: Filter, **more: int) -> list[str]:
 
 
 def test_filters_narrow_together(shelf: Shelf) -> None:
-    first = shelf.letter("m1", fingerprint="aaaa1", age_s=100)
+    first = shelf.letter("m1", fingerprint="aaaa1", age_s=10_000)
     shelf.letter("m2", fingerprint="aaaa2", reason="schema")
     shelf.letter("m3", fingerprint="bbbb1", consumer="inventory.audit")
     assert ids(shelf, Filter()) == ["m1", "m2", "m3"]
     assert ids(shelf, Filter(consumer="inventory.stock")) == ["m1", "m2"]
     assert ids(shelf, Filter(fingerprint="aaaa")) == ["m1", "m2"]
     assert ids(shelf, Filter(fingerprint="aaaa", reason="schema")) == ["m2"]
-    assert ids(shelf, Filter(older_than_s=50)) == ["m1"]
+    assert ids(shelf, Filter(older_than_s=5_000)) == ["m1"]
     assert ids(shelf, Filter(ids=[first, 999])) == ["m1"]
     assert ids(shelf, Filter(), limit=2) == ["m1", "m2"]
     assert ids(shelf, Filter(fingerprint="%")) == []

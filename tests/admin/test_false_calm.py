@@ -22,7 +22,7 @@ from bothends.web import User, inputs, views
 from bothends.web.backend import Backend, Visit
 from bothends.worker import maintenance, worker_thread
 from tests.admin.shelf import Shelf
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, prepared
 from tests.worker.working import publish, working
 
@@ -63,7 +63,7 @@ def test_a_live_worker_that_gets_nothing_from_the_broker(shelf: Shelf, tmp_path:
         broker.create_topic("orders.events", 2)
         publisher = broker.publisher("test")
         publisher.send(1, [Outgoing("orders.events", b"k", b"{}", [])])
-        publisher.close(30)
+        publisher.close(HANG_S)
         assert kinds() == []  # the first event after a quiet day
         monkeypatch.setattr(status, "time", SimpleNamespace(time=lambda: time.time() + 3600))
         assert kinds() == ["stalled"]
@@ -74,9 +74,9 @@ def test_a_live_worker_that_gets_nothing_from_the_broker(shelf: Shelf, tmp_path:
         assert kinds() == []  # it works through an old backlog
 
 
-def test_a_database_that_is_away_leaves_the_first_page_to_the_others(shelf: Shelf) -> None:
+def test_a_database_that_is_away_leaves_the_first_page_to_the_others(shelf: Shelf, nobody: str) -> None:
     shelf.letter()
-    up, away = of(Service("inventory", database=shelf.store.url)), of(Service("mail", database="postgresql://u@127.0.0.1:1/x"))
+    up, away = of(Service("inventory", database=shelf.store.url)), of(Service("mail", database=f"postgresql://u@{nobody}/x"))
     app = replace(up, services=(*up.services, *away.services), settings={**up.settings, **away.settings})
     with closing(Backend(lambda: app)) as backend, closing(Console(app)) as console:
         page = views.status(Visit(backend, console, User("anna")), inputs.Input())
@@ -86,7 +86,7 @@ def test_a_database_that_is_away_leaves_the_first_page_to_the_others(shelf: Shel
 def test_readings_that_are_always_slow_still_reach_the_alerts(monkeypatch: pytest.MonkeyPatch) -> None:
     numbers, now, turn = {"outboxes": [], "consumers": [], "problems": []}, 0.0, threading.Semaphore(0)
     monkeypatch.setattr(metrics, "WAIT_S", 0.01)
-    monkeypatch.setattr(status, "read", lambda *_: turn.acquire(timeout=100) and numbers)
+    monkeypatch.setattr(status, "read", lambda *_: turn.acquire(timeout=HANG_S) and numbers)
     figures = metrics.DatabaseMetrics(of(Service("inventory")), clock=lambda: now)
     assert figures.numbers()["problems"]
     turn.release()
@@ -96,4 +96,5 @@ def test_readings_that_are_always_slow_still_reach_the_alerts(monkeypatch: pytes
     now += 60
     assert figures.numbers()["problems"]
     turn.release()
-    figures._reading.join()
+    figures._reading.join(HANG_S)
+    assert not figures._reading.is_alive()

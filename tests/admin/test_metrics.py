@@ -25,7 +25,7 @@ from bothends.stores import Store
 from bothends.telemetry.metrics import TOPICS_MAX
 from tests.admin.shelf import Shelf
 from tests.metrics.scraping import samples
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 
 @event("order.created", topic="orders.events")
@@ -48,7 +48,7 @@ def read(service: Service) -> dict[str, float]:
 
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(metrics, "WAIT_S", 100)
+    monkeypatch.setattr(metrics, "WAIT_S", HANG_S)
 
 
 def scaler(service: Service, consumer: str = "stock") -> tuple[float, float]:
@@ -74,21 +74,21 @@ async def test_a_message_is_work_until_its_commit(service: Service, shelf: Shelf
     """All events have one key, so one partition of twelve lags, and a second worker would have nothing to do."""
     runs, go = [], threading.Event()
 
-    @service.consumer("stock", at_most_once=at_most_once, timeout_s=100).handle(Created)
+    @service.consumer("stock", at_most_once=at_most_once, timeout_s=1_000).handle(Created)
     def slow(order: Created, ctx: Any) -> None:
         runs.append(order)
-        go.wait(100)
+        assert go.wait(HANG_S)
 
     shelf.outbox(events)
     async with bothends.running(service, workers=False):
-        until(lambda: scaler(service) == (events, 1))
+        await asyncio.to_thread(until, lambda: scaler(service) == (events, 1))
     async with bothends.running(service, relay=False):
         try:
-            until(lambda: runs)
+            await asyncio.to_thread(until, lambda: runs)
             assert scaler(service) == (events, 1)
         finally:
             go.set()
-        until(lambda: scaler(service) == (0, 0))
+        await asyncio.to_thread(until, lambda: scaler(service) == (0, 0))
     assert len(runs) == events
 
 
@@ -119,7 +119,7 @@ async def test_a_job_is_work_until_it_is_planned_and_when_it_is_due(service: Ser
     assert scaler(service, "report") == (1, 1)
     async with bothends.running(service, relay=False):
         await asyncio.to_thread(until, lambda: scaler(service, "report") == (0, 0))
-        until(lambda: read(service)["consumer_alive{consumer=inventory.report}"])
+        await asyncio.to_thread(until, lambda: read(service)["consumer_alive{consumer=inventory.report}"])
     monkeypatch.setattr(metrics, "SOON_S", 301 * 86_400)
     assert scaler(service, "report") == (1, 1)
 
@@ -146,19 +146,19 @@ def test_dead_letters_by_reason_and_topics_up_to_a_limit(service: Service, shelf
     assert found["outbox_topic_pending{destination=(other),outbox=inventory}"] == 3
 
 
-def test_work_is_unknown_without_the_broker(shelf: Shelf) -> None:
+def test_work_is_unknown_without_the_broker(shelf: Shelf, nobody: str) -> None:
     shelf.consumer()
-    found = read(Service("inventory", database=shelf.store.url, broker="redis://127.0.0.1:1"))
+    found = read(Service("inventory", database=shelf.store.url, broker=f"redis://{nobody}"))
     assert found["broker_up{consumer=inventory.stock}"] == 0
     assert not [name for name in found if name.startswith(("consumer_work", "consumer_lag"))]
 
 
-def test_a_database_that_is_away_or_silent_has_no_numbers(monkeypatch: pytest.MonkeyPatch) -> None:
-    service = Service("inventory", database="postgresql://u:secret@127.0.0.1:1/x")
+def test_a_database_that_is_away_or_silent_has_no_numbers(monkeypatch: pytest.MonkeyPatch, nobody: str) -> None:
+    service = Service("inventory", database=f"postgresql://u:secret@{nobody}/x")
     assert read(service) == {"database_up{outbox=inventory}": 0}
     go, asked = threading.Event(), []
     monkeypatch.setattr(metrics, "WAIT_S", 0.01)
-    monkeypatch.setattr(DatabaseMetrics, "_read", lambda _: asked.append(1) or go.wait(100))
+    monkeypatch.setattr(DatabaseMetrics, "_read", lambda _: asked.append(1) or go.wait(HANG_S))
     figures = DatabaseMetrics(of(service))
     assert samples(figures.text()) == samples(figures.text()) == {"database_up{outbox=inventory}": 0}
     go.set()

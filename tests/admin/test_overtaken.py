@@ -12,6 +12,7 @@ from bothends.brokers.contract import Broker, Outgoing
 from bothends.errors import Blame, PublishError
 from bothends.message import RecordPosition
 from tests.admin.shelf import Shelf
+from tests.waiting import HANG_S
 
 TOPIC = "orders.events"
 
@@ -30,7 +31,7 @@ def publish(broker: Broker, *records: tuple[bytes, str | None]) -> None:
     publisher.send(1, [
         Outgoing(TOPIC, key, b"{}", [("ce_id", id_.encode()), ("ce_source", b"orders"), ("ce_type", b"paid")] if id_ else [])
         for key, id_ in records])
-    assert [report.failures for report in publisher.close(10)] == [{}]
+    assert [report.failures for report in publisher.close(HANG_S)] == [{}]
 
 
 def judged(shelf: Shelf, broker: Broker | None, **more: int) -> tuple[list[str], list[str], int]:

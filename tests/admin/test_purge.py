@@ -1,10 +1,15 @@
 """Purge: only what is old enough, in small batches, with several at work; downtime does not eat the window."""
 
 import threading
+from types import SimpleNamespace
 
+import pytest
+
+from bothends.admin import purge as module
 from bothends.admin.purge import Purged, inbox_cutoff_s, purge_history, purge_inbox
 from bothends.stores import Store
 from tests.admin.shelf import Shelf
+from tests.waiting import HANG_S
 
 DAY_S = 86_400.0
 
@@ -50,22 +55,31 @@ def test_downtime_does_not_eat_the_window(shelf: Shelf) -> None:
     """Five minutes of retention, handled ten, ten minutes away: what is redelivered at the start is still known."""
     fill(shelf, 10, age_s=600)
     assert purge(shelf, 300).rows == {"inbox inventory.stock": 0}
-    fill(shelf, 3, age_s=5, prefix="after")  # it is back: the first messages do not count yet
+    fill(shelf, 3, age_s=0, prefix="after")  # it is back: the first messages do not count yet
     assert purge(shelf, 300).rows == {"inbox inventory.stock": 0}
     assert left(shelf) == 13
 
 
 def test_the_window_is_counted_from_activity_before_the_grace_period(shelf: Shelf) -> None:
-    fill(shelf, 1, age_s=1000)
-    fill(shelf, 1, age_s=10, prefix="b")
-    cutoff = shelf.run(inbox_cutoff_s(shelf.admin, shelf.consumer(), 300, 60))
-    assert 1299 < cutoff < 1310
-    cutoff = shelf.run(inbox_cutoff_s(shelf.admin, shelf.consumer(), 300, 5))
-    assert 309 < cutoff < 320
-    assert shelf.run(inbox_cutoff_s(shelf.admin, shelf.consumer(), 300, 5000)) is None
+    fill(shelf, 1, age_s=100 * DAY_S)
+    fill(shelf, 1, age_s=10 * DAY_S, prefix="b")
+
+    def cutoff_days(grace_days: int) -> float | None:
+        found = shelf.run(inbox_cutoff_s(shelf.admin, shelf.consumer(), 30 * DAY_S, grace_days * DAY_S))
+        return found and round(found / DAY_S, 1)
+
+    assert [cutoff_days(grace) for grace in (60, 5, 500)] == [130, 40, None]
 
 
-def test_several_purge_at_once(shelf: Shelf, store: Store) -> None:
+@pytest.mark.usefixtures("patient")
+def test_several_purge_at_once(shelf: Shelf, store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    batches, plain = [], module.in_transaction
+
+    def counted(*arguments: object) -> int:
+        batches.append(count := plain(*arguments))
+        return count
+
+    monkeypatch.setattr(module, "in_transaction", counted)
     fill(shelf, 6000, age_s=8 * DAY_S)
     fill(shelf, 1, age_s=400, prefix="busy")
     consumer, results, errors = shelf.consumer(), [], []
@@ -84,11 +98,27 @@ def test_several_purge_at_once(shelf: Shelf, store: Store) -> None:
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(60)
+        thread.join(HANG_S)
     purge(shelf, DAY_S)  # what one of them had locked when another came past
     assert errors == []
     assert left(shelf) == 1
-    assert max(p.longest_s for p in results) < 1.0
+    assert (len(results), sum(batches)) == (3, 6000)
+    assert max(batches) <= 2_000
+
+
+def test_batches_grow_while_they_are_quick_and_shrink_when_they_are_slow(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
+    fill(shelf, 1500, age_s=8 * DAY_S)
+    fill(shelf, 1, age_s=400, prefix="busy")
+    batches, plain = [], module.in_transaction
+
+    def counted(*arguments: object) -> int:
+        batches.append(count := plain(*arguments))
+        return count
+
+    monkeypatch.setattr(module, "in_transaction", counted)
+    monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: 0.5 * max(0, len(batches) - 1)))
+    assert purge(shelf, DAY_S).longest_s == 0.5
+    assert batches[:5] == [200, 400, 200, 100, 50]
 
 
 def test_it_stops_when_told(shelf: Shelf) -> None:

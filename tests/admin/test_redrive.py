@@ -13,6 +13,7 @@ from bothends.core.hashing import content_hash
 from bothends.errors import ConfigError
 from bothends.stores import Store
 from tests.admin.shelf import Shelf
+from tests.waiting import HANG_S
 
 ANNA = Actor("anna", "fixed in 4.2")
 
@@ -46,6 +47,7 @@ def test_twice_is_once_and_leaves_one_audit_row(shelf: Shelf) -> None:
     assert len(shelf.audits()) == 1
 
 
+@pytest.mark.usefixtures("patient")
 def test_two_operators_at_once_redrive_once(shelf: Shelf, store: Store) -> None:
     number = shelf.letter("m1")
     answers: list[str] = []
@@ -53,7 +55,7 @@ def test_two_operators_at_once_redrive_once(shelf: Shelf, store: Store) -> None:
 
     def operator() -> None:
         mine = store.connect()
-        begin.wait(10)
+        begin.wait(HANG_S)
         answers.append(in_transaction(mine, lambda: redrive(store.admin, number, ANNA)))
         mine.close()
 
@@ -61,7 +63,7 @@ def test_two_operators_at_once_redrive_once(shelf: Shelf, store: Store) -> None:
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(30)
+        thread.join(HANG_S)
     assert sorted(answers) == ["already_waiting", "redriven"]
     assert shelf.waiting() == ["m1"]
 

@@ -21,7 +21,7 @@ from bothends.admin.redrive_jobs import advance, cancel, job, jobs, start
 from bothends.brokers import open_broker
 from bothends.errors import ConfigError, Permanent
 from tests.admin.shelf import Shelf
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared
 from tests.worker.working import working
 
@@ -37,8 +37,8 @@ def dying(*arguments):
     if next(calls) == int(sys.argv[3]):
         os.kill(os.getpid(), signal.SIGKILL)
     return redrive(*arguments)
-redrive_jobs.redrive, redrive_jobs.WAITING_MAX = dying, 100_000
-list(redrive_jobs.follow(store.connect(), store.admin, int(sys.argv[2]), patience_s=30))
+redrive_jobs.redrive, redrive_jobs.WAITING_MAX, redrive_jobs._FROZEN_S = dying, 100_000, 3600
+list(redrive_jobs.follow(store.connect(), store.admin, int(sys.argv[2]), patience_s=3600))
 """
 
 
@@ -51,6 +51,7 @@ def end_as(shelf: Shelf, state: str) -> None:
     shelf.sql("update {s}.dead_letters set state = :state where state = 'redriven'", state=state)
 
 
+@pytest.mark.usefixtures("patient")
 def test_retry_all_pressed_twice(shelf: Shelf) -> None:
     admin, mended, before_kill = shelf.admin, False, LETTERS * 3 // 8
 
@@ -77,14 +78,16 @@ def test_retry_all_pressed_twice(shelf: Shelf) -> None:
         die(LETTERS, 50)
         with ThreadPoolExecutor(2) as pool:
             (number,) = set(pool.map(press, range(2)))
-        child = subprocess.run([sys.executable, "-c", KILLED, shelf.store.url, str(number), str(before_kill + 25)], check=False)
+        child = subprocess.run(
+            [sys.executable, "-c", KILLED, shelf.store.url, str(number), str(before_kill + 25)], check=False, timeout=HANG_S)
         assert (child.returncode, shelf.run(job(admin, number))["redriven"]) == (-signal.SIGKILL, before_kill)
         for letter in shelf.run(letters(admin, wanted, limit=LETTERS))[-10:]:
             shelf.run(discard(admin, letter.id, Actor("ben")))
         assert press() == number
         mended = True
+        shelf.sql("update {s}.redrive_jobs set next_at = {now}")  # the time for which the killed process keeps it is over
         with working(desk, broker), working(desk, broker):
-            until(lambda: desk.run(job(admin, number))["state"] == "finished", 300, lambda: desk.run(jobs(admin)))
+            until(lambda: desk.run(job(admin, number))["state"] == "finished", said=lambda: desk.run(jobs(admin)))
         assert sorted(desk.effects()) == sorted(f"m{n}" for n in range(LETTERS - 10))
     assert press() == number
     [found] = shelf.run(jobs(admin))

@@ -58,14 +58,14 @@ def test_held_dead_and_delayed_are_told_apart(shelf: Shelf) -> None:
     whats = [finding.what for finding in health.of_outbox("orders", found)]
     assert any("topic b is missing" in what for what in whats)
     assert any("1 dead event of topic a" in what for what in whats)
-    shelf.relay("one", left_s=9, detail="topics unavailable: b (its queue is full)")
+    shelf.relay("one", left_s=3600, detail="topics unavailable: b (its queue is full)")
     found = shelf.run(outbox_status(shelf.admin))
     whats = [finding.what for finding in health.of_outbox("orders", found)]
     assert "topic b takes no events: topics unavailable: b (its queue is full)" in whats
 
 
 def test_a_live_relay_is_listed_and_a_dead_one_is_not(shelf: Shelf) -> None:
-    shelf.relay("alive", left_s=3, state="paused", detail="unreachable")
+    shelf.relay("alive", left_s=3600, state="paused", detail="unreachable")
     shelf.relay("gone", left_s=-3)
     found = shelf.run(outbox_status(shelf.admin))
     assert [(r["name"], r["state"]) for r in found["relays"]] == [("alive", "paused")]
@@ -73,10 +73,10 @@ def test_a_live_relay_is_listed_and_a_dead_one_is_not(shelf: Shelf) -> None:
 
 
 def test_where_each_relay_reads_and_why(shelf: Shelf) -> None:
-    shelf.relay("told", left_s=9, wants="poll")
-    shelf.relay("auto", left_s=9, wants="auto", reason="wal_level of the server is not logical")
-    shelf.relay("reads", left_s=9, wants="wal", source="wal")
-    shelf.relay("waits", left_s=9, wants="wal", source="standby", reason="another relay reads the log")
+    shelf.relay("told", left_s=3600, wants="poll")
+    shelf.relay("auto", left_s=3600, wants="auto", reason="wal_level of the server is not logical")
+    shelf.relay("reads", left_s=3600, wants="wal", source="wal")
+    shelf.relay("waits", left_s=3600, wants="wal", source="standby", reason="another relay reads the log")
     found = shelf.run(outbox_status(shelf.admin))
     assert [(r["name"], r["wants"], r["source"], r["reason"]) for r in found["relays"]] == [
         ("told", "poll", "poll", ""), ("auto", "auto", "poll", "wal_level of the server is not logical"),
@@ -86,7 +86,7 @@ def test_where_each_relay_reads_and_why(shelf: Shelf) -> None:
 
 @pytest.mark.parametrize(("wants", "waits"), [("wal", False), ("message", True)])
 def test_a_relay_that_polls_though_it_was_told_to_read_is_a_finding(shelf: Shelf, wants: str, waits: bool) -> None:
-    shelf.relay("one", left_s=9, wants=wants, reason="the role has no REPLICATION attribute")
+    shelf.relay("one", left_s=3600, wants=wants, reason="the role has no REPLICATION attribute")
     [finding] = health.of_outbox("orders", shelf.run(outbox_status(shelf.admin)))
     assert f"relay one polls, though relay_source is {wants}: the role has no REPLICATION attribute" in finding.what
     assert ("waits in the log" in finding.what) is waits
@@ -97,7 +97,7 @@ def test_a_relay_that_polls_though_it_was_told_to_read_is_a_finding(shelf: Shelf
 @pytest.mark.parametrize("wants", ["wal", "message"])
 def test_a_relay_on_its_way_to_the_log_is_no_finding(shelf: Shelf, wants: str, reason: str) -> None:
     """It takes over from one that died, and waits for its lease."""
-    shelf.relay("one", left_s=9, wants=wants, reason=reason)
+    shelf.relay("one", left_s=3600, wants=wants, reason=reason)
     assert health.of_outbox("orders", shelf.run(outbox_status(shelf.admin))) == []
 
 
@@ -116,7 +116,7 @@ ALL_RIGHT = Facts(
 def test_each_reason_to_poll_has_its_fix(shelf: Shelf, wrong: dict[str, Any], fix: str) -> None:
     act, reason = plan(ALL_RIGHT._replace(**wrong), keeps=True, messages=True)
     assert act == "poll"
-    shelf.relay("one", left_s=9, wants="message", reason=reason)
+    shelf.relay("one", left_s=3600, wants="message", reason=reason)
     [finding] = health.of_outbox("orders", shelf.run(outbox_status(shelf.admin)))
     assert fix in finding.fix
     assert "docs/" not in finding.fix
@@ -146,7 +146,7 @@ def test_slots_and_what_they_hold_back(pg_shelf: Shelf) -> None:
 
 @pytest.mark.needs("postgresql")
 def test_the_temporary_slot_of_auto_is_listed_beside_what_wal_has_left(pg_shelf: Shelf) -> None:
-    pg_shelf.relay("reads", left_s=9, wants="auto", source="wal")
+    pg_shelf.relay("reads", left_s=3600, wants="auto", source="wal")
     kept, number = pg_shelf.run(SlotSteps("bothends").name()), pg_shelf.one("select id from {s}.relays")
     pg_shelf.sql("update {s}.relay_log set relay = :relay, slot = :slot where not messages", relay=number, slot=kept)
     pg_shelf.connection.execute(Sql("select pg_create_logical_replication_slot(:slot, 'pgoutput')", {"slot": kept}))
@@ -200,22 +200,23 @@ MISSING = SLOT | {"wal_status": "missing", "retained_bytes": None}
 ])
 def test_what_is_wrong_with_a_slot(shelf: Shelf, slot: dict[str, object], wants: str, says: str) -> None:
     if wants:
-        shelf.relay("one", left_s=9, wants=wants, source="standby")
+        shelf.relay("one", left_s=3600, wants=wants, source="standby")
     status = shelf.run(outbox_status(shelf.admin)) | {"slots": [slot]}
     found = health.of_outbox("orders", status)
     assert [says in finding.what for finding in found] == ([True] if says else [])
 
 
-def test_rates_and_time_to_drain(shelf: Shelf) -> None:
+def test_rates_and_time_to_drain(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "_WINDOW_S", 60_000.0)
     lanes = -1  # every bit
     snapshot = ", snapshot" if shelf.store.dialect.name == "postgresql" else ""
     value = ", pg_current_snapshot()" if snapshot else ""
     shelf.outbox(10)
-    for ago in (10.0, 5.0):
+    for ago in (10_000.0, 5_000.0):
         shelf.sql(f"insert into {{s}}.relay_progress (relay, lanes, hwm{snapshot}, published, at) "
-                  f"values (1, :lanes, 0{value}, 300, {{ago:ago}})", lanes=lanes, ago=ago)
+                  f"values (1, :lanes, 0{value}, 300000, {{ago:ago}})", lanes=lanes, ago=ago)
     found = shelf.run(outbox_status(shelf.admin))
-    assert found["out_per_s"] == pytest.approx(60, rel=0.1)  # two steps were looked at, and they reach back 10 s
+    assert found["out_per_s"] == pytest.approx(60, rel=0.1)  # two steps, which reach back 10,000 s
     assert found["waiting"] == 10
 
 
@@ -242,9 +243,10 @@ def test_what_the_cursor_covers_does_not_wait(shelf: Shelf) -> None:
     assert {t["topic"]: t["waiting"] for t in found["topics"]} == {"x": 1}
 
 
-def test_consumers(shelf: Shelf) -> None:
+def test_consumers(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "_WINDOW_S", 60_000.0)
     shelf.consumer("inventory.idle", owner="")
-    shelf.letter("m1", age_s=50)
+    shelf.letter("m1", age_s=5_000)
     shelf.letter("m2", fingerprint="other")
     shelf.block(b"k1", "held")
     shelf.block(b"k2", "retrying")
@@ -255,7 +257,7 @@ def test_consumers(shelf: Shelf) -> None:
     idle, stock = shelf.run(consumer_status(shelf.admin))
     assert (idle["consumer"], idle["dead"], idle["parked_keys"], idle["processed_per_s"]) == ("inventory.idle", 0, 0, 0.0)
     assert (stock["dead"], stock["fingerprints"], stock["parked_keys"], stock["held_keys"], stock["parked"]) == (2, 2, 3, 1, 1)
-    assert 49 < stock["oldest_dead_age_s"] < 60
+    assert 4_999 < stock["oldest_dead_age_s"] < 6_000
     assert stock["processed_per_s"] > 0
     whats = " | ".join(f.what for f in health.of_consumer(stock))
     assert "2 dead letters of 2 causes" in whats
@@ -293,8 +295,8 @@ def test_a_life_is_told_in_order_of_time(shelf: Shelf) -> None:
     shelf.consumer("eu-inventory.stock")
     shelf.sql("update {s}.consumers set service = 'inventory'")
     shelf.inbox(id_, "p", consumer="eu-inventory.stock", age_s=10)
-    shelf.letter(id_, consumer="eu-inventory.stock", inbox=None, age_s=500)
-    shelf.letter(id_, consumer="inventory.other", inbox=None, age_s=700)
+    shelf.letter(id_, consumer="eu-inventory.stock", inbox=None, age_s=5_000)
+    shelf.letter(id_, consumer="inventory.other", inbox=None, age_s=7_000)
     shelf.sql("insert into {s}.outbox (id, source, type, topic, time) values (:id, 'inventory', 'stock.updated', 'x', "
               "'2026-01-02T00:00:00Z')", id=caused)
     found = shelf.run(trace(shelf.admin, id_))

@@ -20,8 +20,9 @@ from bothends.stores.connection import Connection
 from bothends.stores.steps import Result, Sql, run, run_async
 from bothends.worker.commands import Pause
 from bothends.worker.once import Effects, effect_key
+from tests.waiting import HANG_S
 
-LEASE_S = 4.0
+LEASE_S = 1_000.0
 
 
 @dataclass(frozen=True)
@@ -254,13 +255,20 @@ def test_a_call_that_another_live_worker_makes_is_waited_for(store: Store, conne
     def slow(key: str) -> Receipt:
         calls.append(key)
         entered.set()
-        assert leave.wait(20)
+        assert leave.wait(HANG_S)
         return Receipt("r-1")
+
+    class Waiting(Steps):
+        def execute(self, wanted: Any) -> Any:
+            if isinstance(wanted, Pause):
+                leave.set()
+            return super().execute(wanted)
 
     def second() -> None:
         other = store.connect()
         try:
-            got.append(once(effects(store, message, "w2"), other, slow))
+            steps = effects(store, message, "w2").once("charge", slow, result=Receipt, key=None, if_unknown="hold")
+            got.append(run(steps, Waiting(other)))
         finally:
             other.close()
 
@@ -268,11 +276,10 @@ def test_a_call_that_another_live_worker_makes_is_waited_for(store: Store, conne
     thread = threading.Thread(target=second)
     first = threading.Thread(target=lambda: got.append(once(effects(store, message, lease_s=LEASE_S), connection, slow)))
     first.start()
-    assert entered.wait(20)
+    assert entered.wait(HANG_S)
     thread.start()
-    leave.set()
-    first.join(20)
-    thread.join(20)
+    first.join(HANG_S)
+    thread.join(HANG_S)
     assert got == [Receipt("r-1")] * 2
     assert len(calls) == 1
 

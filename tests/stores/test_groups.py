@@ -10,10 +10,11 @@ import pytest
 from bothends.stores import Store, open_store
 from bothends.stores.groups import GroupShare, LogPosition, TopicLog
 from bothends.stores.steps import Sql, Steps, run
+from tests.waiting import HANG_S
 
 T = TypeVar("T")
 LOG = TopicLog("orders", "log-1", 2)
-LEASE_S = 4.0
+LEASE_S = 1_000.0
 
 
 class Member:
@@ -23,7 +24,7 @@ class Member:
         self.rows, self.group, self.name, self.token = store.groups, group, name, f"{name}'s token"
         self.connection = store.connect_groups()
         if store.dialect.name == "postgresql":
-            self.connection.execute(Sql("set lock_timeout = '2s'", rows=False))
+            self.connection.execute(Sql(f"set lock_timeout = '{HANG_S}s'", rows=False))
 
     def do(self, steps: Steps[T]) -> T:
         return run(steps, self.connection)
@@ -49,7 +50,7 @@ class Member:
     def ages(self) -> None:
         """Its lease is over, by the clock that all members share."""
         members = self.rows._texts.table("group_members")
-        self.do(_one(Sql(f"update {members} set seen = seen - 60 where token = :token", {"token": self.token})))
+        self.do(_one(Sql(f"update {members} set seen = seen - {LEASE_S + 1} where token = :token", {"token": self.token})))
 
 
 def _one(statement: Sql) -> Steps[None]:

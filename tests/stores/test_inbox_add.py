@@ -29,6 +29,7 @@ from bothends.worker.renaming import row_of
 from tests.stores.handles import Held, HeldAsync
 from tests.stores.test_outbox_handles import Opened, business
 from tests.stores.test_outbox_handles import opened as opened
+from tests.waiting import HANG_S
 
 
 @dataclass(frozen=True)
@@ -94,7 +95,9 @@ def url(request: pytest.FixtureRequest, service: Service) -> str:
 
 @pytest.fixture
 def engine(url: str) -> Iterator[Engine]:
-    made = create_engine(url.replace("postgresql:", "postgresql+psycopg:"))
+    made = create_engine(
+        url.replace("postgresql:", "postgresql+psycopg:"), pool_timeout=HANG_S,
+        connect_args={"timeout": HANG_S} if url.startswith("sqlite") else {})
     yield made
     made.dispose()
 
@@ -109,7 +112,7 @@ def test_fifty_copies_at_once_have_one_effect_and_one_answer(engine: Engine, url
         return Invoice(threading.get_native_id(), Decimal("14.50"))
 
     def copy(_: int) -> Invoice:
-        together.wait()
+        together.wait(HANG_S)
         return invoice(order="m1")
 
     with ThreadPoolExecutor(50) as pool:

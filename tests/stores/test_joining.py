@@ -20,6 +20,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scop
 from bothends import ConfigError, EventNotAwaited, NoTransaction, Service, UnsafeSavepoint
 from bothends.integrations.sqlalchemy import explicit_begin
 from bothends.system.wakeup import WakeUp, database_of
+from tests.ports import reserved_port
 from tests.stores.conftest import Look
 from tests.stores.handles import path_of, plain
 
@@ -377,19 +378,21 @@ async def test_missing_tables_are_explained(postgresql_url: str, service: Servic
     lite.close()
 
 
-@pytest.mark.parametrize("hosts", ["host=127.0.0.1:1&host={}", "host=127.0.0.1,{0.hostname}&port=1,{0.port}"])
+@pytest.mark.parametrize("hosts", [
+    "host=127.0.0.1:{1}&host={0.hostname}:{0.port}", "host=127.0.0.1,{0.hostname}&port={1},{0.port}",
+], ids=["with their ports", "ports apart"])
 def test_a_session_with_several_hosts_wakes_the_relay(
     pg15_url: str, service: Service, runtime_dir: str, hosts: str
 ) -> None:
     """As drivers take them for a failover; what rings fails no commit."""
     parts = urlsplit(pg15_url)
-    query = hosts.format(parts if ".port" in hosts else f"{parts.hostname}:{parts.port}")
-    several = f"postgresql://{parts.username}@127.0.0.1:1,{parts.hostname}:{parts.port}{parts.path}"
-    wake_up = WakeUp(database_of(several), runtime_dir)
-    engine = create_engine(f"postgresql+psycopg://{parts.username}@{parts.path}?{query}")
-    with Session(engine) as session:
-        service.outbox.add(session, {}, type="t")
-        session.commit()
+    with reserved_port() as down:
+        several = f"postgresql://{parts.username}@127.0.0.1:{down},{parts.hostname}:{parts.port}{parts.path}"
+        wake_up = WakeUp(database_of(several), runtime_dir)
+        engine = create_engine(f"postgresql+psycopg://{parts.username}@{parts.path}?{hosts.format(parts, down)}")
+        with Session(engine) as session:
+            service.outbox.add(session, {}, type="t")
+            session.commit()
     assert wake_up.was_notified()
     wake_up.close()
     engine.dispose()

@@ -29,6 +29,7 @@ from bothends.stores.steps import Result, Sql, run
 from tests.stores.handles import POSTGRESQL, SQLITE, Held
 from tests.stores.logs import Log
 from tests.stores.test_outbox_order import blocked
+from tests.waiting import HANG_S
 
 pg = pytest.mark.needs("postgresql")
 
@@ -229,7 +230,7 @@ def test_strict_keys_wait_for_each_other_and_for_rows(pg15_url: str, log: Log, b
             waiting = pool.submit(other.outbox.add, second, Changed("1"))
             blocked(eye, second.info.backend_pid)
             first.commit()
-            waiting.result()
+            waiting.result(HANG_S)
             second.rollback()
     assert len(log.read()) == 2
 

@@ -21,6 +21,7 @@ from bothends.stores.schema import apply
 from tests.conftest import fresh_database
 from tests.stores.conftest import Look
 from tests.stores.handles import path_of
+from tests.waiting import HANG_S, until
 
 CHILD = 1_048_576
 Connection = psycopg.Connection[Any]
@@ -46,19 +47,11 @@ def own_url(request: pytest.FixtureRequest) -> Iterator[str]:
 
 
 @contextmanager
-def waiting(url: str, connection: Connection) -> Iterator[Callable[[], None]]:
-    """What returns once ``connection``'s backend waits for a lock; asked of the server, without sleeping."""
+def waiting(url: str, connection: Connection) -> Iterator[Callable[[], object]]:
+    """What returns once ``connection``'s backend waits for a lock."""
     pid = connection.info.backend_pid
     with psycopg.connect(url, autocommit=True) as eye:
-
-        def wait() -> None:
-            for _ in range(20_000):
-                row = eye.execute("select cardinality(pg_blocking_pids(%s))", [pid]).fetchone()
-                if row and row[0]:
-                    return
-            raise AssertionError("the second transaction did not wait for the first")
-
-        yield wait
+        yield lambda: until(lambda: eye.execute("select pg_blocking_pids(%s)", [pid]).fetchone()[0])
 
 
 def add(service: Service, connection: Connection, id: str) -> str:
@@ -102,12 +95,12 @@ def test_a_second_open_transaction_waits_for_the_first(
         getattr(first, end)()
         if end == "commit":
             with pytest.raises(DuplicateEventId):
-                result.result(10)
+                result.result(HANG_S)
             add(service, second, "b")
             second.commit()
             assert look(url).ids == ["a", "b"]
         else:
-            assert result.result(10) == "a"
+            assert result.result(HANG_S) == "a"
             second.commit()
             assert look(url).ids == ["a"]
 
@@ -117,7 +110,7 @@ def test_one_of_many_threads_wins(url: str, service: Service, look: Callable[[st
 
     def one(_: int) -> bool:
         with psycopg.connect(url) as connection:
-            start.wait(10)
+            start.wait(HANG_S)
             try:
                 add(service, connection, "a")
             except DuplicateEventId:
@@ -148,10 +141,10 @@ def test_across_the_border_of_two_children_the_second_waits_too(
         getattr(first, end)()
         if end == "commit":
             with pytest.raises(DuplicateEventId):
-                result.result(10)
+                result.result(HANG_S)
             second.commit()
         else:
-            result.result(10)
+            result.result(HANG_S)
             second.commit()
         seen = look(own_url)
         assert seen.ids == ["a"]
@@ -214,7 +207,7 @@ def test_a_prepared_transaction_holds_its_ids_across_the_border(own_url: str, se
         wait()
         first.tpc_commit()
         with pytest.raises(DuplicateEventId):
-            result.result(10)
+            result.result(HANG_S)
         add(service, second, "b")
         second.commit()
 
@@ -270,14 +263,14 @@ def handle_for(url: str) -> Any:
 def test_sqlite_a_second_writer_waits_and_is_refused(
     sqlite_url: str, service: Service, look: Callable[[str], Look]
 ) -> None:
-    connect = lambda: closing(sqlite3.connect(path_of(sqlite_url), check_same_thread=False, timeout=10))  # noqa: E731
+    connect = lambda: closing(sqlite3.connect(path_of(sqlite_url), check_same_thread=False, timeout=HANG_S))  # noqa: E731
     with connect() as first, connect() as second, ThreadPoolExecutor(1) as pool:
         service.outbox.add(first, {}, type="t", id="a")
         result = pool.submit(service.outbox.add, second, {}, type="t", id="a")
         assert not result.done()
         first.commit()
         with pytest.raises(DuplicateEventId):
-            result.result(10)
+            result.result(HANG_S)
         service.outbox.add(second, {}, type="t", id="b")
         second.commit()
     assert look(sqlite_url).ids == ["a", "b"]

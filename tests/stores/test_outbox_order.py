@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -24,6 +25,7 @@ from bothends.core.lanes import lane
 from bothends.stores import open_store
 from bothends.stores.steps import Result, Sql, run
 from tests.stores.conftest import Look
+from tests.waiting import HANG_S, until
 
 pg = pytest.mark.needs("postgresql")
 URLS = [pytest.param("sqlite_url", id="sqlite"), pytest.param("pg15_url", id="postgresql", marks=pg)]
@@ -42,11 +44,7 @@ def url(request: pytest.FixtureRequest) -> str:
 
 
 def blocked(eye: psycopg.Connection[Any], pid: int) -> None:
-    for _ in range(20_000):
-        row = eye.execute("select cardinality(pg_blocking_pids(%s))", [pid]).fetchone()
-        if row and row[0]:
-            return
-    raise AssertionError("nobody waited")
+    until(lambda: eye.execute("select pg_blocking_pids(%s)", [pid]).fetchone()[0])
 
 
 # Strict keys ------------------------------------------------------------------------------------------------------
@@ -65,7 +63,7 @@ def test_strict_transactions_of_one_key_wait_for_each_other(
         blocked(eye, second.info.backend_pid)
         later = service.outbox.add(first, Changed("1"))
         first.commit()
-        b = waits.result(10)
+        b = waits.result(HANG_S)
         second.commit()
     assert look(pg15_url).ids == [a, other, later, b]
 
@@ -97,7 +95,7 @@ def test_a_rolled_back_savepoint_lets_the_strict_key_go(pg15_url: str, service: 
         first.execute("select 1")
         with first.transaction(force_rollback=True):
             service.outbox.add(first, Changed("1"))
-        second.execute("set lock_timeout = '2s'")
+        second.execute(f"set lock_timeout = '{HANG_S}s'")
         service.outbox.add(second, Changed("1"))
 
 
@@ -125,16 +123,16 @@ connection.commit()
 def test_a_delay_means_the_same_in_every_time_zone(url: str, service: Service, look: Callable[[str], Look]) -> None:
     for zone in ("Etc/GMT+1", "Asia/Shanghai"):
         source = f"{service.source}-{zone.replace('/', '').replace('+', '').lower()}"
+        before_s = time.time()
         subprocess.run(
             [sys.executable, "-c", ADD_IN_ANOTHER_ZONE, url, source], check=True, env={**os.environ, "TZ": zone},
+            timeout=HANG_S,
         )
         seen = look(url)
         seen.source = source
-        now = "(julianday('now') - 2440587.5) * 86400.0" if "sqlite" in url else "clock_timestamp()"
-        left = seen.column(f"{'deliver_at' if 'sqlite' in url else 'extract(epoch from deliver_at)'} - "
-                           f"{now if 'sqlite' in url else f'extract(epoch from {now})'}")
-        assert len(left) == 3
-        assert all(3_540 < float(seconds) <= 3_600.5 for seconds in left), left
+        due = seen.column("deliver_at" if "sqlite" in url else "extract(epoch from deliver_at)")
+        assert len(due) == 3
+        assert all(before_s - 0.5 <= float(at_s) - 3_600 <= time.time() + 0.5 for at_s in due), (before_s, due)
 
 
 def test_instants_are_kept_to_the_microsecond(pg15_url: str, service: Service, look: Callable[[str], Look]) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import select
 import struct
 from collections.abc import Iterator
 from typing import Any
@@ -20,6 +19,8 @@ from bothends.stores.postgresql.wal.slots import lsn_text, publication_of
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, run
 from tests.conftest import fresh_database
+from tests.ports import reserved_port
+from tests.waiting import until
 
 FIELDS = slice(3, 14)
 texts = st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"]), max_size=40)
@@ -29,6 +30,13 @@ rows = st.fixed_dictionaries({
     "time": st.just("2026-01-01T00:00:00.000000Z") | texts, "version": st.integers(1, 2**31 - 1),
     "attributes": st.none() | texts, "headers": st.none() | st.binary(max_size=40), "due_in_s": st.none() | st.just(3600),
 })
+
+
+def patient(url: str) -> Replication:
+    """A connection that the server does not end for its silence."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("bothends.stores.postgresql.wal.replication.SENDER_TIMEOUT", "1h")
+        return Replication(url, "test")
 
 
 class Both:
@@ -41,7 +49,7 @@ class Both:
         self.connection = store.connect(factory=self.steps.connection_factory)
         self.writer = store.connect()
         run(self.steps.log(messages=False).slots.publish(), self.writer)
-        self.log = Replication(url, "test")
+        self.log = patient(url)
         self.log.create("be_test_pgoutput", keeps=False)
         self.await_answer()
         self.decoder = PgOutput("bothends.bothends", messages=False, covers=None)
@@ -50,8 +58,7 @@ class Both:
         self.count = 0
 
     def await_answer(self) -> None:
-        while self.log.answer() is None:
-            select.select([self.log], [], [], 5)
+        until(lambda: self.log.answer() is not None)
 
     def add(self, batch: list[dict[str, Any]]) -> None:
         self.writer.begin()
@@ -68,12 +75,15 @@ class Both:
 
     def streamed(self, count: int, limit: int = 1000) -> list[tuple[Any, ...]]:
         found: list[tuple[Any, ...]] = []
-        while len(found) < count:
-            self.log.feed(0)  # we live
-            select.select([self.log], [], [], 5)
+
+        def read() -> bool:
+            self.log.feed(0)
             page: LogPage = self.log.page(limit)
             assert len(page.rows) <= limit
-            found += page.rows
+            found.extend(page.rows)
+            return len(found) >= count
+
+        until(read)
         return found
 
     def polled(self, above: int) -> list[tuple[Any, ...]]:
@@ -196,19 +206,14 @@ def test_positions_are_written_as_the_server_writes_them() -> None:
 
 @pytest.mark.needs("postgresql")
 def test_what_the_server_refuses_has_its_code(postgresql_url: str) -> None:
-    connection = Replication(postgresql_url, "test")
+    connection = patient(postgresql_url)
     connection.start("be_no_such_slot", 0, "p", PgOutput("p", messages=False, covers=None))
-
-    def answer() -> None:
-        while connection.answer() is None:
-            select.select([connection], [], [], 5)
-
     with pytest.raises(ReplicationFailed) as caught:
-        answer()
+        until(lambda: connection.answer() is not None)
     assert caught.value.sqlstate == "42704"
     connection.close()
-    with pytest.raises(ReplicationFailed):
-        Replication("postgresql://postgres@127.0.0.1:1/postgres", "test")
+    with reserved_port() as port, pytest.raises(ReplicationFailed):
+        Replication(f"postgresql://postgres@127.0.0.1:{port}/postgres", "test")
 
 
 @pytest.mark.parametrize("names", [("s" * 50 + "a", "s" * 50 + "b"), ("\u65e5" * 21, "\u65e5" * 20)])

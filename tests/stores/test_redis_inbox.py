@@ -14,6 +14,7 @@ import redis.asyncio
 
 from bothends import ConfigError, InProgress, InvalidEvent, PayloadConflict
 from bothends.integrations.redis import RedisInbox
+from tests.waiting import HANG_S
 
 TIMES = {"lease": timedelta(hours=1), "keep": timedelta(days=1)}
 Run = Callable[..., bool]
@@ -34,7 +35,7 @@ def key(topic_prefix: str) -> str:
 
 @pytest.fixture
 def client(redis_url: str, topic_prefix: str) -> Iterator[redis.Redis]:
-    with redis.Redis.from_url(redis_url, socket_timeout=60) as made:
+    with redis.Redis.from_url(redis_url, socket_timeout=HANG_S) as made:
         yield made
         for key in made.keys(f"bothends-inbox:{topic_prefix}*"):
             made.delete(key)
@@ -43,7 +44,7 @@ def client(redis_url: str, topic_prefix: str) -> Iterator[redis.Redis]:
 @pytest.fixture(params=["sync", "async"])
 def run(request: pytest.FixtureRequest, client: redis.Redis, redis_url: str, topic_prefix: str) -> Run:
     async def awaited(function: Callable[[], object], **options: Any) -> bool:
-        async with redis.asyncio.Redis.from_url(redis_url, decode_responses=True, socket_timeout=60) as own:
+        async with redis.asyncio.Redis.from_url(redis_url, decode_responses=True, socket_timeout=HANG_S) as own:
             return await RedisInbox(own, topic_prefix, **TIMES).run_async(partial(asyncio.to_thread, function), **options)
 
     if request.param == "sync":

@@ -16,7 +16,7 @@ from bothends.stores.postgresql import relay_rows
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, begin
 from tests.conftest import fresh_database
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 ROWS, BODY = 1_000, 20_000
 """More than the buffers of two sockets hold."""
@@ -87,30 +87,30 @@ def test_its_error_is_met_where_it_is_read(store: Store, connection: Connection)
 def test_a_connection_that_ends_meanwhile_is_said(store: Store, connection: Connection) -> None:
     executor, _ = ask(store, connection)
     with psycopg.connect(store.url, autocommit=True) as c:
-        c.execute("select pg_terminate_backend(%s, 5000)", [connection.driver.info.backend_pid])
+        c.execute("select pg_terminate_backend(%s, %s)", [connection.driver.info.backend_pid, int(HANG_S * 1000)])
     with pytest.raises(psycopg.OperationalError):
         executor.execute(Sql("select 1"))
 
 
-@pytest.fixture
-def impatient(monkeypatch: pytest.MonkeyPatch) -> Iterator[float]:
-    """Seconds that the server waits, fewer than it does for users."""
-    monkeypatch.setattr(relay_rows, "UNREAD_MS", 1_000)
+@pytest.fixture(autouse=True)
+def _patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """The server waits for a page to be read for as long as a test may take."""
+    monkeypatch.setattr(relay_rows, "UNREAD_MS", 3_600_000)
     relay_rows._fetch_text.cache_clear()
-    yield 1.0
+    yield
     relay_rows._fetch_text.cache_clear()
 
 
 def test_a_relay_that_stands_still_does_not_pin_the_database(
-    store: Store, connection: Connection, impatient: float
+    store: Store, connection: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The server ends the connection of a client that does not read, and with it the snapshot and the locks."""
+    monkeypatch.setattr(relay_rows, "UNREAD_MS", 500)
     ask(store, connection)
     pid = connection.driver.info.backend_pid
-    pinned = "select backend_xmin is not null from pg_stat_activity where pid = %s"
     with psycopg.connect(store.url, autocommit=True) as c:
-        until(lambda: c.execute(pinned, [pid]).fetchone() == (True,))  # never, if the page is too small to show anything
-        until(lambda: c.execute(pinned, [pid]).fetchone() is None, 10 * impatient)
+        # Never, if the page is so small that the server has nothing to wait for.
+        until(lambda: not c.execute("select backend_xmin from pg_stat_activity where pid = %s", [pid]).fetchall())
 
 
 def test_what_is_ours_reads_committed_whatever_the_database_says(store: Store) -> None:

@@ -67,7 +67,7 @@ def reader(store: Store) -> Iterator[Reader]:
 
 @pytest.fixture
 def writers(store: Store) -> Iterator[list[psycopg.Connection[Any]]]:
-    made = [psycopg.connect(store.url) for _ in range(4)]
+    made = [psycopg.connect(store.url, options="-c synchronous_commit=off") for _ in range(4)]
     yield made
     for each in made:
         each.close()
@@ -104,8 +104,7 @@ def test_random_interleavings_lose_repeat_and_reorder_nothing(
         if act < 0.55:
             rows = [b"%d.%06d" % (who, n + m) for m in range(chance.choice((1, 1, 2, 70)))]
             n += len(rows)
-            for body in rows:
-                connection.execute(INSERT, [body.decode(), b"writer%d" % who, body])
+            connection.cursor().executemany(INSERT, [[body.decode(), b"writer%d" % who, body] for body in rows])
             if chance.random() < 0.2:
                 with connection.transaction(force_rollback=True):
                     connection.execute(INSERT, [f"never {n}", b"never", b"never"])

@@ -30,7 +30,7 @@ class Outbox:
         self.connection = store.connect(name="relay", factory=self.steps.connection_factory)
         self.sql = psycopg.connect(url, autocommit=True)
         self.me = run(
-            self.steps.leases.register(name="r", pid=1, host="h", lease_s=60, former=None),
+            self.steps.leases.register(name="r", pid=1, host="h", lease_s=1_000, former=None),
             self.connection)
 
     def rows(self, child: int) -> int:

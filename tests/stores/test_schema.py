@@ -20,6 +20,7 @@ from bothends.stores import Store, open_store, schema
 from bothends.stores.schema import apply, grants, migrations, quoted_schema, script, status
 from bothends.stores.steps import Sql
 from tests.stores.handles import path_of
+from tests.waiting import HANG_S
 
 pg = pytest.mark.needs("postgresql")
 TABLES = {
@@ -67,11 +68,13 @@ def test_up_and_down_and_up_again(store: Store) -> None:
     assert len(apply(store)) == latest
 
 
-def test_two_deployments_at_once(store: Store) -> None:
+def test_two_deployments_at_once(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.stores.sqlite.connection.BUSY_TIMEOUT_MS", int(HANG_S * 1000))
+    monkeypatch.setattr(schema, "LOCK_S", HANG_S)
     start = threading.Barrier(4)
 
     def deploy(_: int) -> int:
-        start.wait(10)
+        start.wait(HANG_S)
         return len(apply(store))
 
     with ThreadPoolExecutor(4) as pool:
@@ -98,7 +101,7 @@ def test_a_migration_that_waits_for_a_backup_lets_workers_pass(
     """PostgreSQL queues every statement on a table behind a migration that waits for its lock."""
     store = open_store(pg_database)
     apply(store, 5)
-    with psycopg.connect(pg_database) as backup, psycopg.connect(pg_database, options="-c lock_timeout=5s") as worker:
+    with psycopg.connect(pg_database) as backup, psycopg.connect(pg_database, options=f"-c lock_timeout={HANG_S}s") as worker:
         backup.execute("select from bothends.inbox")
 
         def between_tries(seconds: float) -> None:

@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from bothends.stores import open_store
 from bothends.stores.postgresql.wal.slots import SlotSteps
 from bothends.stores.steps import Sql, run
+from tests.waiting import HANG_S, until
 
 SLOT = "be_test_free"
 IN_USE = Sql("select count(*) from pg_replication_slots where slot_name = :slot and active_pid is not null", {"slot": SLOT})
@@ -19,11 +20,10 @@ def test_an_operator_at_work_on_a_slot_is_left_alone(pg_database: str) -> None:
     with ThreadPoolExecutor(1) as pool:
         made = pool.submit(
             operator.execute, Sql("select pg_create_logical_replication_slot(:slot, 'pgoutput')", {"slot": SLOT}))
-        while not made.done() and not relay.execute(IN_USE).rows[0][0]:
-            pass
+        until(lambda: made.done() or relay.execute(IN_USE).rows[0][0])
         ended = run(SlotSteps("bothends").free(SLOT), relay)
         writer.commit()
-        assert made.result().rows
+        assert made.result(HANG_S).rows
     assert not ended
     assert run(SlotSteps("bothends").drop(SLOT), relay)
     for connection in (writer, operator, relay):

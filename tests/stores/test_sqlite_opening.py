@@ -6,15 +6,16 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor, TimeoutError
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from bothends.brokers.embedded import LogFile
 from bothends.errors import StoreUnavailable
 from bothends.stores.sqlite.connection import connect, connect_async
+from bothends.system import sqlite_wal
 
 
 def open_store_file(path: Path) -> None:
@@ -36,15 +37,20 @@ def open_log(path: Path) -> None:
 
 
 @pytest.mark.parametrize("open_one", [open_store_file, open_in_a_coroutine, open_log])
-def test_whoever_changes_a_new_file_is_waited_for(tmp_path: Path, open_one: Callable[[Path], None]) -> None:
-    path = tmp_path / "new.db"
-    with closing(sqlite3.connect(path, isolation_level=None)) as first, ThreadPoolExecutor(1) as pool:
+def test_whoever_changes_a_new_file_is_waited_for(
+    tmp_path: Path, open_one: Callable[[Path], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def pause(seconds: float) -> None:
+        pauses.append(seconds)
+        if len(pauses) == 3:
+            first.execute("rollback")
+
+    path, pauses = tmp_path / "new.db", []
+    monkeypatch.setattr(sqlite_wal, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pause))
+    with closing(sqlite3.connect(path, isolation_level=None, check_same_thread=False)) as first:
         first.execute("begin immediate")
-        opened = pool.submit(open_one, path)
-        with pytest.raises(TimeoutError):
-            opened.result(0.2)
-        first.execute("rollback")
-        opened.result(5)
+        open_one(path)
+    assert len(pauses) == 3
     with closing(sqlite3.connect(path)) as look:
         assert look.execute("pragma journal_mode").fetchone() == ("wal",)
 
