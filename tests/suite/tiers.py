@@ -60,6 +60,11 @@ def lane_of(item: pytest.Item) -> str:
     return "postgresql" if needed == {"postgresql"} else "servers"
 
 
+def _turn(item: pytest.Item) -> int:
+    """Smoke tests come last, in the order of the table."""
+    return next((turn for turn, pattern in enumerate(TABLE["smoke"]) if matches(pattern, item.nodeid)), -1)
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", help=f"run only these tiers, with commas between them: {', '.join(TIERS)}")
 
@@ -74,7 +79,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         item.add_marker(pytest.mark.xdist_group(lane_of(item)))
         (kept if tier_of(item) in wanted else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
-    items[:] = kept
+    items[:] = kept if config.getoption("seed") is not None else sorted(kept, key=_turn)
 
 
 @pytest.hookimpl(optionalhook=True)
