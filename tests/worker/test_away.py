@@ -66,7 +66,7 @@ def test_a_worker_that_starts_while_kafka_is_away_writes_one_line_and_is_not_rea
     failures: list[Any] = []
     plain = outages.lost
     monkeypatch.setattr(outages, "lost", lambda *said: (failures.append(said), plain(*said)))
-    monkeypatch.setattr("bothends.worker.worker._PING_S", 0.2)
+    monkeypatch.setattr("bothends.brokers.kafka.REQUEST_S", 0.2)
     proxies.cut("kafka")
     there = proxies.addresses["kafka"]
     proxied = open_broker(f"kafka://{there.host}:{there.port}/?session.timeout.ms={int(HANG_S * 1000)}")
@@ -79,7 +79,7 @@ def test_a_worker_that_starts_while_kafka_is_away_writes_one_line_and_is_not_rea
         until(lambda: len(failures) >= 2)
         assert not ready.is_set(), "ready, without a broker"
         assert told(caplog) == ["outage_began"]
-        monkeypatch.setattr("bothends.worker.worker._PING_S", HANG_S)
+        monkeypatch.setattr("bothends.brokers.kafka.REQUEST_S", HANG_S)
         proxies.restore("kafka")
         publish(broker, desk, [("1", "a")], topic)
         until(lambda: desk.effects() == ["1"])

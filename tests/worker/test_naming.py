@@ -123,7 +123,7 @@ def test_during_a_rolling_rename_each_event_takes_effect_once(desk: Desk, each_b
 
     def start(name: str, **options: Any) -> Run:
         release(desk, name, topic=topic, **options)
-        return Run(desk, broker, member=uuid.uuid4().hex)
+        return Run(desk, broker)
 
     publish_some(ids[:100])
     old = start("stock")

@@ -87,7 +87,7 @@ def test_of_two_that_start_together_one_gets_every_event(
     """Neither sees the other before it joins: the look at the start is taken away here."""
     monkeypatch.setattr(broker, "claim", lambda *_, **__: None)
     desks = deploy("a.db"), deploy("b.db")
-    runs = [Run(desk, broker, member=f"m-{n}") for n, desk in enumerate(desks)]
+    runs = [Run(desk, broker) for desk in desks]
     until(lambda: any(run.failed() for run in runs))
     add(broker, desks[0], 0, 40)
     until(lambda: max(len(desk.effects()) for desk in desks) == 40)
@@ -137,8 +137,10 @@ def test_a_copied_file_is_another_database_and_adopt_is_the_way_for_a_moved_one(
     production.sql(f"vacuum into '{tmp_path}/copy.db'")
     copy = deploy("copy.db")
     assert "copy.db" in refusal(copy, broker)
-    with pytest.raises(ConfigError, match="live members"):
-        broker.claim(production.consumer.name, DatabaseId("copy", "copy.db"), adopt=True)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("bothends.brokers.kafka._GROUP_EMPTY_S", 0.0)  # this member is not about to leave
+        with pytest.raises(ConfigError, match="live members"):
+            broker.claim(production.consumer.name, DatabaseId("copy", "copy.db"), adopt=True)
     first.stop()
     add(broker, copy, 10, 20)
     moved = Run(copy, broker, adopt=True)
