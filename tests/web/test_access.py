@@ -137,8 +137,11 @@ async def _login_async(request: Any) -> Any:
 
 @one_store
 @pytest.mark.parametrize(("host", "login"), [(FastAPI, _login), (Starlette, _login_async), (None, _login)])
-def test_mounted_it_uses_the_hosts_login_and_stays_below_its_path(shop: Shop, host: Any, login: Any) -> None:
+def test_mounted_it_uses_the_hosts_login_and_stays_below_its_path(
+    shop: Shop, host: Any, login: Any, request: pytest.FixtureRequest,
+) -> None:
     dashboard = web.app(shop.service, login=login, login_url="/sign-in")
+    request.addfinalizer(dashboard.backend.close)  # the tracebacks in the captured log keep it from the garbage collector
     if host is None:
         app = web.mount(Starlette(), "/events/", dashboard)
     else:
