@@ -151,14 +151,16 @@ class PostgresqlRows:
                 f"coalesce((select max(id) from {self._s}.{child}), 0)"
             )
         # A row is done if it is at or below the hwm of its lane, and visible in the lane's snapshot. This compares with the
-        # lowest hwm and all snapshots, whatever the lane of a row: in the end all lanes get that far. `min(...) where xid >=`,
-        # not `xid =`, makes PostgreSQL read the index, whatever the statistics say.
+        # lowest hwm and all snapshots, whatever the lane of a row: in the end all lanes get that far. The first row with
+        # `xid >=`, not `xid =`, makes PostgreSQL read the index, whatever the statistics say.
+        # PostgreSQL 14 has no min and max of xid8.
         return (
             f"with c as materialized ({_CURSORS.format(s=self._s)}) select (select count(*) = 64 from c) and coalesce("
             f"(select max(seq) from {self._s}.{child}) <= (select min(hwm) from c) and "
-            f"(select max(xid) from {self._s}.{child}) < (select min(pg_snapshot_xmax(snapshot)) from c) and not exists ("
+            f"(select xid from {self._s}.{child} order by xid desc limit 1) < "
+            "(select pg_snapshot_xmax(snapshot) from c order by 1 limit 1) and not exists ("
             "select from (select distinct pg_snapshot_xip(snapshot) as xid from c) running where running.xid = ("
-            f"select min(o.xid) from {self._s}.{child} o where o.xid >= running.xid)), true)"
+            f"select o.xid from {self._s}.{child} o where o.xid >= running.xid order by o.xid limit 1)), true)"
         )
 
 
