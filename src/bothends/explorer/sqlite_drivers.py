@@ -51,7 +51,7 @@ class _Probed:
 def without_waiting(driver: sqlite3.Connection) -> None:
     """Runs without waiting for locks, since in one thread such a wait would never end. The clock moves by the time that it
     would have taken."""
-    sqlite3.Connection.execute(driver, "pragma busy_timeout = 0")
+    sqlite3.Connection.execute(driver, "pragma busy_timeout = 0").fetchall()
 
 
 def _locked(error: sqlite3.Error) -> bool:

@@ -22,7 +22,7 @@ def enter(connection: sqlite3.Connection, timeout_s: float) -> None:
     deadline = time.monotonic() + timeout_s
     while True:
         try:
-            connection.execute("pragma journal_mode = wal")
+            connection.execute("pragma journal_mode = wal").fetchall()  # until its row is read, the statement is active
             return
         except sqlite3.OperationalError as error:
             if not is_busy(error) or time.monotonic() >= deadline:

@@ -88,6 +88,24 @@ def answering(url: str, app: Callable[[str, str, Mapping[str, str], bytes], Answ
     return Answering(url, app)
 
 
+class _Response(io.BytesIO):
+    """Asks the stand-in when the status line is read. A crash any sooner would leave a half-made ``HTTPResponse``, whose
+    finalizer prints a traceback from Python 3.13 on."""
+
+    def __init__(self, ask: Callable[[], Answer]) -> None:
+        super().__init__()
+        self._ask: Callable[[], Answer] | None = ask
+
+    def readline(self, size: int | None = -1, /) -> bytes:
+        if self._ask is not None:
+            ask, self._ask = self._ask, None
+            status, body = ask()
+            reason = http.client.responses.get(status, "")
+            self.write(f"HTTP/1.1 {status} {reason}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body)
+            self.seek(0)
+        return super().readline(size)
+
+
 class _Socket:
     """A connection to a stand-in: sent bytes are a request, received bytes its answer."""
 
@@ -104,9 +122,7 @@ class _Socket:
         first, _, rest = head.partition(b"\r\n")
         verb, path, _ = first.decode("latin-1").split(" ", 2)
         headers = Headers(BytesParser().parsebytes(rest, headersonly=True).items())
-        status, answer = self._server.answer(verb, path, headers, body)
-        reason = http.client.responses.get(status, "")
-        return io.BytesIO(f"HTTP/1.1 {status} {reason}\r\nContent-Length: {len(answer)}\r\n\r\n".encode() + answer)
+        return _Response(lambda: self._server.answer(verb, path, headers, body))
 
     def close(self) -> None:
         self._sent.clear()

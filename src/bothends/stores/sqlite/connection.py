@@ -135,7 +135,7 @@ def connect(url: str, factory: type[sqlite3.Connection] | None = None) -> Sqlite
             timeout=BUSY_TIMEOUT_MS / 1e3)
         try:
             in_memory = "mode=memory" in uri
-            driver.execute(f"pragma busy_timeout = {BUSY_TIMEOUT_MS}")
+            driver.execute(f"pragma busy_timeout = {BUSY_TIMEOUT_MS}").fetchall()
             driver.execute("pragma read_uncommitted = false" if in_memory else "pragma synchronous = full")
             if not in_memory:
                 wal.enter(driver, BUSY_TIMEOUT_MS / 1e3)
