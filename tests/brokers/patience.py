@@ -20,7 +20,7 @@ _LIMITS = (
     "embedded.LEASE_S", "embedded._OPEN_TIMEOUT_S", "redis.ANSWER_S", "rabbitmq.connection.ANSWER_S",
     "rabbitmq.reading.ANSWER_S", "rabbitmq.records._DECLARE_S", "kafka.REQUEST_S", "kafka._GROUP_EMPTY_S",
     "kafka.positions._REQUEST_S", "kafka.records._FETCH_S", "kafka.subscription._ANSWER_S", "kafka.subscription._CLOSE_S",
-    "rabbitmq.topics._BEING_WRITTEN_S",
+    "rabbitmq.topics._BEING_WRITTEN_S", "rabbitmq.topics._EMPTY_S",
 )
 _PAUSES = {
     "log.groups.GroupsInRows.beat_s": 0.1, "log.groups.BackgroundGroups.beat_s": 0.05, "log.groups._LOOK_AGAIN_S": 0.03,

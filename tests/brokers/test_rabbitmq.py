@@ -199,6 +199,21 @@ def test_a_creation_that_was_interrupted_is_made_again(rabbitmq: Broker, topic: 
         plain.channel().queue_declare(f"{topic}-2", passive=True)
 
 
+def test_a_note_that_does_not_arrive_costs_no_event(
+    rabbitmq: Broker, topic: str, plain: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An empty note looks like one that a busy server delivers late."""
+    publish(rabbitmq, numbered(topic, 0, 10))
+    plain.channel().queue_delete(f"{topic}.about")
+    plain.channel().queue_declare(f"{topic}.about", durable=True, arguments={"x-queue-type": "stream"})
+    with monkeypatch.context() as patch:
+        patch.setattr("bothends.brokers.rabbitmq.topics._BEING_WRITTEN_S", 0.05)
+        patch.setattr("bothends.brokers.rabbitmq.topics._EMPTY_S", 0.05)
+        rabbitmq.create_topic(topic, 2)
+    assert len(log_of(rabbitmq, topic)) == 10
+    assert rabbitmq.topic(topic).partitions == 3
+
+
 def test_a_new_topic_has_nothing_of_an_old_one_that_was_deleted_in_part(
     rabbitmq: Broker, topic: str, plain: Connection
 ) -> None:

@@ -91,7 +91,7 @@ class RabbitRecords:
             with self._patiently() as connection:
                 notes = Notes(connection)
                 with notes.alone(name):
-                    note = None if adopt else notes.read(name)
+                    note = None if adopt else notes.read(name, to_replace=True)
                     if note is None:
                         notes.write(name, note := msgspec.json.encode(database))
         return msgspec.json.decode(note, type=DatabaseId)

@@ -33,7 +33,9 @@ __all__ = ["Notes", "Retention", "Topics", "refusal_of", "stream"]
 
 _DENIED, _NOT_FOUND, _LOCKED, _OTHERWISE = 403, 404, 405, 406
 _BEING_WRITTEN_S = 1.0
-"""Seconds that a new note may be empty. If it is empty for longer, the process that wrote it has died."""
+"""Seconds that a reader waits for a note's message. Then it acts as if there were no note, and looks again later."""
+_EMPTY_S = 5.0
+"""Seconds that a writer waits for it. Then the process that began the note counts as dead, and the note is replaced."""
 _LOOK_AGAIN_S = 0.05
 _STARTING = ("is down", "replica on the local node")
 """In answers of a node that has just started, and has not found its queues and streams yet."""
@@ -63,9 +65,9 @@ class Notes:
     def __init__(self, connection: RabbitConnection) -> None:
         self._connection = connection
 
-    def read(self, name: str, gone: Callable[[], object] | None = None) -> bytes | None:
-        """Returns the note, or None if there is none. ``gone`` is called in the loop's thread when the note is removed
-        later."""
+    def read(self, name: str, gone: Callable[[], object] | None = None, *, to_replace: bool = False) -> bytes | None:
+        """Returns the note, or None if there is none or it is empty. ``gone`` is called in the loop's thread when the note is
+        removed later. A late message looks like none, so a caller that means ``to_replace`` an empty note waits longer."""
         connection, found, told = self._connection, list[bytes](), threading.Event()
         channel = connection.channel()
 
@@ -88,9 +90,20 @@ class Notes:
             if isinstance(refusal, PublishError) and refusal.reason == "unknown_topic":
                 return None
             raise refusal from error
-        if not told.wait(time_left(_BEING_WRITTEN_S)) or gone is None:
+        if not told.wait(_EMPTY_S if to_replace else time_left(_BEING_WRITTEN_S)) or gone is None:
             connection.close_channel(channel)
         return found[0] if found else None
+
+    def exists(self, name: str) -> bool:
+        """Returns whether the note was begun, even if it is empty."""
+        try:
+            with self.asking(name) as ask:
+                ask("queue_declare", name, passive=True)
+        except PublishError as error:
+            if error.reason != "unknown_topic":
+                raise
+            return False
+        return True
 
     def write(self, name: str, body: bytes) -> None:
         """Replaces the note. Call it inside ``alone``."""
@@ -192,6 +205,18 @@ class Topics:
         note = self._notes.read(f"{name}.about", gone)
         return None if note is None else msgspec.json.decode(note, type=Topic)
 
+    def _read_or_repair(self, name: str) -> Topic | None:
+        """Returns the topic, and gives it a new id if its note is empty. A note is begun only when all streams exist, so
+        they may have events, and must stay. Call it inside ``alone``."""
+        about = f"{name}.about"
+        if (note := self._notes.read(about, to_replace=True)) is not None:
+            return msgspec.json.decode(note, type=Topic)
+        if not self._notes.exists(about) or not (partitions := self._count(name)):
+            return None
+        topic = Topic(uuid.uuid4().hex, partitions)
+        self._notes.write(about, msgspec.json.encode(topic))
+        return topic
+
     def _watch(self, name: str) -> Topic | None:
         gone: list[str] = []
 
@@ -230,7 +255,7 @@ class Topics:
         """Creates the topic, or what was deleted of it by hand. If that was a stream, the topic gets a new id: then consumers
         read it from its start, and report the loss."""
         with self._notes.alone(name):
-            topic = self._read(name)
+            topic = self._read_or_repair(name)
             partitions = topic.partitions if topic else partitions
             streams = {stream(name, number) for number in range(partitions)}
             missing = self._missing(name, partitions)
