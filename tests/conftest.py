@@ -10,6 +10,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from tests.waiting import HANG_S
+
 pytest.register_assert_rewrite("tests.suite")
 
 from tests.suite.services import ORDERS, VARIABLES  # noqa: E402
@@ -122,8 +124,8 @@ def session_prefix() -> Iterator[str]:
         from confluent_kafka.admin import AdminClient
 
         admin = AdminClient({"bootstrap.servers": url.removeprefix("kafka://"), "log_level": 0})
-        if left := [topic for topic in admin.list_topics(timeout=10).topics if topic.startswith(prefix)]:
-            for deleted in admin.delete_topics(left, operation_timeout=10).values():
+        if left := [topic for topic in admin.list_topics(timeout=HANG_S).topics if topic.startswith(prefix)]:
+            for deleted in admin.delete_topics(left, operation_timeout=HANG_S).values():
                 deleted.exception()
 
 

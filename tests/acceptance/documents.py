@@ -80,7 +80,7 @@ def _play(url: str, folder: Path) -> dict[str, Any]:
 
 def prove(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
     with tempfile.TemporaryDirectory() as scratch, started(SERVER, folder := Path(scratch)):
-        address = until(lambda: re.search(r"127\.0\.0\.1:\d+", log_of(folder)), 600, lambda: log_of(folder))
+        address = until(lambda: re.search(r"127\.0\.0\.1:\d+", log_of(folder)), said=lambda: log_of(folder))
         tell("the server is ready")
         found = _play(f"http://{address[0]}", folder)
     return found | {"ok": found == {"documents_after_each_kill": [0, 1, 1, 1], "then": "complete", "copies_completed": 50,

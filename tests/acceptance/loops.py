@@ -52,7 +52,7 @@ class _Rabbit:
 
     def waiting(self, *, stopped: bool = False) -> int:
         """Unacknowledged messages count only when the broker has noticed that their consumer is gone."""
-        until(lambda: not stopped or not self._look(self._queue).consumer_count, _WITHIN_S)
+        until(lambda: not stopped or not self._look(self._queue).consumer_count)
         return self._look(self._queue).message_count
 
     def rejected(self) -> int:
@@ -137,7 +137,7 @@ def _work_off(command: str, folder: Path, queue: _Rabbit | _Kafka, db: psycopg.C
 
     for _ in range(kills_left(folder) + 20):
         with started(command, folder) as process:
-            until(lambda: process.poll() is not None or done(), _WITHIN_S, lambda: log_of(folder))
+            until(lambda: process.poll() is not None or done(), said=lambda: log_of(folder))
         assert process.returncode == -signal.SIGKILL, log_of(folder)
         if not queue.waiting(stopped=True) and done():
             return

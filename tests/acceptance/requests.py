@@ -100,7 +100,7 @@ class Run:
     def _audit(self) -> dict[str, Any]:
         """Also checks the requests that timed out: each gets a reply in the end, which says truly what has happened."""
         here, outcomes = self._here, self._outcomes
-        until(lambda: not here.sql(here.shop, "select 1 from {s}.requests where replied_at is null"), PATIENCE_S)
+        until(lambda: not here.sql(here.shop, "select 1 from {s}.requests where replied_at is null"))
         authorized = here.sql(here.shop, "select id from {s}.requests where reply_type = 'card.authorized'")
         told = {int(id[1:]) for (id,) in authorized}
         holds = Counter(here.holds())

@@ -99,7 +99,9 @@ def test_a_schema_is_named_only_where_there_are_schemas(
 
 
 @pytest.mark.parametrize("where", ["{nobody}/none", "/none?host=/not/there"])
-def test_a_database_that_is_away_is_two_sentences(bothends: Cli, monkeypatch: pytest.MonkeyPatch, where: str, nobody: str) -> None:
+def test_a_database_that_is_away_is_two_sentences(
+    bothends: Cli, monkeypatch: pytest.MonkeyPatch, where: str, nobody: str
+) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://{where.format(nobody=nobody)}")
     bothends("dead", "list", status=1)
     what, fix = bothends.err.splitlines()

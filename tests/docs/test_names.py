@@ -14,7 +14,7 @@ from tests.docs.pages import ROOT, anchors, links, pages
 COMMANDS = dict(commands())
 _GROUPS = {" ".join(name.split()[:n]) for name in COMMANDS for n in range(1, len(name.split()))}
 _COMMAND = re.compile(r"\bbothends (?:--debug )?([a-z]+)(?: ([a-z-]+))?([^`\n]*)")
-_OTHER_OPTIONS = {"--randomly-seed"}  # pytest's
+_OTHER_OPTIONS = {"--tier"}  # pytest's
 _OTHER_VARIABLES = {"BOTHENDS_APP", "BOTHENDS_DEBUG", "BOTHENDS_TEST_ORDERS"}
 
 

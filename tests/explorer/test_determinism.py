@@ -24,6 +24,7 @@ from tests.explorer.planted import identities, marks, outside
 from tests.explorer.planted.events import ONE, TWO, Paid
 from tests.explorer.test_found import shop
 from tests.testing.background import library_thread
+from tests.waiting import HANG_S
 
 PLANTS = [marks.PLANTS[0], outside.PLANTS[1], identities.PLANTS[0], identities.PLANTS[4]]
 
@@ -72,7 +73,7 @@ def test_waiting_for_an_event_takes_time_only_if_it_is_not_set() -> None:
         before_s = simulation.clock.passed_s
         assert not event.wait(60)
         event.set()
-        assert event.wait(60)
+        assert event.wait(HANG_S)
         assert simulation.clock.passed_s == pytest.approx(before_s + 60)
 
 

@@ -5,7 +5,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests.conftest import fresh_database
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 
 @pytest.mark.parametrize("server", [
@@ -43,14 +43,14 @@ def test_the_server_is_set_up_for_logical_decoding_and_many_sessions(postgresql_
 def test_the_broker_makes_topics_only_on_request(kafka_url, topic_prefix):
     admin = AdminClient({"bootstrap.servers": kafka_url.removeprefix("kafka://"), "allow.auto.create.topics": True})
     topic = f"{topic_prefix}made"
-    assert admin.list_topics(f"{topic_prefix}unmade", timeout=10).topics[f"{topic_prefix}unmade"].error is not None
-    admin.create_topics([NewTopic(topic, 3, 1)])[topic].result(10)
-    until(lambda: topic in admin.list_topics(timeout=10).topics)  # the controller answers before the broker knows of it
-    assert f"{topic_prefix}unmade" not in admin.list_topics(timeout=10).topics
+    assert admin.list_topics(f"{topic_prefix}unmade", timeout=HANG_S).topics[f"{topic_prefix}unmade"].error is not None
+    admin.create_topics([NewTopic(topic, 3, 1)])[topic].result(HANG_S)
+    until(lambda: topic in admin.list_topics(timeout=HANG_S).topics)  # the controller answers before the broker knows of it
+    assert f"{topic_prefix}unmade" not in admin.list_topics(timeout=HANG_S).topics
 
 
 def test_the_proxied_listener_sends_clients_to_the_proxys_port(kafka_proxied_url):
     admin = AdminClient({"bootstrap.servers": kafka_proxied_url.removeprefix("kafka://"), "log_level": 0})
-    assert {(broker.host, broker.port) for broker in admin.list_topics(timeout=10).brokers.values()} == {
+    assert {(broker.host, broker.port) for broker in admin.list_topics(timeout=HANG_S).brokers.values()} == {
         ("127.0.0.1", 19095)
     }

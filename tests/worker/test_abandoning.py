@@ -19,7 +19,7 @@ from bothends.worker.batch import Batch
 from bothends.worker.commands import Released
 from bothends.worker.guards import GuardedSqlite
 from bothends.worker.worker_thread import WorkerThread
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import publish, working
 
@@ -77,12 +77,12 @@ def test_a_handler_that_ends_after_a_stop_has_cut_it_off_leaves_no_start_marker(
     def give_up_and_wait(thread: WorkerThread) -> None:
         give_up(thread)
         may_return.set()
-        assert thread.join(20)
+        assert thread.join(HANG_S)
 
     monkeypatch.setattr(WorkerThread, "give_up", give_up_and_wait)
     desk.declare(handler, concurrency=1)
     with working(desk, broker, stop_timeout_s=0.1):
-        assert began.wait(20)
+        assert began.wait(HANG_S)
     until(lambda: not desk.run(desk.store.inbox.open_runs(desk.config.number, "the next worker")))
 
 
@@ -95,7 +95,7 @@ def test_a_write_between_the_rollback_and_the_closing_of_sqlite_is_not_committed
 
     def handler(event: Placed, ctx: Any) -> None:
         cutting.start()
-        assert rolled_back.wait(20)
+        assert rolled_back.wait(HANG_S)
         try:
             desk.note(ctx)
         finally:
@@ -148,7 +148,7 @@ def test_nor_is_a_write_that_had_been_allowed_already(desk: Desk, monkeypatch: p
         before(driver, text)
         if text.startswith("insert into log"):
             cutting.start()
-            assert may_write.wait(20)
+            assert may_write.wait(HANG_S)
 
     def rollback(driver: GuardedSqlite) -> None:
         sqlite3.Connection.rollback(driver)

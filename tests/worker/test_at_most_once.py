@@ -131,7 +131,7 @@ def test_a_handler_that_ends_just_as_it_is_abandoned_does_not_run_again(desk: De
     def replace_slowly(thread: WorkerThread, culprits: Any) -> WorkerThread | None:
         successor = replace(thread, culprits)
         may_return.set()
-        assert thread.join(20)
+        assert thread.join(HANG_S)
         has_ended.set()
         return successor
 

@@ -19,7 +19,7 @@ from bothends.worker.batch import Batch
 from bothends.worker.commands import Command, Control, Released
 from bothends.worker.runner import Runner
 from tests.conftest import fresh_database
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk, Placed, prepared
 
 pytestmark = pytest.mark.needs("postgresql")
@@ -164,7 +164,7 @@ def test_a_sign_of_life_does_not_wait_for_a_statement_that_begins_just_before(
 
     def handler(event: Placed, ctx: Any) -> None:
         speaking.start()
-        assert checked.wait(20)
+        assert checked.wait(HANG_S)
         with ctx.connection.cursor().copy("copy log (id) from stdin"):
             begun.set()
             speaking.join(20)

@@ -84,7 +84,7 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
         if not pids[0]:
             pids[0] = ctx.connection.info.backend_pid
             begun.set()
-            assert go.wait(20)
+            assert go.wait(HANG_S)
             ctx.connection.execute("select 1")
 
     def ended() -> bool:
@@ -94,7 +94,7 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
 
     def poll_behind_the_cut(*arguments: Any) -> Any:
         if broker_too and begun.is_set():
-            assert restored.wait(20)
+            assert restored.wait(HANG_S)
         return poll(*arguments)
 
     monkeypatch.setattr(LogSubscription, "poll", poll_behind_the_cut)
@@ -103,7 +103,7 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
     try:
         with working(desk, broker, lease_s=1.0):
             publish(broker, desk, [("1", "a")])
-            assert begun.wait(20)
+            assert begun.wait(HANG_S)
             proxies.silence("database", "requests")
             go.set()
             until(ended)
