@@ -19,7 +19,7 @@ MINUTES ?= 10
 CASES := kills freezes overlap outage handlers failing-key drop delay half-close stop leader full-disk clock slot server \
 	promote requests loops imports documents
 
-.PHONY: help env demo marketplace test test-all versions newest models lint types imports docs pictures check bench bench-peers prove soak services services-down lock clean
+.PHONY: help env demo marketplace test test-all prepared versions newest models lint types imports docs pictures check bench bench-peers prove soak services services-down lock clean
 
 help: ## list the tasks
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -40,8 +40,7 @@ test: $(STAMP) ## the static, logic, contract and smoke tiers; with ARGS="tests/
 ifdef ARGS
 	@$(LANES) $(ARGS)
 else
-	@scripts/services up >/dev/null & $(MAKE) check
-	wait
+	@$(MAKE) prepared
 	$(LANES) --tier logic,contract
 	$(PYTEST) --tier smoke
 endif
@@ -49,11 +48,18 @@ endif
 test-all: SEED := $(or $(SEED),$(shell echo $$RANDOM))
 test-all: $(STAMP) ## every tier in a fresh order with fresh inputs, then other versions of servers and packages [SEED=N]
 	@echo "test-all: SEED=$(SEED)"
-	scripts/services up >/dev/null & $(MAKE) check
-	wait
+	$(MAKE) prepared
 	$(LANES) --seed $(SEED) --tier logic,contract,long
 	$(PYTEST) --seed $(SEED) --tier smoke,alone
 	$(MAKE) versions
+
+# The static tier. Meanwhile the servers start, and the bytecode is written that hundreds of the tests' processes read.
+prepared: $(STAMP)
+	@scripts/services up >/dev/null &
+	$(BIN)/python -m compileall -q src examples bench
+	PYTHONDONTWRITEBYTECODE= $(BIN)/pytest --collect-only >/dev/null &
+	trap wait EXIT
+	$(MAKE) check
 
 versions: $(STAMP) ## test with other versions of servers, Python and packages (part of make test-all)
 	@scripts/versions -- $(ARGS)
