@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -21,14 +22,9 @@ from tests.waiting import HANG_S, until
 pytestmark = pytest.mark.needs("amqp")
 
 
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    with RabbitMQNode(tmp_path_factory.mktemp("rabbitmq")) as node:
-        node.up()
-        # RabbitMQ 3.10 forgets the first stream that it ever had when it is killed within seconds of its declaration.
-        with closing(open_broker(node.url)) as first:
-            first.create_topic("first", 1)
-        node.stop()
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Node]:
+    with RabbitMQNode(tmp_path) as node:
         node.up()
         yield node
 
@@ -51,6 +47,11 @@ def is_whole(broker: Broker, topic: str) -> bool:
 
 
 def test_what_was_confirmed_survives_a_kill_and_everybody_goes_on(node: Node, broker: Broker, topic_prefix: str) -> None:
+    # RabbitMQ 3.10 forgets the first stream that it ever had when it is killed within seconds of its declaration.
+    with closing(open_broker(node.url)) as first:
+        first.create_topic("first", 1)
+    node.stop()
+    node.up()
     topic, keys = f"{topic_prefix}killed", 11
     broker.create_topic(topic, 3)
     reader, publisher = Reader(broker, f"{topic_prefix}stock", topic), broker.publisher("test")
