@@ -41,7 +41,7 @@ def prove(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
                 here.create()
                 found[name] = asyncio.run(Run(here, node, tell).play())
             finally:
-                node.stop()
+                node.close()
         tell(f"{name}: {found[name]}")
     return {**found, "ok": all(one["ok"] for one in found.values())}
 

@@ -1,3 +1,5 @@
+import functools
+import operator
 from decimal import Decimal
 
 import pytest
@@ -48,7 +50,7 @@ def test_sums_are_those_of_integers(parts: list[tuple[int, Decimal]]) -> None:
 def test_binary_floats_would_be_wrong() -> None:
     prices = ["0.1", "0.2", "5.625", "0.001"]
     assert money.total(map(money.parse, prices * 1000)) == Decimal("5926")
-    assert sum(map(float, prices * 1000)) != 5926.0
+    assert functools.reduce(operator.add, map(float, prices * 1000)) != 5926.0
 
 
 def test_what_does_not_fit_raises() -> None:

@@ -11,6 +11,7 @@ import fnmatch
 import functools
 import re
 import tomllib
+import zlib
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,7 @@ from tests.suite.postgresql import PROVIDED
 from tests.suite.services import needed_by
 
 TIERS = ("logic", "contract", "smoke", "long", "alone")
-LANES = ("kafka", "servers", "postgresql", "local")
+LANES = ("kafka", "servers", "postgresql", "local-0", "local-1")
 TABLE = tomllib.loads(Path(__file__).with_name("tiers.toml").read_text())
 
 
@@ -52,7 +53,7 @@ def tier_of(item: pytest.Item) -> str:
 def lane_of(item: pytest.Item) -> str:
     needed = needed_by(item)
     if not needed:
-        return "local"
+        return f"local-{zlib.crc32(item.nodeid.partition('::')[0].encode()) % 2}"
     if PROVIDED:  # there is one PostgreSQL, and tests of any broker may use it
         return "servers"
     if needed & {"kafka", "kafka_proxied"}:
