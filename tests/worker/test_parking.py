@@ -10,6 +10,7 @@ from bothends import Retry
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql
+from bothends.testing.clock import earlier
 from bothends.worker.batch import Batch
 from bothends.worker.commands import Released
 from bothends.worker.key_retry import KeyRetry
@@ -125,9 +126,9 @@ def test_leases_are_renewed_given_up_and_distrusted_when_they_end_too_late(desk:
     desk.run(inbox.give_up(number, mine))
     (again,) = lease(desk, lease_s=lease_s)
     assert again.epoch == mine.epoch + 1
-    desk.forward(-250 * lease_s)  # the clock was set back: a lease that ends so late is none
-    assert [x.epoch for x in lease(desk, lease_s=lease_s)] in ([again.epoch + 1], [])
-    desk.forward(250 * lease_s)
+    # The clock was set back: a lease that ends so late is none. Only the lease moves, so the key stays due.
+    desk.run(earlier(desk.store, "blocked_keys", ["lease_until"], -250 * lease_s))
+    assert [x.epoch for x in lease(desk, lease_s=lease_s)] == [again.epoch + 1]
     desk.forward(25 * lease_s)
     assert len(lease(desk, lease_s=lease_s)) == 1
 
