@@ -8,7 +8,7 @@ STAMP := .venv/.stamp
 BIN := .venv/bin
 # A service that cannot be started leaves its variable unset: tests/suite/services.py decides what that means.
 SERVICES := eval "$$(scripts/services up)"
-PYTEST = PYTHONHASHSEED=$(or $(SEED),0) $(BIN)/pytest -q --start-services --durations=15
+PYTEST = PYTHONHASHSEED=$(or $(SEED),0) $(BIN)/pytest -q --start-services --durations=15 $(if $(SEED),--seed $(SEED))
 # Side by side, one process for each lane of tests/suite/tiers.py.
 LANES = $(PYTEST) -n auto --dist loadgroup
 TYPED := src scripts/services scripts/versions scripts/serving $(wildcard tests/typing)
@@ -49,9 +49,12 @@ test-all: SEED := $(or $(SEED),$(shell echo $$RANDOM))
 test-all: $(STAMP) ## every tier in a fresh order with fresh inputs, then other versions of servers and packages [SEED=N]
 	@echo "test-all: SEED=$(SEED)"
 	$(MAKE) prepared
-	$(LANES) --seed $(SEED) --tier logic,contract,long
-	$(PYTEST) --seed $(SEED) --tier smoke,alone
-	$(MAKE) versions
+	failed=
+	$(LANES) --tier logic,contract,long || failed+=" logic,contract,long"
+	$(PYTEST) --tier smoke,alone || failed+=" smoke,alone"
+	$(MAKE) versions || failed+=" versions"
+	[[ -z "$$failed" ]] || { echo "test-all: FAILED:$$failed (SEED=$(SEED))" >&2; exit 1; }
+	echo "test-all: passed (SEED=$(SEED))"
 
 # The static tier. Meanwhile the servers start, and the bytecode is written that hundreds of the tests' processes read.
 prepared: $(STAMP)

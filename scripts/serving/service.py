@@ -57,9 +57,10 @@ class Service(ABC):
         raise Unavailable(f"process {self.pid()} does not end")
 
     def provided(self) -> dict[str, str]:
-        """URLs that the environment gives for this service and that are not our own."""
+        """URLs that the environment gives for this service and that are not our own. Docker Compose has our ports."""
         given = {name: os.environ[name] for name in self.urls if os.environ.get(name)}
-        return {} if all(self.urls[name] == url for name, url in given.items()) else given
+        elsewhere = any(self.urls[name] != url for name, url in given.items())
+        return given if elsewhere or (given and not self.pid() and port_taken(self.ports[0])) else {}
 
     def up(self) -> None:
         self.home.mkdir(mode=0o755, exist_ok=True)

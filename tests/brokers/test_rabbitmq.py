@@ -199,19 +199,23 @@ def test_a_creation_that_was_interrupted_is_made_again(rabbitmq: Broker, topic: 
         plain.channel().queue_declare(f"{topic}-2", passive=True)
 
 
+@pytest.mark.parametrize(("deleted", "asked"), [(None, 2), (None, 5), (0, 3), (1, 3)])
 def test_a_note_that_does_not_arrive_costs_no_event(
-    rabbitmq: Broker, topic: str, plain: Connection, monkeypatch: pytest.MonkeyPatch
+    rabbitmq: Broker, topic: str, plain: Connection, monkeypatch: pytest.MonkeyPatch, deleted: int | None, asked: int
 ) -> None:
     """An empty note looks like one that a busy server delivers late."""
-    publish(rabbitmq, numbered(topic, 0, 10))
+    publish(rabbitmq, numbered(topic, 0, 30, keys=30))
+    left = [record for record in log_of(rabbitmq, topic) if record.origin.partition != deleted]
     plain.channel().queue_delete(f"{topic}.about")
     plain.channel().queue_declare(f"{topic}.about", durable=True, arguments={"x-queue-type": "stream"})
+    if deleted is not None:
+        plain.channel().queue_delete(f"{topic}-{deleted}")
     with monkeypatch.context() as patch:
         patch.setattr("bothends.brokers.rabbitmq.topics._BEING_WRITTEN_S", 0.05)
         patch.setattr("bothends.brokers.rabbitmq.topics._EMPTY_S", 0.05)
-        rabbitmq.create_topic(topic, 2)
-    assert len(log_of(rabbitmq, topic)) == 10
+        rabbitmq.create_topic(topic, asked)
     assert rabbitmq.topic(topic).partitions == 3
+    assert values(log_of(rabbitmq, topic)) == values(left) != []
 
 
 def test_a_new_topic_has_nothing_of_an_old_one_that_was_deleted_in_part(

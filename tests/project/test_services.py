@@ -2,11 +2,14 @@
 
 import os
 import re
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from tests.ports import reserved_port
 
 SCRIPT = Path(__file__).parents[2] / "scripts" / "services"
 ELSEWHERE = {
@@ -74,6 +77,22 @@ def test_a_start_script_that_turns_into_the_server_is_not_taken_for_dead(monkeyp
     with monkeypatch.context() as patch:
         patch.setattr(Path, "read_bytes", lambda _: command_lines.pop(0))
         assert alive(os.getpid(), "mark")
+
+
+def test_another_server_on_our_port_is_provided_if_its_variable_is_set(tmp_path, monkeypatch):
+    """So it is with Docker Compose."""
+    monkeypatch.syspath_prepend(SCRIPT.parent)
+    from serving.redis import Redis
+
+    class NotStarted(Redis):
+        home = tmp_path
+
+    with reserved_port() as port:
+        service = NotStarted(port=port)
+        monkeypatch.setenv(*next(iter(service.urls.items())))
+        assert service.provided() == {}
+        with socket.create_server(("127.0.0.1", port)):
+            assert service.provided() == service.urls
 
 
 def test_the_shell_reads_back_what_up_printed(services):

@@ -3,8 +3,9 @@
 ``tiers.toml`` names the tests of the smoke and long tiers. Any other test is in the contract tier if it needs a service, and
 in the logic tier if not.
 
-A lane is the tests of one process. Each broker is in one lane and each process has its own PostgreSQL, so tests that run side
-by side share no server. Lanes also make a test's predecessors the same in each run.
+A lane is the tests of one process. Each process has its own PostgreSQL, and the tests of a broker are in one lane. The few that
+need Kafka and another broker are in Kafka's, and use only names of their own. Lanes also make a test's predecessors the same
+in each run.
 """
 
 import fnmatch

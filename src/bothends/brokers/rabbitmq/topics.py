@@ -205,15 +205,19 @@ class Topics:
         note = self._notes.read(f"{name}.about", gone)
         return None if note is None else msgspec.json.decode(note, type=Topic)
 
-    def _read_or_repair(self, name: str) -> Topic | None:
+    def _read_or_repair(self, name: str, expected: int) -> Topic | None:
         """Returns the topic, and gives it a new id if its note is empty. A note is begun only when all streams exist, so
         they may have events, and must stay. Call it inside ``alone``."""
         about = f"{name}.about"
         if (note := self._notes.read(about, to_replace=True)) is not None:
             return msgspec.json.decode(note, type=Topic)
-        if not self._notes.exists(about) or not (partitions := self._count(name)):
+        if not self._notes.exists(about):
             return None
-        topic = Topic(uuid.uuid4().hex, partitions)
+        count = self._count(name, expected)
+        missing = self._missing(name, count)
+        if not (found := [number for number in range(count) if stream(name, number) not in missing]):
+            return None
+        topic = Topic(uuid.uuid4().hex, found[-1] + 1)
         self._notes.write(about, msgspec.json.encode(topic))
         return topic
 
@@ -255,7 +259,7 @@ class Topics:
         """Creates the topic, or what was deleted of it by hand. If that was a stream, the topic gets a new id: then consumers
         read it from its start, and report the loss."""
         with self._notes.alone(name):
-            topic = self._read_or_repair(name)
+            topic = self._read_or_repair(name, partitions)
             partitions = topic.partitions if topic else partitions
             streams = {stream(name, number) for number in range(partitions)}
             missing = self._missing(name, partitions)
@@ -309,9 +313,9 @@ class Topics:
             for exchange in ("others", "partitions"):
                 ask("exchange_delete", f"{name}.{exchange}")
 
-    def _count(self, name: str) -> int:
-        """Counts the streams from the first one on, whatever the note says."""
-        number, channel = 0, self._connection.channel()
+    def _count(self, name: str, first: int = 0) -> int:
+        """Returns the number of the first stream from ``first`` on that does not exist, whatever the note says."""
+        number, channel = first, self._connection.channel()
         try:
             while True:
                 self._connection.ask(channel, "queue_declare", stream(name, number), passive=True)
