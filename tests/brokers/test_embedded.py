@@ -52,7 +52,7 @@ def run(script: str, *arguments: str) -> AbstractContextManager[Any]:
 @pytest.fixture
 def holder(path: Path) -> Iterator[sqlite3.Connection]:
     """Somebody else's connection to the file."""
-    connection = sqlite3.connect(path, HANG_S, isolation_level=None, check_same_thread=False)
+    connection = sqlite3.connect(path, timeout=HANG_S, isolation_level=None, check_same_thread=False)
     yield connection
     connection.close()
 
