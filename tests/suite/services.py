@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.releases.listed import has_history
+
 ROOT = Path(__file__).parents[2]
 SCRIPT = ROOT / "scripts" / "services"
 VARIABLES = {
@@ -66,6 +68,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.stash[_UNTESTED] = set()
     config.addinivalue_line("markers", "needs(*services): needs these services; see tests/suite/services.py")
     config.addinivalue_line("markers", "orders: needs the real order data; deselected where the folder is absent")
+    config.addinivalue_line("markers", "history: runs the code of a release; deselected in a clone without git's history")
 
 
 @pytest.hookimpl(wrapper=True)
@@ -79,6 +82,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         missing = set() if in_ci else _missing(item)
         if item.get_closest_marker("orders") and not ORDERS.is_dir():
             missing.add("the order data")
+        if item.get_closest_marker("history") and not has_history():
+            missing.add("git's history")
         config.stash[_UNTESTED] |= missing
         (deselected if missing else kept).append(item)
     if deselected:
