@@ -33,6 +33,8 @@ from __future__ import annotations
 
 import enum
 
+from bothends.deprecated.blame import WithOldBlames
+
 __all__ = [
     "AddError", "Blame", "BothendsError", "ConfigError", "DuplicateEventId", "EffectNotAllowed", "EventNotAwaited",
     "HandlerEndedTransaction", "InvalidEvent", "MissingExtra", "MissingKey", "NoTransaction", "NotAwaited", "NotSent",
@@ -42,7 +44,7 @@ __all__ = [
 ]
 
 
-class Blame(enum.Enum):
+class Blame(enum.Enum, metaclass=WithOldBlames):
     """Says who has to act. A relay counts a failed attempt only for ``MESSAGE``."""
 
     CALLER = "caller"

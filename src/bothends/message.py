@@ -5,10 +5,14 @@ Attribute names are those of CloudEvents 1.0; ``dataversion``, the correlation i
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct, field
+
+from bothends.deprecated import moved
+from bothends.deprecated.message_fields import AsOfDataclass
 
 __all__ = ["Headers", "Message", "RecordPosition", "Record"]
 
@@ -57,6 +61,10 @@ class Message(Struct, frozen=True):
     log: str = ""
     """See ``Record.log``."""
 
+    if not TYPE_CHECKING:
+        __dataclass_fields__ = AsOfDataclass("__dataclass_fields__")
+        __dataclass_params__ = AsOfDataclass("__dataclass_params__")
+
 
 class Record(Struct, frozen=True):
     """The raw bytes of one copy, as a broker delivers it, before decoding.
@@ -72,3 +80,9 @@ class Record(Struct, frozen=True):
     """The record's timestamp, set by the broker or the producer, in Unix milliseconds; -1 if unknown."""
     log: str = ""
     """The topic's id. It tells a topic from an earlier, deleted one with the same name, whose offsets were the same."""
+
+
+if TYPE_CHECKING:
+    Origin = RecordPosition
+else:
+    __getattr__ = functools.partial(moved, __name__)

@@ -19,6 +19,7 @@ from bothends.config.settings import Source
 from bothends.core.redaction import Redactor, Rule
 from bothends.core.retention import retry_horizon_s
 from bothends.core.retry import Retry
+from bothends.deprecated import successor, warn
 from bothends.errors import ConfigError
 from bothends.events import EventType, check_consumer_name, describe, is_topic, queue_of
 from bothends.foreign import ForeignJson
@@ -525,6 +526,11 @@ class Service:
         Returns an empty list if they are ready, and if they run in other processes.
         """
         return [] if self.embedded is None else self.embedded()
+
+    def running(self, *, relay: bool = True, workers: bool = True) -> AbstractAsyncContextManager[None]:
+        """Deprecated: use ``bothends.running(service)``."""
+        warn("Service.running()")
+        return cast("AbstractAsyncContextManager[None]", successor("bothends.running")(self, relay=relay, workers=workers))
 
 
 def check_receivers(services: Sequence[Service]) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from bothends.deprecated import Starred
 from tests.docs.pages import ROOT
 from tests.docs.python_reference import with_tables
 
@@ -47,7 +48,8 @@ def _raised(function: Any) -> set[str]:
 
 def test_every_public_name_is_on_the_page() -> None:
     named = {name for _, _, name, _ in DIRECTIVES}
-    assert {name for module in MODULES for name in importlib.import_module(module).__all__} - named == set()
+    public = (name for module in MODULES for name in importlib.import_module(module).__all__ if not isinstance(name, Starred))
+    assert set(public) - named == set()
 
 
 def test_every_name_has_its_summary_for_readers_outside_the_site() -> None:

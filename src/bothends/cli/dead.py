@@ -22,6 +22,7 @@ from bothends.cli.bodies import in_editor, read_body, warn_unreadable
 from bothends.cli.dead_screen import print_groups, print_letter, print_letters
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import WrongUse, app_options, as_json, ask, complain, copyable, duration, progress, say, table
+from bothends.deprecated import json_fields
 from bothends.errors import ConfigError
 from bothends.stores.steps import Steps
 
@@ -93,7 +94,7 @@ def show_(
         database, shown = _shown([database for database, _ in found.places_of_letters(consumer, service)], id_)
         declared, foreign = found.declared(shown["consumer"]), not found.declares(database, shown["consumer"])
     if json:
-        as_json(shown)
+        as_json(json_fields.of_dead_letter(shown))
     else:
         print_letter(shown, declared.runbook if declared is not None else None,
                      undeclared_in=found.app.name if foreign else None, options=app_options(app_))

@@ -16,6 +16,7 @@ from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, duration, say, table
 from bothends.config.resolving import app_name, shown, unknown_variables
+from bothends.deprecated import json_fields
 
 __all__ = ["config", "health", "status"]
 
@@ -30,7 +31,7 @@ def status(
     with console(app or app_option) as found:
         numbers = read(found, service)
     if json:
-        as_json(numbers)
+        as_json(json_fields.of_status(numbers))
         return
     for outbox in numbers["outboxes"]:
         if "error" in outbox:

@@ -11,6 +11,7 @@ from bothends.admin.text import parse
 from bothends.admin.trace import of_event, of_key
 from bothends.cli.options import AppOption, Json, ServiceOption
 from bothends.cli.output import WrongUse, as_json, copyable, note, progress, say
+from bothends.deprecated import json_fields
 
 __all__ = ["trace"]
 
@@ -32,7 +33,7 @@ def trace(
         if event_id is not None:
             rows = of_event(found, service, event_id)
             if json:
-                as_json(rows)
+                as_json(json_fields.of_trace(rows))
             elif rows:
                 _say(rows)
             else:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Literal
 
 from bothends.core.backoff import Backoff
+from bothends.deprecated.retry_mode import NOT_GIVEN, with_mode
 
 __all__ = ["DELAY_MAX_S", "Retry"]
 
@@ -14,6 +15,7 @@ DELAY_MAX_S = 7 * 24 * 3600.0
 """The longest delay of any policy and of ``RetryAfter``: seven days."""
 
 
+@with_mode
 @dataclass(frozen=True)
 class Retry:
     """Says how often and when to retry.
@@ -31,6 +33,7 @@ class Retry:
         crashes: How often the process may die while it runs this message alone, before the message is dead. None: no limit.
         permanent: Exceptions for which a retry cannot help, besides ``Permanent``.
         transient: Exceptions that are retried although ``permanent`` names a class above them.
+        mode: Deprecated, and without effect.
 
     Raises:
         ValueError: For numbers out of range.
@@ -45,6 +48,7 @@ class Retry:
     crashes: int | None = 2
     permanent: Sequence[type[Exception]] = ()
     transient: Sequence[type[Exception]] = ()
+    mode: Literal["park", "block", "topic"] = field(default=NOT_GIVEN, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         if self.attempts is not None and (isinstance(self.attempts, bool) or self.attempts < 1):

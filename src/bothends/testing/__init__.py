@@ -9,7 +9,10 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from bothends.deprecated import moved, starred
+
 if TYPE_CHECKING:
+    from bothends.deprecated.explorer_types import *  # noqa: F403  # pyright: ignore[reportMissingModuleSource]
     from bothends.testing.harness import Dead as Dead
     from bothends.testing.harness import Harness as Harness
     from bothends.testing.recording import AsyncRecordingBatchContext as AsyncRecordingBatchContext
@@ -30,11 +33,11 @@ _MODULES = {
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names.split()}
 
-__all__ = sorted(_MODULE_OF)  # pyright: ignore[reportUnsupportedDunderAll]
+__all__ = sorted([*_MODULE_OF, *starred(__name__)])  # pyright: ignore[reportUnsupportedDunderAll]
 
 
 def __getattr__(name: str) -> Any:
     if name not in _MODULE_OF:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return moved(__name__, name)
     value = globals()[name] = getattr(import_module(f"{__name__}.{_MODULE_OF[name]}"), name)
     return value

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import functools
 import hashlib
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
-from typing import Any, ClassVar, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import pytest
 
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row
 from bothends.core.lanes import LANES
 from bothends.core.relaying import Hold, Page, Segment, Stream, lanes_of, mask_of, merge
+from bothends.deprecated import moved, warn
 from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import Dialect
@@ -315,7 +317,10 @@ class Bench:
         known = work.do(work.store.inbox.known(consumer, [("shop", id)]))
         return known[("shop", id)].state if known else None
 
-    def lease(self, work: Work, consumer: int, worker: str = "d1", most: int = 10) -> list[Any]:
+    def lease(self, work: Work, consumer: int, worker: str = "d1", most: int = 10, *, drainer: str | None = None) -> list[Any]:
+        if drainer is not None:
+            warn("StoreConformance.lease(drainer=)")
+            worker = drainer
         with work.transaction():
             return list(work.do(work.store.inbox.lease_due(consumer, worker, lease_s=LEASE_S, most=most)))
 
@@ -325,3 +330,15 @@ class Bench:
 
     def forward(self, work: Work, seconds: float) -> None:
         work.transact(clock_forward(work.store, seconds))
+
+    @staticmethod
+    def made(body: object = b"x", **more: Any) -> OutboxRow:
+        """Deprecated: use ``added``."""
+        warn("StoreConformance.made()")
+        return added(body=body, **more)
+
+
+if TYPE_CHECKING:
+    letter = message
+else:
+    __getattr__ = functools.partial(moved, __name__)

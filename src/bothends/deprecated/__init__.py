@@ -1,0 +1,94 @@
+"""Lists the names that a release offered and that have a successor, and warns the programs that use them.
+
+This package imports nothing else of bothends, so every module can hold a hook to it. A successor is looked up by its name,
+at the moment of use. No name is marked with ``typing_extensions.deprecated``: strict pyright refuses programs that use one.
+"""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Iterator
+from importlib import import_module
+from types import FrameType
+from typing import Any
+
+__all__ = ["MOVED", "REPLACED", "Starred", "callers", "moved", "starred", "successor", "text_of", "warn"]
+
+MOVED = {
+    **{f"bothends.testing.{name}": f"bothends.explorer.{name}"
+       for name in ("Finding", "Report", "answering", "case", "explore", "recorded")},
+    **{f"bothends.ports.{name}": f"bothends.brokers.contract.{name}" for name in (
+        "BatchReport", "Broker", "Checked", "Features", "Outgoing", "Partition", "Publisher", "StartAt", "Subscription",
+        "TopicState")},
+    "bothends.message.Origin": "bothends.message.RecordPosition",
+    "bothends.operating.embedding.running": "bothends.running",
+    "bothends.pytest_plugin.Survives": "bothends.explorer.pytest_plugin.Survives",
+    "bothends.pytest_plugin.survives_every_crash": "bothends.explorer.pytest_plugin.survives_every_crash",
+    "bothends.testing.conformance.bench.letter": "bothends.testing.conformance.bench.message",
+}
+"""The same object under another name."""
+
+REPLACED = {
+    "Blame.EVENT": "Blame.MESSAGE",
+    "Blame.PLACE": "Blame.TOPIC",
+    "Retry.mode": "Retry without mode: a failed message is always parked, and holds only its own key",
+    "Retry(mode='park')": "Retry without mode: a failed message is always parked",
+    "Retry(mode='block')": "Retry without mode: a failed message is parked, and holds only its own key, not its partition",
+    "Retry(mode='topic')": "Retry without mode: a failed message is parked, and its key keeps its order",
+    "Service.running()": "bothends.running(service)",
+    "StoreConformance.lease(drainer=)": "lease(worker=)",
+    "StoreConformance.made()": "bothends.testing.conformance.bench.added(body=...)",
+    "bothends.operating.embedding.problems()": "service.problems()",
+    "bothends.pytest_plugin": "bothends.explorer.pytest_plugin",
+    "Message as a dataclass": "msgspec.structs.replace, asdict, astuple and fields",
+}
+
+_NEVER_THE_USER = ("bothends", "dataclasses", "enum", "importlib")
+
+
+def text_of(old: str) -> str:
+    return f"{old} is deprecated; use {MOVED.get(old) or REPLACED[old]}"
+
+
+def callers() -> Iterator[tuple[str, str]]:
+    """Yields the package and the function of each frame, from the caller outwards."""
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None:
+        yield str(frame.f_globals.get("__name__")).partition(".")[0], frame.f_code.co_name
+        frame = frame.f_back
+
+
+def warn(old: str) -> None:
+    """Warns at the line of the program that has used ``old``, a key of ``MOVED`` or ``REPLACED``."""
+    level = next((n for n, (package, _) in enumerate(callers(), 1) if package not in _NEVER_THE_USER), 1)
+    warnings.warn(text_of(old), DeprecationWarning, stacklevel=level)
+
+
+def successor(name: str) -> Any:
+    """Returns the object with this dotted name."""
+    module, _, attribute = name.rpartition(".")
+    return getattr(import_module(module), attribute)
+
+
+class Starred(str):
+    """An old name in ``__all__``. ``import *`` gives it without a warning, since the program may not use it."""
+
+    __slots__ = ()
+
+
+def starred(module: str) -> list[str]:
+    """Returns the old names of a module, for its ``__all__``."""
+    return [Starred(old.rpartition(".")[2]) for old in MOVED if old.rpartition(".")[0] == module]
+
+
+def moved(module: str, name: str) -> Any:
+    """Serves a module's ``__getattr__``: warns and returns the successor, or raises AttributeError."""
+    old = f"{module}.{name}"
+    if old not in MOVED:
+        raise AttributeError(f"module {module!r} has no attribute {name!r}")
+    # `from package import name` asks twice, first from importlib.
+    probing = next((package for package, _ in callers() if package != "bothends"), "") == "importlib"
+    if not probing and not isinstance(name, Starred):
+        warn(old)
+    return successor(MOVED[old])

@@ -1,0 +1,39 @@
+"""Keeps ``Blame.EVENT`` and ``Blame.PLACE``, which are no members: a ``match`` over ``Blame`` needs no case for them."""
+
+from __future__ import annotations
+
+import enum
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from bothends.deprecated import REPLACED, warn
+
+__all__ = ["WithOldBlames"]
+
+T = TypeVar("T")
+
+
+def _member(blames: Any, old: str) -> Any:
+    warn(f"Blame.{old}")
+    return blames[REPLACED[f"Blame.{old}"].removeprefix("Blame.")]
+
+
+class WithOldBlames(enum.EnumType):
+    """The metaclass of ``Blame``. It finds the old members as attributes, by name and by value."""
+
+    @property
+    def EVENT(cls: type[T]) -> T:
+        found: T = _member(cls, "EVENT")
+        return found
+
+    @property
+    def PLACE(cls: type[T]) -> T:
+        found: T = _member(cls, "PLACE")
+        return found
+
+    if not TYPE_CHECKING:
+
+        def __getitem__(cls, name):
+            return _member(cls, name) if name in ("EVENT", "PLACE") else super().__getitem__(name)
+
+        def __call__(cls, value):
+            return _member(cls, value.upper()) if value in ("event", "place") else super().__call__(value)

@@ -1,0 +1,28 @@
+"""Adds the old name of a field beside today's, in the JSON that commands print."""
+
+from __future__ import annotations
+
+from typing import Any
+
+__all__ = ["of_dead_letter", "of_status", "of_trace"]
+
+Fields = dict[str, Any]
+
+
+def of_status(status: Fields) -> Fields:
+    def of_outbox(outbox: Fields) -> Fields:
+        return outbox | {"topics": [_also(t, "unavailable", "place_away") for t in outbox["topics"]]}
+
+    return status | {"outboxes": [of_outbox(outbox) if "topics" in outbox else outbox for outbox in status["outboxes"]]}
+
+
+def of_dead_letter(letter: Fields) -> Fields:
+    return _also(letter, "audit", "acts")
+
+
+def of_trace(entries: list[Fields]) -> list[Fields]:
+    return [_also(entry, "where", "place") for entry in entries]
+
+
+def _also(fields: Fields, name: str, old: str) -> Fields:
+    return fields | {old: fields[name]} if name in fields else fields

@@ -1,0 +1,37 @@
+"""Keeps ``Retry(mode=...)`` and ``Retry.mode``. The mode is remembered and has no effect."""
+
+from __future__ import annotations
+
+from typing import Any, TypeVar
+
+from bothends.deprecated import callers, warn
+
+__all__ = ["NOT_GIVEN", "with_mode"]
+
+T = TypeVar("T")
+
+# Copies, which `is` tells from the text of a program: the default, and what `dataclasses.replace` hands on, do not warn.
+_OWN = {mode: "".join(list(mode)) for mode in ("park", "block", "topic")}
+NOT_GIVEN: Any = _OWN["park"]
+
+
+class _Mode:
+    def __get__(self, retry: object, owner: type) -> str:
+        if retry is None:
+            return _OWN["park"]
+        if next((package for package, _ in callers() if package != "bothends"), "") not in ("dataclasses", "inspect"):
+            warn("Retry.mode")
+        return _OWN[vars(retry).get("mode", "park")]
+
+    def __set__(self, retry: object, mode: object) -> None:
+        if not isinstance(mode, str) or mode not in _OWN:
+            raise ValueError(f"mode is 'park', 'block' or 'topic', not {mode!r}; leave it out, since it has no effect")
+        if mode is not _OWN[mode]:
+            warn(f"Retry(mode='{_OWN[mode]}')")
+        vars(retry)["mode"] = _OWN[mode]
+
+
+def with_mode(retry: type[T]) -> type[T]:
+    """Makes the field ``mode`` of a finished dataclass warn."""
+    setattr(retry, "mode", _Mode())  # noqa: B010
+    return retry

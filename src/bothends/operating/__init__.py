@@ -1,0 +1,1 @@
+"""Deprecated: holds the old import path ``bothends.operating.embedding``."""
