@@ -15,12 +15,13 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from bothends.brokers.kafka.risks import topic_risks
 from bothends.stores import drift, open_store
+from bothends.stores.shape import columns_file
 from tests.acceptance.servers import Server, servers
 from tests.admin.shelf import Shelf
 from tests.brokers.test_redis import Server as Redis
 from tests.cli.conftest import SHOP, Cli
 from tests.ports import reserved_port
-from tests.stores.objects import text_of
+from tests.stores.objects import columns_of, text_of
 from tests.waiting import HANG_S, until
 
 
@@ -98,6 +99,7 @@ def test_old_tables_are_no_drift(bothends: Cli) -> None:
     pytest.param("pg18_database", marks=pytest.mark.needs("postgresql18"))])
 def test_the_shipped_list_is_that_of_the_migrations(database: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     store = open_store(request.getfixturevalue(database), "Our Events") if database else open_store(f"sqlite:///{tmp_path}/a.db")
+    assert columns_file(store.dialect.name).read_text() == columns_of(store), "run `python -m tests.stores.objects`"
     assert drift.expected_file(store.admin).read_text() == text_of(store), "run `python -m tests.stores.objects`"
 
 

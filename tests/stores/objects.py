@@ -1,4 +1,4 @@
-"""Writes the lists that `bothends doctor` compares a database with: `python -m tests.stores.objects`, with the services up."""
+"""Writes the lists that databases are compared with: `python -m tests.stores.objects`, with the services up."""
 
 import json
 import os
@@ -6,7 +6,8 @@ import tempfile
 from contextlib import closing
 
 from bothends.stores import Store, drift, open_store
-from bothends.stores.schema import apply
+from bothends.stores.schema import apply, migrations
+from bothends.stores.shape import columns_file
 from bothends.stores.steps import run
 from tests.conftest import VARIABLES, fresh_database
 
@@ -18,7 +19,20 @@ def text_of(store: Store) -> str:
     return "{\n" + ",\n".join(f" {json.dumps(name)}: {json.dumps(parts)}" for name, parts in found.items()) + "\n}\n"
 
 
+def columns_of(store: Store) -> str:
+    """Migrates an empty database step by step, and lists the tables whose columns each step changes."""
+    versions, before = {}, {}
+    for migration in migrations(store.dialect.name):
+        apply(store, migration.number)
+        with closing(store.connect()) as connection:
+            now = {table: " ".join(sorted(names)) for table, names in run(store.admin.columns(), connection).items()}
+        versions[migration.number] = {t: now.get(t, "") for t in sorted(now | before) if now.get(t) != before.get(t)}
+        before = now
+    return json.dumps(versions, indent=1) + "\n"
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as folder, fresh_database(os.environ[VARIABLES["postgresql_url"]]) as url:
         for one in (open_store(url), open_store(f"sqlite:///{folder}/objects.db")):
+            columns_file(one.dialect.name).write_text(columns_of(one))
             drift.expected_file(one.admin).write_text(text_of(one))

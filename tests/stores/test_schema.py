@@ -83,7 +83,7 @@ def test_two_deployments_at_once(store: Store, monkeypatch: pytest.MonkeyPatch) 
 
 def test_a_migration_that_fails_leaves_nothing_behind(store: Store) -> None:
     connection = store.connect()
-    taken = "bothends_audit" if store.dialect.name == "sqlite" else '"bothends".audit'
+    taken = "bothends_audit_verb" if store.dialect.name == "sqlite" else '"bothends".parked_seq'  # an index, a sequence
     if store.dialect.name == "postgresql":
         connection.execute(Sql("create schema bothends", rows=False))
     connection.execute(Sql(f"create table {taken} (n int)", rows=False))

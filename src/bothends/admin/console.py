@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import cache
 from typing import Any, TypeVar
@@ -19,7 +19,7 @@ from bothends.config.urls import mask
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.errors import ConfigError, PublishError
 from bothends.service import Consumer, Service
-from bothends.stores import Store, open_store
+from bothends.stores import Store, open_store, schema
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import Recorded, by_name, recorded
 from bothends.stores.faults import fault_of
@@ -69,20 +69,25 @@ class Console:
         self._silent: dict[str, PublishError | None] = {}
         """Each broker that was asked for an answer, with the error if there was none."""
 
-    def database(self, service: Service) -> Database:
-        """Returns the service's database. Raises ConfigError if the tables of bothends are missing."""
+    def database(self, service: Service, *, any_shape: bool = False) -> Database:
+        """Returns the service's database. Raises ConfigError if the tables of bothends are missing, or, without ``any_shape``,
+        if this package cannot use them."""
         url = need_database(self.app.settings[service.name])
         key = (url, service.schema)
         if key not in self._databases:
             store = self._store(*key)
             connection = store.connect(name="bothends cli")
-            self._databases[key] = Database(service.name, store, connection, self.app.redactor, self._limit_s)
-            if not connection.execute(store.admin.exists()).rows[0][0]:
-                self._databases.pop(key).connection.close()
-                where = f" (schema {service.schema})" if store.dialect.has_schemas else ""
-                raise ConfigError(
-                    f"{mask(url)} has no tables of bothends{where}; "
-                    f"run `bothends schema apply --app {self.app.name}`")
+            with ExitStack() as unless_kept:
+                unless_kept.callback(connection.close)
+                found = schema.shape(store, connection=connection)
+                if not found.version and not found.faults:
+                    where = f" (schema {service.schema})" if store.dialect.has_schemas else ""
+                    raise ConfigError(
+                        f"{mask(url)} has no tables of bothends{where}; run `bothends schema apply --app {self.app.name}`")
+                if not any_shape and (problem := found.problem()):
+                    raise ConfigError(f"{mask(url)} {problem}")
+                self._databases[key] = Database(service.name, store, connection, self.app.redactor, self._limit_s)
+                unless_kept.pop_all()
         return self._databases[key]
 
     def databases(self, service: str | None = None) -> list[Database]:

@@ -37,7 +37,7 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
     for one in app.chosen(service):
         settings = app.settings[one.name]
         with _about(found, f"database {mask(settings.database_url or f'of {one.name}')}") as risks:
-            risks += _of_database(console.database(one))
+            risks += _of_database(console.database(one, any_shape=True))
         with _about(found, f"broker {mask(settings.broker_url or f'of {one.name}')}") as risks:
             broker = console.answering_broker(one)
             risks += broker.risks()
@@ -73,10 +73,13 @@ def _error(rule: str, error: BothendsError) -> Risk:
 
 def _of_database(database: Database) -> Iterator[Risk]:
     yield from database.store.risks(database.connection)
-    tables = schema.status(database.store, connection=database.connection)
-    if not tables.ok:
-        yield Risk("error", "schema-version", f"the tables have version {tables.version}, and bothends needs {tables.latest}",
-                   "run `bothends schema apply`" if tables.pending else "upgrade bothends")
+    found = schema.shape(database.store, connection=database.connection)
+    if (problem := found.problem()) and (found.start != found.latest or not found.faults):
+        yield _error("schema-version", ConfigError(f"the database {problem}"))
+        return
+    if found.version > found.latest:  # a later release may have replaced indexes and triggers
+        yield Risk("warning", "schema-version", f"the tables have version {found.version}, and bothends knows {found.latest}",
+                   "upgrade bothends; until then it runs on them, but cannot check them for changes")
         return
     missing = database.ask(drift.missing(database.store.admin))
     for line in missing:

@@ -15,7 +15,7 @@ from bothends.stores import Store, open_store, schema
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run
 
-__all__ = ["Tables", "apply", "losses", "tables_of"]
+__all__ = ["Tables", "apply", "losses", "not_rolling", "tables_of"]
 
 _ROWS = (
     ("held where state <> 'dead'", "held event", None), ("held where state = 'dead'", "dead event", None),
@@ -47,6 +47,13 @@ def tables_of(app: App, service: str | None) -> list[Tables]:
     return list(found.values())
 
 
+def not_rolling(stores: Sequence[Store], to: int | None) -> list[str]:
+    """Returns a notice for each database whose workers and relays must be stopped before it goes to version ``to``. Raises
+    ConfigError if one of the databases cannot go there, so that none is changed."""
+    return [f"{mask(store.url)} allows no rolling upgrade: {schema.NOT_ROLLING}"
+            for store in stores if not schema.plan(store, schema.shape(store), to).rolling]
+
+
 def apply(tables: Tables, to: int | None) -> dict[str, Any]:
     """Brings the tables to version ``to``, or to the newest.
 
@@ -54,7 +61,8 @@ def apply(tables: Tables, to: int | None) -> dict[str, Any]:
     With the last table the slots go, which would otherwise retain the write-ahead log for ever.
     """
     store, slot = tables.store, None
-    if to == 0 and store.dialect.has_log and schema.status(store).version:
+    found = schema.shape(store)
+    if to == 0 and store.dialect.has_log and schema.plan(store, found, to).steps:
         with closing(store.connect(name="bothends schema")) as connection:
             for messages in (False, True):
                 run(store.relay.log(messages=messages).slots.remove(), connection)
@@ -62,21 +70,22 @@ def apply(tables: Tables, to: int | None) -> dict[str, Any]:
     if tables.by_message and not schema.status(store).pending:
         with closing(store.connect(name="bothends schema")) as connection:
             slot = run(store.relay.log(messages=True).slots.prepare(), connection)
-    return {"service": tables.service, "database": mask(store.url), "applied": applied, "slot": slot}
+    return {"service": tables.service, "database": mask(store.url), "applied": applied, "slot": slot,
+            "newer": found.version > found.latest}
 
 
 def losses(stores: Sequence[Store], to: int) -> list[str]:
     """Describes for each database what a downgrade to version ``to`` would lose: ``["shop.db goes from version 1 down to 0
     and loses 3 unpublished events, 1 open dead letter."]``. Databases that are not downgraded are left out."""
-    found = []
+    lost = []
     for store in stores:
         with closing(store.connect(name="bothends schema")) as connection:
-            now = schema.status(store, connection=connection).version
-            if now > to:
+            found = schema.shape(store, connection=connection)
+            if found.start > to:
                 rows = run(_rows(store.admin), connection) if to == 0 else [_LATER]
-                found.append(f"{mask(store.url)} goes from version {now} down to {to} and loses "
-                             f"{', '.join(rows) or 'tables that are empty'}.")
-    return found
+                lost.append(f"{mask(store.url)} goes from version {found.version} down to {to} and loses "
+                            f"{', '.join(rows) or 'tables that are empty'}.")
+    return lost
 
 
 def _rows(admin: AdminSteps) -> Steps[list[str]]:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import contextlib
 import random
-import re
 import sqlite3
 import time
 import uuid
@@ -25,6 +24,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 import msgspec
 
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
+from bothends.brokers.embedded_formats import FORMAT, prepare
 from bothends.brokers.log.broker import LogBroker, keep_s_of
 from bothends.brokers.log.groups import GroupsInRows
 from bothends.brokers.log.log import LEASE_S, Topic
@@ -33,13 +33,13 @@ from bothends.brokers.time_limit import time_left
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import Headers, Record, RecordPosition
 from bothends.stores.executors import SqliteExecutor
-from bothends.stores.groups import sqlite_groups, sqlite_tables
+from bothends.stores.groups import sqlite_groups
 from bothends.stores.steps import Steps, run
 from bothends.system import sqlite_wal as wal
 from bothends.system.processes import boot_clock
 from bothends.telemetry import logs
 
-__all__ = ["EmbeddedBroker", "FileLog", "LogFile"]
+__all__ = ["FORMAT", "EmbeddedBroker", "FileLog", "LogFile"]
 
 T = TypeVar("T")
 
@@ -54,31 +54,7 @@ TRIM_ROWS = 5_000
 PROBE_BYTES = 256 * 1024
 # Random bytes, since SQLite does not write pages that do not change.
 _PROBE = "insert into meta values ('probe', hex(randomblob(?))) on conflict (name) do update set value = excluded.value"
-_FORMAT = 3
-_APPLICATION_ID = 0x626F7468
 _OPEN_TIMEOUT_S = 2.0
-_SCHEMA = """
-create table meta (name text primary key, value text not null) without rowid;
-create table topics (
-    id integer primary key autoincrement, name text not null unique, partitions integer not null, log text not null unique
-);
-create table partitions (
-    topic integer not null, number integer not null, low integer not null default 0, high integer not null default 0,
-    primary key (topic, number)
-) without rowid;
-create table records (
-    topic integer not null, number integer not null, offset integer not null, key blob, value blob,
-    headers blob not null, at_ms integer not null, primary key (topic, number, offset)
-) without rowid;
-create table owners (grp text primary key, database text not null, place text not null) without rowid;
-"""
-_FROM_FORMAT_2 = """
-insert into bothends_group_positions (group_name, log, number, topic, position, epoch)
-    select grp, log, number, name, offset, epoch from positions join topics on id = topic;
-drop table positions;
-drop table claims;
-drop table members;
-"""
 
 
 class LogFile:
@@ -148,29 +124,7 @@ class LogFile:
     def _prepare(self, connection: sqlite3.Connection, timeout_s: float) -> None:
         wal.enter(connection, timeout_s)
         connection.execute("pragma synchronous = full")
-        if self._format(connection) in (0, 2):
-            connection.execute("begin immediate")
-            before = self._format(connection)
-            if before != _FORMAT:  # no other process was faster
-                text = sqlite_tables() + (_SCHEMA if before == 0 else _FROM_FORMAT_2)
-                for statement in filter(str.strip, re.sub("--.*", "", text).split(";")):
-                    connection.execute(statement)
-                connection.execute("insert or ignore into meta values ('id', ?)", [uuid.uuid4().hex])
-                connection.execute(f"pragma application_id = {_APPLICATION_ID}")
-                connection.execute(f"pragma user_version = {_FORMAT}")
-            connection.execute("commit")
-        if connection.execute("pragma application_id").fetchone()[0] != _APPLICATION_ID:
-            raise ConfigError(f"{self.path!r} is a database, but no bothends log: give the broker a file of its own")
-        if self._format(connection) != _FORMAT:
-            raise ConfigError(f"the log {self.path!r} was written by another version of bothends (format "
-                              f"{self._format(connection)}, this one has {_FORMAT})")
-
-    @staticmethod
-    def _format(connection: sqlite3.Connection) -> int:
-        version = int(connection.execute("pragma user_version").fetchone()[0])
-        if version == 0 and connection.execute("select 1 from sqlite_master limit 1").fetchone():
-            return -1  # a database of another program
-        return version
+        prepare(connection, self.path)
 
     def data_version(self) -> int:
         """Returns a number that changes when another connection has committed. Costs no I/O."""

@@ -9,7 +9,7 @@ import typer
 from bothends.admin import schema as operations
 from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
-from bothends.cli.output import WrongUse, as_json, ask, say, table
+from bothends.cli.output import WrongUse, as_json, ask, note, say, table
 from bothends.config.resolving import app_name
 from bothends.config.urls import mask
 from bothends.stores import schema
@@ -30,6 +30,8 @@ def apply_(
     A downgrade (--to) drops tables with their rows: it says what would be lost, and asks.
     """
     found = operations.tables_of(load(app_name(app_ or app_option)), service)
+    for notice in operations.not_rolling([tables.store for tables in found], to):
+        note(notice)
     if to is not None and not yes and (lost := operations.losses([tables.store for tables in found], to)):
         ask(f"{' '.join(lost)} Go on?", yes=False)  # once for all databases, before any is changed
     rows = [operations.apply(tables, to) for tables in found]
@@ -37,7 +39,8 @@ def apply_(
         as_json(rows)
         return
     for row in rows:
-        say(f"{row['service']}: {', '.join(row['applied']) or 'up to date'} ({row['database']})")
+        unchanged = "a later release has migrated the tables, and this one can run on them" if row["newer"] else "up to date"
+        say(f"{row['service']}: {', '.join(row['applied']) or unchanged} ({row['database']})")
         if row["slot"]:
             say(f"{row['service']}: the slot {row['slot']} keeps messages from now on")
 
@@ -46,16 +49,21 @@ def apply_(
 def status_(
     app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False,
 ) -> None:
-    """Show the version of the tables in each database. Exit 1 if one lacks a migration."""
+    """Show the version of the tables in each database. Exit 1 if this bothends cannot run on one."""
     rows = []
     for tables in operations.tables_of(load(app_name(app_ or app_option)), service):
-        found = schema.status(tables.store)
-        rows.append({"service": tables.service, "database": mask(tables.store.url), **found._asdict(), "ok": found.ok})
+        found = schema.shape(tables.store)
+        rows.append({
+            "service": tables.service, "database": mask(tables.store.url), **schema.status(tables.store)._asdict(),
+            "ok": found.problem() is None, "oldest_code": found.oldest_code, "problem": found.problem()})
     if json:
         as_json(rows)
     else:
         table(("service", "version", "latest", "pending", "database"),
               [[r["service"], r["version"], r["latest"], ", ".join(r["pending"]), r["database"]] for r in rows])
+        for row in rows:
+            if row["problem"]:
+                note(f"{row['database']} {row['problem']}")
     raise typer.Exit(0 if all(row["ok"] for row in rows) else 1)
 
 
@@ -65,12 +73,14 @@ def sql_(
     grants: Annotated[str, typer.Option(
         "--grants", help="app=ROLE,relay=ROLE: rights for a role that adds events, and for one that relays and works.")] = "",
     since: Annotated[int, typer.Option("--since", min=0, help="The version that the database has.")] = 0,
+    first_line: Annotated[bool, typer.Option(
+        "--first-line", help="The database has the tables of the first release, whatever its version says.")] = False,
 ) -> None:
     """Print the migrations as SQL, for a person or a migration tool."""
     roles = _roles(grants)
     for name, store, _ in operations.tables_of(load(app_name(app_ or app_option)), service):
         print(f"-- service {name}, {store.dialect.name}")
-        print(schema.script(store, since=since))
+        print(schema.script(store, since=since, first_line=first_line))
         if store.dialect.has_server:
             for role, what in roles:
                 print(schema.grants(store.schema, role, "add" if what == "app" else "run"))

@@ -14,7 +14,7 @@ from bothends.relay.events import BrokerPaused, Fenced, Observe, StoreLost
 from bothends.relay.lease import RelayLease
 from bothends.relay.pipeline import FencedOff
 from bothends.relay.settings import RelaySettings
-from bothends.stores import Store
+from bothends.stores import Store, schema
 from bothends.stores.connection import Connection
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import fault_of
@@ -56,8 +56,8 @@ class Relay:
         """Publishes until ``stop`` is set, then waits at most ``stop_timeout_s`` seconds for the broker to confirm what
         was sent. Sets ``ready`` when this relay holds a lease for the first time.
 
-        Raises ConfigError if the database records another broker for this outbox. Outages of the database or the broker
-        don't end the relay: it tries again until they are over.
+        Raises ConfigError if the database records another broker for this outbox, or its tables do not fit. Outages of the
+        database or the broker don't end the relay: it tries again until they are over.
         """
         wake_up = WakeUp(database_of(self._store.url, self._store.schema), self._settings.runtime_dir)
         try:
@@ -108,6 +108,7 @@ class Relay:
         replicate = partial(self._store.replicate, name=f"bothends {self._name} log") if reads_log else None
         lease: RelayLease | None = None
         try:
+            schema.need(self._store, connection=connection)
             self._check_identity(steps, connection)
             self._check_broker(steps, connection)
             lease = RelayLease(

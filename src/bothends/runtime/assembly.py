@@ -230,21 +230,18 @@ class Assembly:
         return resources
 
     def _check_schemas(self) -> None:
-        """Raises ConfigError if tables are missing or older than this package. Newer ones are allowed, since a rollout upgrades
-        them first. A database that cannot be reached is not checked: workers and relays wait for it."""
-        from bothends.stores.schema import status
+        """Raises ConfigError if this package cannot run on the tables. A database that cannot be reached is not checked here:
+        workers and relays wait for it, and check it then."""
+        from bothends.stores.schema import shape
 
         for store in self._stores.values():
             try:
-                found = status(store)
+                found = shape(store)
             except Exception as error:
                 _log.debug("schema_not_checked", exc_info=error)
                 continue
-            if found.version < found.latest:
-                raise ConfigError(
-                    f"{mask(store.url)} has {f'schema version {found.version}' if found.version else 'no tables of bothends'}, "
-                    f"this package needs version {found.latest}: run `bothends schema apply` for this application"
-                )
+            if problem := found.problem():
+                raise ConfigError(f"{mask(store.url)} {problem}")
 
     def _check_topics(self) -> None:
         for service in self._app.services:

@@ -52,11 +52,13 @@ class Probes:
             if not connections:
                 connections.append(store.connect(name="bothends probe"))
             try:
-                found = schema.status(store, connection=connections[0])
+                found = schema.shape(store, connection=connections[0])
             except Exception:
                 drop()
                 raise
-            return "needs `bothends schema apply`" if found.version < found.latest else None
+            if found.refusal():
+                return "has tables that do not fit; see `bothends schema status`"
+            return "needs `bothends schema apply`" if found.problem() else None
 
         self.servers[f"the database of {service}"] = ask
         self._closing.callback(drop)

@@ -133,6 +133,18 @@ class AdminSteps(SqlTexts):
         """Returns a statement for all parts of our tables that are in working order, in words: ("inbox", "column id text").
         ``stores.drift`` compares them with those of a new database."""
 
+    def columns(self) -> Steps[dict[str, frozenset[str]]]:
+        """Returns the names of the columns of each table, named as in ``objects``. It must not wait for a lock on one."""
+        found: dict[str, set[str]] = {}
+        for table, part in (yield self._columns()).rows:
+            if part.startswith("column "):
+                found.setdefault(table, set()).add(part.split()[1])
+        return {table: frozenset(names) for table, names in found.items()}
+
+    def _columns(self) -> Sql:
+        """Returns ``objects``, or a cheaper statement for its rows about columns."""
+        return self.objects()
+
     @abstractmethod
     def waiting(self, rows_max: int, scan_max: int) -> Sql:
         """Returns a statement for the events that no relay has published: (topic, count, oldest time, whether all were

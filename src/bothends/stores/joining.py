@@ -51,7 +51,7 @@ _HANDLES = {
     "bothends.contexts.AsyncContext": Handle("context", True),
 }
 _DRIVERS = ("psycopg", "psycopg2", "asyncpg", "pysqlite", "aiosqlite")
-_NO_SUCH_THING = frozenset({"42P01", "3F000", "42883"})  # table, schema, function
+_NO_SUCH_THING = frozenset({"42P01", "42703", "3F000", "42883"})  # table, column, schema, function
 _IDLE = 0  # of libpq's transaction states, in psycopg and psycopg2 alike
 
 

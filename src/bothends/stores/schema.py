@@ -1,7 +1,8 @@
 """Creates and changes the tables of bothends by numbered migrations, whose files can be run by hand as well.
 
-``meta`` records the version, in the transaction that changes it. Any number of deployments may apply migrations at once: an
-advisory lock (PostgreSQL) or the write lock (SQLite) lets one through at a time, and the others find the work done.
+``meta`` records the version, and the oldest code that may run on it, in the transaction that changes them. Any number of
+deployments may apply migrations at once: an advisory lock (PostgreSQL) or the write lock (SQLite) lets one through at a time,
+and the others find the work done.
 
 PostgreSQL queues all statements on a table behind a migration that waits for its lock, say during a backup. So a migration
 waits only briefly, lets the queue pass, and tries again.
@@ -10,43 +11,38 @@ waits only briefly, lets the queue pass, and tries again.
 from __future__ import annotations
 
 import re
-from functools import lru_cache
-from pathlib import Path
+from collections.abc import Sequence
+from contextlib import closing
 from time import sleep
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from bothends.errors import ConfigError, StoreUnavailable
+from bothends.config.urls import mask
+from bothends.errors import BothendsError, ConfigError, StoreUnavailable
 from bothends.stores.connection import Connection
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import StoreFault, fault_of, fault_within
+from bothends.stores.migration_files import Migration, carry_over, migrations, statements
+from bothends.stores.shape import Shape, shape_of
 from bothends.stores.steps import Sql, Steps, run
+from bothends.system.processes import lives
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
     from bothends.stores import Store
 
 __all__ = [
-    "Migration", "SchemaStatus", "apply", "grants", "migrate", "migrations", "quoted_schema", "script", "status",
-    "version",
+    "Migration", "Plan", "SchemaStatus", "apply", "grants", "migrate", "migrations", "misfit", "need", "plan", "quoted_schema",
+    "script", "shape", "status",
 ]
 
 LOCK_S, TRIES = 2.0, 10
 """Seconds for which a migration waits for a table, and then pauses; and how often it tries. Autovacuum gives way after 1 s."""
+NOT_ROLLING = "workers and relays of the earlier release cannot run on the new tables, so stop them all first"
 _FROZEN_S = 30.0
 """Seconds without a statement after which the server ends a migration, which frees its tables."""
+_FIRST_LINE = "first_line"
 _log = logs.get("schema")
-_NAME = re.compile(r"(\d{4})_([a-z0-9_]+)\.up\.sql")
 _SCHEMA = re.compile(r"[^\W\d][\w $-]*")
 _SCHEMA_MAX = 63
-_WITHIN = re.compile(r"\s*create trigger\b(?s:.*)\bbegin\b(?!(?s:.*)\bend\s*$)")
-"""Matches the beginning of a trigger that goes on after a ``;``."""
-_TOKEN = re.compile(r"(?P<comment>--[^\n]*)|'(?:[^']|'')*'|\"(?:[^\"]|\"\")*\"|\$\w*\$.*?\$\w*\$|(?P<end>;)", re.DOTALL)
-
-
-class Migration(NamedTuple):
-    number: int
-    name: str
-    up: str
-    down: str
 
 
 class SchemaStatus(NamedTuple):
@@ -59,7 +55,22 @@ class SchemaStatus(NamedTuple):
 
     @property
     def ok(self) -> bool:
-        return self.version == self.latest
+        return self.version == self.latest and not self.pending
+
+
+class Plan(NamedTuple):
+    """What takes the tables from one shape to another version."""
+
+    steps: list[tuple[str, str]]
+    """The name of each migration with its direction, such as ``0001_tables up``, and its SQL."""
+    finish: str
+    """SQL that records the new version."""
+    rolling: bool
+    """False if the workers and relays that run on the tables now must be stopped before."""
+
+
+class _RelaysRun(ConfigError):
+    """Relays hold leases on tables that they could not use after the migration."""
 
 
 def quoted_schema(schema: str) -> str:
@@ -73,99 +84,132 @@ def quoted_schema(schema: str) -> str:
     return f'"{schema}"'
 
 
-@lru_cache(maxsize=8)
-def migrations(dialect: str) -> tuple[Migration, ...]:
-    """Returns all migrations of a kind of database, the oldest first. Their numbers are 1, 2, 3, ... The files of each are
-    ``0001_name.up.sql`` and ``0001_name.down.sql``, in which ``;`` ends a statement and ``{s}`` is the quoted schema."""
-    folder = Path(__file__).parent / "migrations" / dialect
-    found = []
-    for entry in folder.iterdir():
-        if match := _NAME.fullmatch(entry.name):
-            name = f"{match[1]}_{match[2]}"
-            up, down = ((folder / f"{name}.{way}.sql").read_text("utf-8") for way in ("up", "down"))
-            found.append(Migration(int(match[1]), name, up, down))
-    found.sort()
-    if [m.number for m in found] != list(range(1, len(found) + 1)):
-        raise ConfigError(f"the package's migrations in {folder} have gaps: reinstall it")
-    return tuple(found)
+# Looking
 
 
-def _statements(text: str, schema: str) -> list[str]:
-    """Returns the statements of one file, without comments. A ``;`` inside quotes, ``$$`` bodies and SQLite's triggers ends no
-    statement."""
-    text = text.replace("{s}", schema)
-    statements, begin, kept = [], 0, ""
-    for token in _TOKEN.finditer(text):
-        if token["comment"] or token["end"]:
-            kept += text[begin:token.start()]
-            begin = token.end()
-        if token["end"] and _WITHIN.match(kept):
-            kept += ";"
-        elif token["end"]:
-            statements.append(kept.strip())
-            kept = ""
-    if (kept + text[begin:]).strip():
-        raise ConfigError(f"a migration ends without ';': {kept[:60]!r}")
-    return statements
+def shape(store: Store, *, connection: Connection | None = None) -> Shape:
+    """Returns which tables the database has. Writes nothing."""
+    if connection is not None:
+        return run(shape_of(store.admin, len(migrations(store.dialect.name))), connection)
+    with closing(store.connect(name="bothends schema")) as own:
+        return shape(store, connection=own)
 
 
-def version(store: Store) -> Steps[int]:
-    """Returns the version that ``meta`` records, or 0 if there is no such table."""
-    if not (yield store.admin.exists()).rows[0][0]:
-        return 0
-    found = yield Sql(f"select value from {store.admin.table('meta')} where name = 'schema_version'")
-    return int(found.rows[0][0]) if found.rows else 0
+def status(store: Store, *, connection: Connection | None = None) -> SchemaStatus:
+    """Returns the version of the database's tables and the missing migrations. Writes nothing."""
+    found = shape(store, connection=connection)
+    pending = [m.name for m in migrations(store.dialect.name)[found.start:]]
+    return SchemaStatus(found.version, found.latest, [_FIRST_LINE, *pending] if found.first_line else pending)
+
+
+def need(store: Store, *, connection: Connection | None = None) -> None:
+    """Raises ConfigError unless this package can run on the tables. Newer ones are allowed unless they say otherwise, since a
+    rolling upgrade migrates first."""
+    if problem := shape(store, connection=connection).problem():
+        raise ConfigError(f"{mask(store.url)} {problem}")
+
+
+def misfit(store: Store, error: BaseException) -> ConfigError | None:
+    """Returns the error of ``need`` if a statement has failed with ``error`` and the tables do not fit. Waiting would not help
+    then, so it must not be taken for an outage."""
+    if fault_within(error) is StoreFault.OTHER:
+        try:
+            need(store)
+        except ConfigError as found:
+            return found
+        except Exception as other:
+            if not isinstance(other, BothendsError) and fault_of(other) is None:
+                raise
+            _log.debug("schema_not_checked", exc_info=other)
+    return None
+
+
+# Changing
+
+
+def plan(store: Store, found: Shape, target: int | None = None) -> Plan:
+    """Returns the way from ``found`` up, or down, to version ``target`` (default: the newest). Tables of a later release stay
+    as they are. Raises ConfigError if there is no way."""
+    every = migrations(store.dialect.name)
+    if target is not None and not 0 <= target <= len(every):
+        raise ConfigError(f"there is no schema version {target}; this package has 0 to {len(every)}")
+    if refusal := found.refusal():
+        raise ConfigError(f"{mask(store.url)} {refusal}")
+    if found.version > len(every) and target is not None:
+        raise ConfigError(f"{mask(store.url)} has schema version {found.version}, and this package knows {len(every)}; go down "
+                          "with the release that went up")
+    now, target = min(found.start, len(every)), len(every) if target is None else target
+    steps = [(f"{m.name} up", m.up) for m in every[now:target]]
+    steps += [(f"{m.name} down", m.down) for m in reversed(every[target:now])]
+    finish = ""
+    if found.first_line:
+        first, finish = carry_over(store.dialect.name)
+        steps.insert(0, (f"{_FIRST_LINE} up", first))
+    rolling = not found.first_line and not 0 < now < _oldest_code(every[now:target])
+    return Plan(steps, finish + _recorded(store, every[:target]) if target else "", rolling)
+
+
+def _oldest_code(applied: Sequence[Migration]) -> int:
+    return max((m.oldest_code for m in applied), default=1)
+
+
+def _recorded(store: Store, applied: Sequence[Migration]) -> str:
+    return (
+        f"insert into {store.admin.table('meta')} (name, value) values ('schema_version', '{len(applied)}'), "
+        f"('oldest_code', '{_oldest_code(applied)}') on conflict (name) do update set value = excluded.value;\n"
+    )
 
 
 def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
-    """Brings the tables up, or down, to version ``target`` (default: the newest), and returns the migrations that were run:
-    ``["0001_tables up"]``. These must be the first statements of a transaction that the caller has begun and will commit.
+    """Follows ``plan``, and returns the migrations that were run: ``["0001_tables up"]``. These must be the first statements of
+    a transaction that the caller has begun and will commit.
 
-    Raises ConfigError, and changes nothing, if the database is newer than this package or cannot keep our tables.
+    Raises ConfigError, and changes nothing, if there is no plan, if the database cannot keep our tables, or if relays run that
+    must be stopped first.
     """
-    every = migrations(store.dialect.name)
-    target = len(every) if target is None else target
-    if not 0 <= target <= len(every):
-        raise ConfigError(f"there is no schema version {target}; this package has 0 to {len(every)}")
     yield from store.admin.prepare()
     yield from store.admin.give_way(LOCK_S, _FROZEN_S)
-    now = yield from version(store)
-    if now > len(every):
-        raise ConfigError(f"the database has schema version {now}, this package knows {len(every)}: upgrade it")
-    plan = [(m, m.up, "up") for m in every[now:target]] + [(m, m.down, "down") for m in reversed(every[target:now])]
-    for _, text, _ in plan:
-        for statement in _statements(text, store.admin.quoted):
+    way = plan(store, (yield from shape_of(store.admin, len(migrations(store.dialect.name)))), target)
+    if not way.rolling:
+        yield from _no_relay_runs(store)
+    for text in [text for _, text in way.steps] + [way.finish] * bool(way.steps):
+        for statement in statements(text, store.admin.quoted):
             yield Sql(statement, rows=False)
-    if plan and target:
-        yield Sql(_recorded(store, ":version"), {"version": str(target)}, rows=False)
-    return [f"{m.name} {way}" for m, _, way in plan]
+    return [name for name, _ in way.steps]
 
 
-def _recorded(store: Store, version: str) -> str:
-    return (
-        f"insert into {store.admin.table('meta')} (name, value) values ('schema_version', {version}) "
-        "on conflict (name) do update set value = excluded.value"
-    )
+def _no_relay_runs(store: Store) -> Steps[None]:
+    """Only relays have a row that shows within seconds whether they run. A lease that ends later than possible has ended."""
+    leased = yield store.admin.sql(
+        "select host, pid, process from {s}.relays where -{age:lease_until} between 0 and lease_s + 1 order by id limit 100")
+    if running := [f"process {pid} on {host}" for host, pid, process in leased.rows if lives(process) is not False]:
+        raise _RelaysRun(f"a relay is running on {mask(store.url)} ({running[0]}), and nothing was changed; {NOT_ROLLING}")
 
 
 def apply(store: Store, target: int | None = None, *, connection: Connection | None = None) -> list[str]:
     """Migrates ``store`` in one transaction, on ``connection`` or a new one, and returns the migrations that were run. Raises
-    ConfigError as ``migrate`` does, and StoreUnavailable, also if other transactions keep a table locked for about 40 s."""
+    ConfigError as ``migrate`` does, after about 20 s if relays still run; and StoreUnavailable, also if other transactions
+    keep a table locked for about 40 s."""
     own = connection or store.connect(name="bothends schema")
     try:
         for tries_left in reversed(range(TRIES)):
             own.begin()
             try:
                 done = run(migrate(store, target), own)
+            except _RelaysRun as error:
+                if not tries_left:
+                    raise ConfigError(str(error)) from None
+                reason = "a relay of the earlier release still has its lease"
             except Exception as error:
                 if fault_of(error) is not StoreFault.CONTENTION:
                     raise
-                own.rollback()
-                _log.warning("migration_waits", reason="another transaction uses a table", tries_left=tries_left)
-                sleep(LOCK_S)
+                reason = "another transaction uses a table"
             else:
                 own.commit()
                 return done
+            own.rollback()
+            _log.warning("migration_waits", reason=reason, tries_left=tries_left)
+            sleep(LOCK_S)
         raise StoreUnavailable(
             "the migration could not lock the tables of bothends, and nothing was changed; look in pg_stat_activity for a long "
             "transaction, such as a backup, and try again when it has ended")
@@ -175,25 +219,22 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
             own.close()
 
 
-def status(store: Store, *, connection: Connection | None = None) -> SchemaStatus:
-    """Returns the version of the database's tables and the missing migrations. Writes nothing."""
-    own = connection or store.connect(name="bothends schema")
-    try:
-        now = run(version(store), own)
-    finally:
-        if connection is None:
-            own.close()
-    every = migrations(store.dialect.name)
-    return SchemaStatus(now, len(every), [m.name for m in every[now:]])
+# Printing
 
 
-def script(store: Store, *, since: int = 0) -> str:
-    """Returns the SQL that ``apply`` would run on a database of version ``since``, for a migration tool or a person."""
-    name, every = store.admin.quoted, migrations(store.dialect.name)
-    parts = [f"create schema if not exists {name};\n"] if name and not since else []
-    parts += [f"-- {m.name}\n{m.up.replace('{s}', name)}" for m in every[since:]]
-    parts.append(f"{_recorded(store, repr(str(len(every))))};\n")
-    return "\n".join(parts)
+def script(store: Store, *, since: int = 0, first_line: bool = False) -> str:
+    """Returns the SQL that ``apply`` would run on a database of version ``since``, or on the tables of the first release, for a
+    migration tool or a person."""
+    name, latest = store.admin.quoted, len(migrations(store.dialect.name))
+    way = plan(store, Shape(min(since, latest), latest, first_line=first_line))
+    parts = [] if way.rolling else [f"-- Not for a rolling upgrade: {NOT_ROLLING}.\n"]
+    if since and not first_line:
+        parts.append("-- Fails on the tables of the first release, whatever their version: they need --first-line.\n"
+                     f"select group_name from {store.admin.table('consumers')} limit 0;\n")
+    elif name and not first_line:
+        parts.append(f"create schema if not exists {name};\n")
+    parts += [f"-- {step.removesuffix(' up')}\n{text}" for step, text in way.steps]
+    return "\n".join([*parts, way.finish]).replace("{s}", name)
 
 
 def grants(schema: str, role: str, what: Literal["add", "run"]) -> str:

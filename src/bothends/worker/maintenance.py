@@ -17,6 +17,8 @@ from typing import Any, TypeVar
 from bothends.core.capacity import Room
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.states import Outcome
+from bothends.errors import ConfigError
+from bothends.stores import schema
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs, outages
@@ -58,6 +60,8 @@ class Maintenance:
         self._process = f"{socket.gethostname()}, process {os.getpid()}"
         self._applications: list[str] = []
         self._compare_at = self._stall_at = 0.0
+        self.error: ConfigError | None = None
+        """Why the worker must stop. This thread writes it, and the poll thread reads it."""
         self._user = f"{shared.group} maintenance"
         self._connection: Connection | None = None
         self._reported_at = self._renewed_at = self._measure_at = self._newer_at = self._redrive_at = 0.0
@@ -96,8 +100,11 @@ class Maintenance:
                 outages.back(self._config.store.url, self._user)
                 pause_s = _BUSY_S if self._busy else _IDLE_S
             except Exception as error:
-                outages.lost(self._config.store.url, self._user, error)
                 self._drop()
+                if misfit := schema.misfit(self._config.store, error):
+                    self.error = misfit
+                else:
+                    outages.lost(self._config.store.url, self._user, error)
                 pause_s = _OUTAGE_S
             self._shared.wake.wait(min(pause_s, self._config.lease_s / 6))
             self._shared.wake.clear()

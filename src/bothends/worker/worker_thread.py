@@ -16,6 +16,7 @@ from bothends.core.consuming import HandlerTimeout, describe_error
 from bothends.core.states import Outcome
 from bothends.errors import RegistryError, StoreUnavailable
 from bothends.service import name_of
+from bothends.stores import schema
 from bothends.stores.faults import StoreFault, fault_within
 from bothends.stores.inbox_types import Lease
 from bothends.telemetry import logs, outages, traces
@@ -213,6 +214,8 @@ class WorkerThread:
                 with self._lock:  # ``replace`` may be under way
                     if self.abandoned:
                         return
+                if misfit := schema.misfit(self._config.store, error):
+                    raise misfit from error
                 failures += 1
                 # The text of another error may quote a message.
                 self.stall = began, describe_error(error) if isinstance(error, RegistryError) else type(error).__name__

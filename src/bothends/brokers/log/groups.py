@@ -20,7 +20,7 @@ from bothends.brokers.time_limit import time_left
 from bothends.config.urls import mask
 from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.message import RecordPosition
-from bothends.stores import Store
+from bothends.stores import Store, schema
 from bothends.stores.connection import Connection
 from bothends.stores.faults import fault_of
 from bothends.stores.groups import GroupRows, GroupShare, LogPosition, TopicLog
@@ -142,6 +142,8 @@ class StoredGroups(GroupsInRows):
             self._drop()
             if fault_of(error) is None:
                 raise
+            if misfit := schema.misfit(self._store, error):
+                raise misfit from error
             raise StoreUnavailable(f"consumer groups are kept in {mask(self._store.url)}, which failed: {error}") from error
 
     def _drop(self) -> None:

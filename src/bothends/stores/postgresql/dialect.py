@@ -87,6 +87,12 @@ class PostgresqlAdmin(AdminSteps):
     def objects(self) -> Sql:
         return objects(self.schema)
 
+    def _columns(self) -> Sql:
+        return Sql(
+            "select relname::text, 'column ' || attname from pg_class t join pg_attribute on attrelid = t.oid "
+            "where relnamespace = (select oid from pg_namespace where nspname = :schema) and relkind in ('r', 'p') "
+            "and not relispartition and attnum > 0 and not attisdropped", {"schema": self.schema})
+
     def waiting(self, rows_max: int, scan_max: int) -> Sql:
         """The relays' cursors tell which events in the outbox are still waiting."""
         return self.sql(

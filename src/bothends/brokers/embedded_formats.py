@@ -1,0 +1,103 @@
+"""Makes the tables of an embedded log, and brings a file of an earlier format to today's, in one transaction."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+import time
+import uuid
+
+from bothends.errors import Blame, ConfigError, PublishError
+from bothends.stores.groups import sqlite_tables
+from bothends.system.processes import boot_clock, boot_id
+
+__all__ = ["FORMAT", "prepare"]
+
+FORMAT = 3
+_APPLICATION_ID = 0x626F7468
+_FORMAT_1_LEASE_S = 4.0
+_LOOK_AGAIN_S = 0.1
+_TOPICS = """
+create table topics (
+    id integer primary key autoincrement, name text not null unique, partitions integer not null, log text not null unique
+);
+"""
+_OWNERS = "create table owners (grp text primary key, database text not null, place text not null) without rowid;"
+_GROUPS = """
+insert into bothends_group_positions (group_name, log, number, topic, position, epoch)
+    select grp, log, number, name, offset, {epoch} from positions join topics on id = topic;
+drop table positions;
+drop table claims;
+drop table members;
+"""
+_FROM = {
+    0: f"""
+create table meta (name text primary key, value text not null) without rowid;
+{_TOPICS}
+create table partitions (
+    topic integer not null, number integer not null, low integer not null default 0, high integer not null default 0,
+    primary key (topic, number)
+) without rowid;
+create table records (
+    topic integer not null, number integer not null, offset integer not null, key blob, value blob,
+    headers blob not null, at_ms integer not null, primary key (topic, number, offset)
+) without rowid;
+{_OWNERS}""",
+    1: f"""
+alter table topics rename to topics_without_ids;
+{_TOPICS}
+insert into topics select id, name, partitions, lower(hex(randomblob(16))) from topics_without_ids;
+drop table topics_without_ids;
+{_OWNERS}{_GROUPS.format(epoch=0)}""",
+    2: _GROUPS.format(epoch="epoch"),
+}
+"""The statements that make today's format from each earlier one; 0 is an empty file. The tables of groups are made before."""
+
+
+def prepare(connection: sqlite3.Connection, path: str) -> None:
+    """Leaves the file in today's format. Raises ConfigError if it is no log or one of a later release, and PublishError while
+    workers of the first release read it."""
+    if _format(connection, path) == FORMAT:
+        return
+    _wait_for_first_release(connection, path)
+    connection.execute("begin immediate")
+    if (before := _format(connection, path)) != FORMAT:  # no other process was faster
+        for statement in filter(str.strip, re.sub("--.*", "", sqlite_tables() + _FROM[before]).split(";")):
+            connection.execute(statement)
+        connection.execute("insert or ignore into meta values ('id', ?)", [uuid.uuid4().hex])
+        connection.execute(f"pragma application_id = {_APPLICATION_ID}")
+        connection.execute(f"pragma user_version = {FORMAT}")
+    connection.execute("commit")
+
+
+def _format(connection: sqlite3.Connection, path: str) -> int:
+    found, application, has_tables = connection.execute(
+        "select *, exists (select 1 from sqlite_master) from pragma_user_version, pragma_application_id").fetchone()
+    if not found and not has_tables:
+        return 0
+    if application != _APPLICATION_ID or not found:
+        raise ConfigError(f"{path!r} is a database, but no bothends log: give the broker a file of its own")
+    if found != FORMAT and found not in _FROM:
+        raise ConfigError(f"the log {path!r} was written by another version of bothends (format {found}, this one has "
+                          f"{FORMAT}); upgrade bothends")
+    return int(found)
+
+
+def _wait_for_first_release(connection: sqlite3.Connection, path: str) -> None:
+    """Waits up to 4 s until the leases of members of format 1 have ended. If one is renewed, its worker lives, and an upgrade
+    would take its tables away."""
+    first = None
+    while True:
+        connection.execute("begin deferred")  # one snapshot: another process may upgrade the file at any time
+        seen = None if _format(connection, path) != 1 else connection.execute(
+            "select max(seen) from members where boot = ? and abs(? - seen) <= ?", [boot_id(), boot_clock(), _FORMAT_1_LEASE_S]
+        ).fetchone()[0]
+        connection.execute("commit")
+        if seen is None:
+            return
+        if first not in (None, seen):
+            raise PublishError(
+                f"workers of the first release are reading the log {path!r}, and cannot read today's format; stop them, and "
+                "the log upgrades itself", blame=Blame.BROKER, reason="earlier_release")
+        first = seen
+        time.sleep(_LOOK_AGAIN_S)

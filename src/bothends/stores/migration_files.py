@@ -1,0 +1,88 @@
+"""Reads the migrations from their files, and splits them into statements.
+
+A migration is ``0001_name.up.sql`` with ``0001_name.down.sql``. In them ``;`` ends a statement, and ``{s}`` is the quoted
+schema. A released file is never edited. If code that needs an earlier version cannot run on what a migration leaves, the
+migration begins with the line ``-- Oldest code: N``, where N is the earliest version whose code can.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from pathlib import Path
+from typing import NamedTuple
+
+from bothends.errors import ConfigError
+
+__all__ = ["Migration", "carry_over", "migrations", "statements"]
+
+_FOLDER = Path(__file__).parent / "migrations"
+_NAME = re.compile(r"(\d{4})_([a-z0-9_]+)\.up\.sql")
+_OLDEST_CODE = re.compile(r"-- Oldest code: (\d+)\b")
+_FROM_0001 = re.compile(r"^\{0001:(\w+)\}$", re.MULTILINE)
+_WITHIN = re.compile(r"\s*create trigger\b(?s:.*)\bbegin\b(?!(?s:.*)\bend\s*$)")
+"""Matches the beginning of a trigger that goes on after a ``;``."""
+_TOKEN = re.compile(r"(?P<comment>--[^\n]*)|'(?:[^']|'')*'|\"(?:[^\"]|\"\")*\"|\$\w*\$.*?\$\w*\$|(?P<end>;)", re.DOTALL)
+
+
+class Migration(NamedTuple):
+    number: int
+    name: str
+    up: str
+    down: str
+
+    @property
+    def oldest_code(self) -> int:
+        """The earliest version whose code this migration leaves able to run."""
+        return int(found[1]) if (found := _OLDEST_CODE.match(self.up)) else 1
+
+
+@lru_cache(maxsize=8)
+def migrations(dialect: str) -> tuple[Migration, ...]:
+    """Returns all migrations of a kind of database, the oldest first. Their numbers are 1, 2, 3, ..."""
+    folder = _FOLDER / dialect
+    found = []
+    for entry in folder.iterdir():
+        if match := _NAME.fullmatch(entry.name):
+            name = f"{match[1]}_{match[2]}"
+            up, down = ((folder / f"{name}.{way}.sql").read_text("utf-8") for way in ("up", "down"))
+            found.append(Migration(int(match[1]), name, up, down))
+    found.sort()
+    if [m.number for m in found] != list(range(1, len(found) + 1)):
+        raise ConfigError(f"the package's migrations in {folder} have gaps: reinstall it")
+    return tuple(found)
+
+
+def carry_over(dialect: str) -> tuple[str, str]:
+    """Returns the SQL that makes version 1 from the tables of the first release, and the SQL to run after the last
+    migration."""
+    folder = _FOLDER / dialect / "first_line"
+    first = statements(migrations(dialect)[0].up, "{s}")
+
+    def creating(name: re.Match[str]) -> str:
+        made = re.compile(rf"create (table|function|index( \w+)? on) (\{{s\}}\.|bothends_){name[1]}\b")
+        chosen = (one.replace("create function", "create or replace function", 1) for one in first if made.match(one))
+        return "\n".join(f"{one};" for one in chosen)
+
+    after = folder / "after.sql"
+    text = _FROM_0001.sub(creating, (folder / "carry_over.sql").read_text("utf-8"))
+    return text, after.read_text("utf-8") if after.exists() else ""
+
+
+def statements(text: str, schema: str) -> list[str]:
+    """Returns the statements of one file, without comments. A ``;`` inside quotes, ``$$`` bodies and SQLite's triggers ends no
+    statement."""
+    text = text.replace("{s}", schema)
+    found, begin, kept = [], 0, ""
+    for token in _TOKEN.finditer(text):
+        if token["comment"] or token["end"]:
+            kept += text[begin:token.start()]
+            begin = token.end()
+        if token["end"] and _WITHIN.match(kept):
+            kept += ";"
+        elif token["end"]:
+            found.append(kept.strip())
+            kept = ""
+    if (kept + text[begin:]).strip():
+        raise ConfigError(f"a migration ends without ';': {kept[:60]!r}")
+    return found

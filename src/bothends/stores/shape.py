@@ -1,0 +1,113 @@
+"""Recognises which tables of bothends a database has, by their columns and by what ``meta`` says.
+
+The version alone does not tell: the first release numbered its migrations 1 to 5, and today's begin again at 1.
+
+``migrations/<dialect>/columns.json`` lists for each version the tables whose columns differ from the version before. After
+adding a migration, run ``python -m tests.stores.objects`` to write it again. Anything that users have added is ignored.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from functools import lru_cache
+from pathlib import Path
+from typing import NamedTuple
+
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.steps import Steps
+
+__all__ = ["Columns", "Shape", "columns_file", "shape_of"]
+
+Columns = Mapping[str, frozenset[str]]
+"""The names of the columns, by table."""
+
+_FIRST_LINE_VERSIONS = (5, 6)
+"""The second release took the first line's 5 for its own, and wrote 6 over it."""
+_FAULTS_SHOWN = 3
+
+
+class Shape(NamedTuple):
+    version: int
+    """As ``meta`` records it; 0: there is no record."""
+    latest: int
+    """The version that this package needs."""
+    oldest_code: int = 1
+    """A package may run on these tables if the version that it needs is at least this."""
+    first_line: bool = False
+    """True if they are the tables of the first release."""
+    faults: tuple[str, ...] = ()
+    """How they differ from what the migrations up to ``version`` make."""
+
+    @property
+    def start(self) -> int:
+        """The version after which migrations go on. The first line is carried over to version 1."""
+        return 1 if self.first_line else self.version
+
+    def refusal(self) -> str | None:
+        """Returns why this package must neither use nor migrate the tables, as the end of a sentence about the database."""
+        if self.oldest_code > self.latest:
+            return (f"has schema version {self.version}, which needs a bothends that knows version {self.oldest_code}, and "
+                    f"this one knows {self.latest}; upgrade bothends")
+        if not self.faults:
+            return None
+        more = len(self.faults) - _FAULTS_SHOWN
+        faults = ", ".join(self.faults[:_FAULTS_SHOWN]) + (f", and {more} more" if more > 0 else "")
+        if not self.version:
+            return (f"has no schema version of bothends, but {faults}; give bothends a schema or database of its own, or "
+                    "restore its table meta")
+        return (f"has tables of no known shape: they say version {self.version}, but {faults}; undo the change (`bothends "
+                "schema sql` prints the original statements), or finish the migrations with the release that began them")
+
+    def problem(self) -> str | None:
+        """Returns why this package cannot run on the tables as they are, in the same form."""
+        if (refusal := self.refusal()) or self.start >= self.latest:
+            return refusal
+        has = ("the tables of the first release" if self.first_line
+               else f"schema version {self.version}" if self.version else "no tables of bothends")
+        return f"has {has}, and this package needs version {self.latest}; run `bothends schema apply`"
+
+
+def columns_file(dialect: str, *, first_line: bool = False) -> Path:
+    return Path(__file__).parent / "migrations" / dialect / ("first_line/columns.json" if first_line else "columns.json")
+
+
+@lru_cache(maxsize=8)
+def _known(dialect: str, *, first_line: bool = False) -> Mapping[int, Columns]:
+    """Returns all columns of each version. A table without columns was dropped."""
+    file = columns_file(dialect, first_line=first_line)
+    known: dict[int, Columns] = {}
+    tables: dict[str, frozenset[str]] = {}
+    for version, changed in (json.loads(file.read_text("utf-8")) if file.exists() else {}).items():
+        tables |= {table: frozenset(names.split()) for table, names in changed.items()}
+        known[int(version)] = {table: names for table, names in tables.items() if names}
+    return known
+
+
+def shape_of(admin: AdminSteps, latest: int) -> Steps[Shape]:
+    """Reads the shape for a package that needs version ``latest``. Writes nothing."""
+    shape = yield from _read(admin, latest)
+    return (yield from _read(admin, latest)) if shape.faults else shape  # a migration may commit between two statements
+
+
+def _read(admin: AdminSteps, latest: int) -> Steps[Shape]:
+    found = yield from admin.columns()
+    stamps: dict[str, str] = {}
+    if (yield admin.exists()).rows[0][0] and {"name", "value"} <= found.get(_short(admin, "meta"), frozenset()):
+        read = yield admin.sql("select name, value from {s}.meta where name in ('schema_version', 'oldest_code')")
+        stamps = dict(read.rows)
+    if odd := [name for name, value in stamps.items() if not (str(value).isdecimal() and len(str(value)) < 10)]:
+        return Shape(0, latest, faults=(f"the row {odd[0]} of meta has no number",))
+    version, oldest_code = int(stamps.get("schema_version", 0)), int(stamps.get("oldest_code", 1))
+    known = _known(admin.dialect.name)
+    first_line = version in _FIRST_LINE_VERSIONS and "drainer" in found.get(_short(admin, "blocked_keys"), ())
+    expected = _known(admin.dialect.name, first_line=True)[5] if first_line else known.get(min(version, latest), {})
+    faults = [f"{table} is missing" for table in expected if table not in found]
+    faults += [f"{table} has no column {name}" for table, names in expected.items() if table in found
+               for name in sorted(names - found[table])]
+    faults += [f"a table {table} is there already" for table in known.get(latest, {}) if table in found.keys() - expected]
+    return Shape(version, latest, oldest_code, first_line and not faults, tuple(faults))
+
+
+def _short(admin: AdminSteps, table: str) -> str:
+    return table if admin.dialect.has_schemas else admin.table(table)
