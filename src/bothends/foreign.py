@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, Literal, TypeAlias
@@ -15,7 +16,7 @@ from bothends.errors import ConfigError, InvalidEvent, Undecodable
 from bothends.events import VERSION_MAX
 from bothends.message import Message, Record
 
-__all__ = ["ForeignJson"]
+__all__ = ["ForeignJson", "for_every_record"]
 
 Rule: TypeAlias = "str | Callable[[Message], str]"
 _UNITS = {"ms": timedelta(milliseconds=1), "s": timedelta(seconds=1)}
@@ -65,6 +66,7 @@ class ForeignJson:
 
     POSITION: Final[Callable[[Message], str]] = staticmethod(_position)
     BODY_HASH: Final[Callable[[Message], str]] = staticmethod(_body_hash)
+    _every_record = False
 
     def __init__(
         self, *, id: Rule, type: Rule | None = None, type_field: str | None = None, version: Rule | None = None,
@@ -90,7 +92,8 @@ class ForeignJson:
         Raises ``Undecodable``, with the reason ``no_id`` if the id is missing, empty or neither text nor a whole number,
         else ``undecodable``.
         """
-        if (native := _cloud_event(record)) is not None and not self._wraps(record, native):
+        native = None if self._every_record else _cloud_event(record)
+        if native is not None and not self._wraps(record, native):
             return native
         fields = self._fields(record)
         topic, partition, offset = record.origin
@@ -175,6 +178,16 @@ class ForeignJson:
             if isinstance(path, str):
                 _put(envelope, path.split("."), value)
         return msgspec.json.encode(envelope)
+
+
+def for_every_record(format: ForeignJson) -> ForeignJson:
+    """Returns the format as the release ``deacb9c`` applied it: to CloudEvents too. One that this release could not declare
+    stays as it is."""
+    if not isinstance(format.type, str) or format.data is not None:
+        return format
+    format = copy.copy(format)
+    format._every_record = True
+    return format
 
 
 _object = msgspec.json.Decoder(dict[str, msgspec.Raw])

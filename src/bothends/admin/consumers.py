@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import Any, NamedTuple
 
@@ -14,15 +15,17 @@ from bothends.admin.text import amount
 from bothends.brokers.contract import Broker, Lag, Partition, StartAt
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import ConfigError, Undecodable
+from bothends.foreign import for_every_record
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer, Service
+from bothends.stores.carried_over import Carried, carried
 from bothends.stores.consumers import WORKER_GONE_S, Recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "LOOKED_AT_MAX", "Effect", "Move", "belongings", "check_handled", "consumers", "detach", "effect", "forget", "forgettable",
-    "moves", "of_worker", "reset", "set_paused", "target", "workers",
+    "LOOKED_AT_MAX", "Effect", "Move", "as_carried", "belongings", "check_handled", "consumers", "detach", "effect", "forget",
+    "forgettable", "moves", "of_worker", "reset", "set_paused", "target", "workers",
 ]
 
 _LIST_MAX = 1_000
@@ -57,6 +60,13 @@ def of_worker(console: Console, name: str) -> tuple[Service, str]:
     return service, full
 
 
+def as_carried(consumer: Consumer, note: Carried | None) -> Consumer:
+    """Returns the consumer with the format by which it reads its records. ``note`` says whether it was carried over."""
+    if note is None or not note.foreign or consumer.format is None:
+        return consumer
+    return replace(consumer, format=for_every_record(consumer.format))
+
+
 def set_paused(admin: AdminSteps, name: str, paused: bool, actor: Actor) -> Steps[bool]:
     """Pauses or resumes a consumer. Returns False, and writes no audit row, if it was in that state already."""
     number = (yield from consumer_row(admin, name)).id
@@ -73,6 +83,8 @@ def detach(admin: AdminSteps, name: str, actor: Actor) -> Steps[None]:
     yield admin.sql(
         "insert into {s}.meta (name, value) values ('id', :id) on conflict (name) do update set value = excluded.value",
         id=uuid.uuid4().hex[:16])
+    # A consumer that was carried over, and has not run since, names no database yet.
+    yield admin.sql("update {s}.consumers set database = 'original' where database = '' and topics <> '[]'")
     yield from audit(admin, actor, "consumers detach", name, {})
 
 
@@ -193,13 +205,15 @@ def effect(
 ) -> Effect:
     """Reads the records between the positions, at most ``LOOKED_AT_MAX``, and looks them up in the inbox."""
     again = dropped = skipped = looked_at = 0
+    note = database.ask(carried(database.store.admin, consumer))
+    declared = declared and as_carried(declared, note)
     for (topic, partition, position, low, high), to in moves:
         before = min(max(position, low), high)
         for page in pages(broker, topic, partition, min(before, to), max(before, to)):
             if looked_at >= LOOKED_AT_MAX:
                 return Effect(again, dropped, skipped, whole=False)
             looked_at += len(page)
-            names = [_name(declared, record) for record in page]
+            names = [_name(declared, record if note is None else note.as_then(record)) for record in page]
             known = database.ask(database.store.inbox.known(consumer.id, [name for name in names if name is not None]))
             handled = sum(name in known for name in names)
             if to < before:

@@ -19,6 +19,7 @@ from bothends.brokers.contract import Broker
 from bothends.config.settings import Settings
 from bothends.core.retention import inbox_keep_s
 from bothends.service import Consumer
+from bothends.stores.carried_over import note_row
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import Seen, by_name, recorded, seen_row
 from bothends.stores.contract import AdminSteps
@@ -146,8 +147,8 @@ def purge_forgotten(
             _batches(connection, table.replace("_", " "), purged, keep_going, partial(_delete, admin, text, consumer=one.id))
         if keep_going():
             text = "delete from {s}.meta where name like :rows"
-            for kind in get_args(Seen):
-                in_transaction(connection, partial(_delete, admin, text, rows=seen_row(kind, one.id, "%")))
+            for rows in (note_row(one.id), *(seen_row(kind, one.id, "%") for kind in get_args(Seen))):
+                in_transaction(connection, partial(_delete, admin, text, rows=rows))
             text = "delete from {s}.consumers where id = :id and service = ''"
             in_transaction(connection, partial(_delete, admin, text, id=one.id))
 

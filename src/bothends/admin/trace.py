@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from bothends.admin.audit import SCAN_MAX, consumer_row, listed, named
 from bothends.admin.console import Console, Database
+from bothends.admin.consumers import as_carried
 from bothends.admin.records import newest as newest_records
 from bothends.admin.text import shown
 from bothends.admin.topics import readable
@@ -21,8 +22,10 @@ from bothends.codecs.cloudevents import from_record
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.ids import derived_id
 from bothends.message import Message, Record
+from bothends.service import Consumer
+from bothends.stores.carried_over import carried, id_name
 from bothends.stores.common.parking import KEY
-from bothends.stores.consumers import recorded
+from bothends.stores.consumers import Recorded, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.rows import queue_key, unpack_headers
 from bothends.stores.steps import Steps
@@ -33,6 +36,7 @@ CAUSED_MAX = 50
 """Largest number of caused events per handler run that are looked up."""
 _KEY_EVENTS_MAX = 1_000
 """Largest number of events of one key that are returned from each table and topic."""
+_CONSUMERS_MAX = 1_000
 _INBOX = {"p": "processed", "k": "parked", "d": "dead", "x": "discarded"}
 _AT_CONSUMERS = (
     ("inbox", "{s}.inbox where id", "source, state, {at:changed_at}", "source state at"),
@@ -58,20 +62,26 @@ def trace(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
     found: list[dict[str, Any]] = []
     for table, place in (("outbox", "outbox"), ("held", "outbox (held)"), ("delayed", "outbox (delayed)")):
         found += yield from _added(admin, table, [event_id], {"where": place})
-    consumers = yield admin.sql("select id, name, group_name from {s}.consumers order by name limit 1000")
-    for number, name, _ in consumers.rows:
+    consumers = sorted((yield from recorded(admin.table)), key=lambda one: one.name)[:_CONSUMERS_MAX]
+    for number, name, *_ in consumers:
         for place, rows, columns, names in _AT_CONSUMERS:
             there = yield admin.sql(
                 f"select {columns} from {rows} = :id and consumer = :consumer limit 100", consumer=number, id=event_id)
             found += [{"where": place, "consumer": name, **row} for row in named(there, names)]
     for source in sorted({str(entry["source"]) for entry in found})[:10]:
-        for _, name, group in consumers.rows:
-            ids = [derived_id(source, event_id, group, n) for n in range(CAUSED_MAX)]
-            found += yield from _added(admin, "outbox", ids, {"where": "caused", "consumer": name})
+        for consumer in consumers:
+            ids = yield from _caused(admin, consumer, source, event_id)
+            found += yield from _added(admin, "outbox", ids, {"where": "caused", "consumer": consumer.name})
     for entry in found:
         if entry["where"] == "inbox":
             entry["state"] = _INBOX.get(entry["state"], entry["state"])
     return in_order(found)
+
+
+def _caused(admin: AdminSteps, consumer: Recorded, source: str, event_id: str) -> Steps[list[str]]:
+    """Returns the ids of the first events that the consumer emits for this one, if it emits any."""
+    name = id_name((yield from carried(admin, consumer)), consumer.group)
+    return [derived_id(source, event_id, name, n) for n in range(CAUSED_MAX)]
 
 
 def _added(admin: AdminSteps, table: str, ids: list[str], about: dict[str, Any]) -> Steps[list[dict[str, Any]]]:
@@ -88,8 +98,8 @@ def caused_earlier(databases: list[Database], event_id: str, life: list[dict[str
     for database in databases:
         for entry in life:
             if (entry["service"], entry["where"], entry.get("state")) == (database.name, "inbox", "processed"):
-                group = database.ask(consumer_row(database.store.admin, entry["consumer"])).group
-                possible |= {derived_id(entry["source"], event_id, group, n): entry for n in range(CAUSED_MAX)}
+                row = database.ask(consumer_row(database.store.admin, entry["consumer"]))
+                possible |= dict.fromkeys(database.ask(_caused(database.store.admin, row, entry["source"], event_id)), entry)
     ids = sorted(possible.keys() - {entry.get("id") for entry in life})
     found = {id_: source for one in databases if ids for id_, source in one.ask(_received(one.store.admin, ids))}
     return [{**{name: entry[name] for name in ("service", "consumer", "at")}, "where": "caused", "id": id_,
@@ -158,7 +168,9 @@ def _waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> Steps[
             f"limit {SCAN_MAX}) latest where key = :key limit {_KEY_EVENTS_MAX}", key=key)
         found += map(Found._make, rows.rows)
     for consumer in (yield from recorded(admin.table)):
-        for topic in consumer.topics if consumer.name.startswith(prefixes) else ():
+        note = yield from carried(admin, consumer)
+        topics = dict.fromkeys(consumer.topics + (note.topics if note is not None else ()))
+        for topic in topics if consumer.name.startswith(prefixes) else ():
             for select in ("id, type, {at:parked_at}, 'parked' from {s}.parked where",
                            "message_id, type, {at:at}, 'dead letters' from {s}.dead_letters where state = 'open' and"):
                 rows = yield admin.sql(f"select {select} {KEY} limit {_KEY_EVENTS_MAX}",
@@ -180,12 +192,12 @@ def of_key(
             events.setdefault(event.id, event)
     read: set[tuple[str, str]] = set()
     for one in console.app.chosen(service):
-        formats = {topic: c.format for c in one.consumers.values() if c.format is not None for topic in c.topics}
+        readers = {topic: c for c in one.consumers.values() if c.format is not None for topic in c.topics}
         try:
             for broker, topic in readable(console, one):
                 if (broker.url, topic) not in read:
                     read.add((broker.url, topic))
-                    decode = formats[topic].message if topic in formats else from_record
+                    decode = _decoder(console, readers[topic]) if topic in readers else from_record
                     for page in newest_records(broker, topic, newest):
                         # The position in the log says more than the table.
                         events |= {event.id: event for event in _in_log(page, key, decode)}
@@ -193,6 +205,15 @@ def of_key(
         except (ConfigError, PublishError) as error:
             note(f"the topics of {one.name} are not read: {error}")
     return sorted(events.values(), key=lambda event: event.at)
+
+
+def _decoder(console: Console, consumer: Consumer) -> Callable[[Record], Message]:
+    """Returns a function that reads a record as this consumer does, which has a format."""
+    database, row = console.database(consumer.service), console.recorded(consumer.service, *console.names(consumer))
+    note = row and database.ask(carried(database.store.admin, row))
+    format = as_carried(consumer, note).format
+    assert format is not None
+    return format.message if note is None else lambda record: format.message(note.as_then(record))
 
 
 def _in_log(page: Iterable[Record], key: bytes, decode: Callable[[Record], Message]) -> Iterator[Found]:

@@ -12,6 +12,7 @@ from bothends.core.retry import Retry
 from bothends.errors import DuplicateEventId
 from bothends.registry import Registry
 from bothends.stores import Store
+from bothends.stores.carried_over import Carried, id_name
 from bothends.telemetry import logs
 from bothends.worker.crash_isolation import CrashSuspects
 from bothends.worker.pace import Pace
@@ -37,8 +38,7 @@ class ConsumerConfig:
     number: int
     """The consumer's number in the database, from ``register``."""
     group: str
-    """Its consumer group, which stays the same when the consumer is renamed. Ids of emitted events and keys of
-    ``ctx.once`` are derived from it."""
+    """Its consumer group, which stays the same when the consumer is renamed."""
     store: Store
     worker: str
     """Names this process in its start markers."""
@@ -57,6 +57,13 @@ class ConsumerConfig:
     """Set if the consumer reads Avro."""
     pipeline: bool = False
     """Whether handlers with ``pipeline=True`` get a pipeline. Without one they run like all others."""
+    carried: Carried | None = None
+    """Set if the consumer was carried over from the release ``deacb9c``."""
+
+    @property
+    def id_name(self) -> str:
+        """The name from which ids of emitted events and keys of ``ctx.once`` are derived."""
+        return id_name(self.carried, self.group)
 
     @property
     def outbox(self) -> OutboxSteps:

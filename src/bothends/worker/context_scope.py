@@ -93,7 +93,7 @@ class HandlerScope:
         outbox = consumer.service.outbox
         made = outbox_row(
             event, source=outbox.source, default_topic=f"{consumer.service.name}.events",
-            derived_id=derived_id(message.source, message.id, self._runner.config.group, ordinal), causation_id=message.id,
+            derived_id=derived_id(message.source, message.id, self._runner.config.id_name, ordinal), causation_id=message.id,
             repeated_headers=outbox.repeated_headers, format=outbox.format,
             **arguments,
         )
@@ -149,7 +149,7 @@ class EffectsScope(HandlerScope):
         self._reading = False
         config = runner.config
         self._effects = Effects(
-            config.store.effects, consumer=config.number, consumer_name=config.group, source=delivery.name[0],
+            config.store.effects, consumer=config.number, consumer_name=config.id_name, source=delivery.name[0],
             message_id=delivery.name[1], worker=config.worker, lease_s=config.lease_s, hide=delivery.hide,
         )
         delivery.unknown = self._effects.unknown

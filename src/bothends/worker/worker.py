@@ -20,6 +20,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any, TypeVar
 
+from bothends.admin.consumers import as_carried
 from bothends.brokers.contract import Broker, DatabaseId, Partition, StartAt, Subscription
 from bothends.config.urls import address_of, mask
 from bothends.core.capacity import Room
@@ -28,7 +29,8 @@ from bothends.events import queue_of
 from bothends.message import Record
 from bothends.registry import Registry
 from bothends.service import Consumer
-from bothends.stores import Store
+from bothends.stores import Store, schema
+from bothends.stores.carried_over import Carried
 from bothends.stores.consumers import recorded
 from bothends.stores.faults import fault_of
 from bothends.stores.inbox_types import RegisteredConsumer
@@ -37,6 +39,7 @@ from bothends.stores.steps import run
 from bothends.system.processes import this_process
 from bothends.telemetry import logs, outages
 from bothends.versions import chain
+from bothends.worker.carrying_over import CarryOver
 from bothends.worker.consumer_config import ConsumerConfig
 from bothends.worker.crash_isolation import PROCESS, Isolation
 from bothends.worker.database_clock import DatabaseClock
@@ -102,6 +105,7 @@ class Worker:
         self._transaction_s, self._services, self._timed = transaction_s, services, timed
         self._database: DatabaseId | None = None
         self._broker_id = ""
+        self._carried: Carried | None = None
         avro = any(event.codec == "avro" for handler in consumer.handlers.values() for event in chain(handler.event, "up"))
         self._registry = Registry(registry_url) if avro else None
         self._start_at = StartAt()
@@ -110,7 +114,7 @@ class Worker:
         self._thread_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
         self._clock = DatabaseClock(lease_s / 2)
         self.in_flight = InFlight(
-            self._thread_count, consumer.batch_max, partial(_key_of, consumer), acknowledged_first=consumer.at_most_once)
+            self._thread_count, consumer.batch_max, self._key_of, acknowledged_first=consumer.at_most_once)
         self._shared: SharedState  # set in ``_start``, like the next one
         self._maintenance: Maintenance
         self._threads: list[WorkerThread] = []
@@ -126,7 +130,7 @@ class Worker:
         position.
         """
         self._check()
-        registered = self._when_there(self._register, stop, self.store.url)
+        registered = self._when_there(partial(self._register, stop), stop, self.store.url)
         if registered is None:
             return
         self._start(registered)
@@ -136,6 +140,7 @@ class Worker:
                 ready.set()
                 while not stop.wait(_IDLE_POLL_S):
                     self.turns += 1
+                    self._raise_errors()
                     self._replace_stuck()
                 return
             self._when_there(partial(self._subscribe, registered), stop, self.broker.url, self.store.url)
@@ -179,15 +184,19 @@ class Worker:
                     error.blame is Blame.BROKER or error.reason in _PARTITION_AWAY)
                 if not broker_away and not isinstance(error, StoreUnavailable) and fault_of(error) is None:
                     raise
+                if misfit := schema.misfit(self.store, error):
+                    raise misfit from error
                 outages.lost(self.broker.url if broker_away else self.store.url, self.group, error)
                 stop.wait(_START_AGAIN_S)
         return None
 
-    def _register(self) -> RegisteredConsumer:
+    def _register(self, stop: threading.Event) -> RegisteredConsumer | None:
+        """Returns None if ``stop`` is set while the consumer is taken over from an earlier release."""
         consumer, inbox = self.consumer, self.store.inbox
         start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start
         connection = self.store.connect(name=f"bothends {consumer.name} start")
         try:
+            schema.need(self.store, connection=connection)
             self._database = DatabaseId(run(inbox.database(), connection), address_of(self.store.url))
             find = partial(row_of, consumer, self._prefix, self._database.id, services=self._services)
             known = find(run(recorded(self.store.admin.table), connection))
@@ -195,6 +204,13 @@ class Worker:
             if consumer.topics and (self._adopt or known is None or not known.topics or group != known.group):
                 # Before anything is recorded, since the group may be taken.
                 self.broker.claim(group, self._database, adopt=self._adopt)
+            if known is not None:  # before its topics are recorded: until then ``status`` counts the lag of retry topics
+                carry_over = CarryOver(consumer, self.group, known, self.store, connection, self.broker)
+                for _ in carry_over.steps():
+                    self.turns += 1
+                    if stop.is_set():
+                        return None
+                self._carried = carry_over.note
             connection.begin()
             run(self.store.markers.lock_consumer(consumer.name), connection)
             registered: RegisteredConsumer = run(inbox.register(
@@ -212,8 +228,9 @@ class Worker:
 
     def _start(self, registered: RegisteredConsumer) -> None:
         config = ConsumerConfig(
-            self.consumer, registered.id, registered.group, self.store, this_process(), self._lease_s, self._clock.now,
-            random.random, watch=self._clock.watch, by_message=self._by_message,
+            as_carried(self.consumer, self._carried), registered.id, registered.group, self.store, this_process(),
+            self._lease_s, self._clock.now, random.random, watch=self._clock.watch, by_message=self._by_message,
+            carried=self._carried,
             pace=Pace(self._transaction_s, timed=self._timed), registry=self._registry, pipeline=self.store.dialect.has_server,
         )
         check_middleware(config)
@@ -265,9 +282,7 @@ class Worker:
     def _turn(self) -> None:
         subscription = self._subscription
         assert subscription is not None
-        for thread in self._threads:
-            if thread.error is not None:
-                raise thread.error
+        self._raise_errors()
         self._acknowledge(subscription)
         self._replace_stuck()
         self._balance(subscription)
@@ -277,7 +292,22 @@ class Worker:
             self._begin_anew(error)
             return
         if records:
-            self.in_flight.take_in(records)
+            self._take_in(records)
+
+    def _take_in(self, records: list[Record]) -> None:
+        self.in_flight.take_in(records if self._carried is None else list(map(self._carried.as_then, records)))
+
+    def _key_of(self, record: Record) -> DispatchKey | None:
+        consumer, key = self._shared.config.consumer, record.key
+        if consumer.format is not None and consumer.format.key is not None:
+            message = read(consumer, without_schema(record)).message
+            key = key if message is None else message.key
+        return None if key is None else (record.origin.topic, queue_key(key))
+
+    def _raise_errors(self) -> None:
+        for error in (*(thread.error for thread in self._threads), self._maintenance.error):
+            if error is not None:
+                raise error
 
     def _acknowledge(self, subscription: Subscription) -> None:
         if positions := self.in_flight.acknowledge():
@@ -392,7 +422,7 @@ class Worker:
         try:
             records = subscription.poll(1, 0.0)  # records that still come are not acknowledged, so they are delivered again
             if self.consumer.at_most_once and not self._shared.stopping.is_set():
-                self.in_flight.take_in(records)
+                self._take_in(records)
         except (PublishError, PositionLost) as error:
             _log.debug("last_polls_failed", error=error)
 
@@ -401,11 +431,3 @@ class Worker:
         if subscription is not None:
             self._acknowledge(subscription)
             subscription.close()
-
-
-def _key_of(consumer: Consumer, record: Record) -> DispatchKey | None:
-    key = record.key
-    if consumer.format is not None and consumer.format.key is not None:
-        message = read(consumer, without_schema(record)).message
-        key = key if message is None else message.key
-    return None if key is None else (record.origin.topic, queue_key(key))

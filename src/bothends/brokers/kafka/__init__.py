@@ -358,6 +358,8 @@ class KafkaBroker:
                     return records
                 else:
                     raise KafkaException(error)
+        if not records:  # an empty list would say that the partition ends here
+            raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
         return records[:max_records]
 
     def close(self) -> None:

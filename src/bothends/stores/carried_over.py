@@ -1,0 +1,76 @@
+"""Keeps the note about a consumer that was carried over from the release ``deacb9c``: how that release named its messages,
+and how far its retry topics are taken over.
+
+The migration writes the topics that the consumer read, as a JSON array. The consumer's first start makes it an object.
+"""
+
+from __future__ import annotations
+
+import json
+
+import msgspec
+from msgspec.structs import replace
+
+from bothends.message import Record
+from bothends.stores.consumers import Recorded
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.steps import Steps
+
+__all__ = ["Carried", "carried", "id_name", "keep", "note_row"]
+
+
+class Carried(msgspec.Struct, frozen=True):
+    """Describes how a carried-over consumer differs from any other."""
+
+    group: str
+    name: str
+    """The group without its ``group_prefix``. Ids of emitted events and keys of ``ctx.once`` are derived from it."""
+    topics: tuple[str, ...]
+    """The topics that it read, with their retry topics."""
+    started: bool = False
+    """Whether a worker has confirmed ``name`` and ``foreign``."""
+    foreign: bool = True
+    """Whether its ``format`` reads every record, also a CloudEvent."""
+    topic_ids: dict[str, str] | None = None
+    """The ids that ``topics`` had when a worker first saw them. None before that."""
+    elsewhere: tuple[str, ...] = ()
+    """Brokers that had none of ``topics``. A topic that appears there is a new one."""
+    positions: dict[str, int] = {}
+    """The next offset to take over, by ``<retry topic>:<partition>``."""
+    done: bool = False
+    """Whether nothing is left to take over."""
+
+    def as_then(self, record: Record) -> Record:
+        """Returns a record of a carried-over topic without the topic's id, and any other unchanged. So the ids of
+        ``ForeignJson.POSITION``, and the positions of dead letters, are those that are stored."""
+        topic = record.origin.topic
+        old = topic in self.topics and not self.elsewhere if self.topic_ids is None else self.topic_ids.get(topic) == record.log
+        return replace(record, log="") if old else record
+
+
+def note_row(consumer: int) -> str:
+    """Returns the name of the note's row in ``meta``."""
+    return f"carried_over:{consumer}"
+
+
+def carried(texts: SqlTexts, consumer: Recorded, *, lock: bool = False) -> Steps[Carried | None]:
+    """Returns the consumer's note, or None if it was not carried over. With ``lock`` no other transaction can change it."""
+    found = yield texts.sql(f"select value from {{s}}.meta where name = :name {'{lock}' * lock}", name=note_row(consumer.id))
+    if not found.rows:
+        return None
+    note = json.loads(found.rows[0][0])
+    if isinstance(note, dict):
+        return msgspec.convert(note, Carried)
+    return Carried(consumer.group, consumer.group[max(0, consumer.group.rfind(f"{consumer.service}.")):], tuple(note))
+
+
+def keep(texts: SqlTexts, consumer: int, note: Carried) -> Steps[None]:
+    """Inside, after ``carried`` with ``lock``. Stores the note."""
+    yield texts.change(
+        "update {s}.meta set value = :value where name = :name", name=note_row(consumer),
+        value=msgspec.json.encode(note).decode())
+
+
+def id_name(note: Carried | None, group: str) -> str:
+    """Returns the name from which a consumer of ``group`` derives ids of emitted events and keys of ``ctx.once``."""
+    return note.name if note is not None and note.group == group else group

@@ -1,0 +1,263 @@
+"""Takes over a consumer of the release ``deacb9c``, before its worker reads anything.
+
+That release could publish a failed message to ``<topic>.retry``, which left no inbox row. What the consumer's group has not
+read there is parked, as the record that failed first, with its attempts and its time. After that the topic is not needed.
+
+Each step is a transaction that locks the consumer's note, so any number of workers may take over at once, and may be killed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from bothends.admin.audit import Actor, audit, in_transaction
+from bothends.admin.consumers import as_carried
+from bothends.admin.records import pages
+from bothends.brokers.contract import Broker, Lag
+from bothends.core.consuming import ERROR_MAX, fingerprint_of_reason, plain
+from bothends.core.retry import DELAY_MAX_S
+from bothends.core.states import KeyState
+from bothends.errors import PositionLost
+from bothends.message import Record, RecordPosition
+from bothends.service import Consumer
+from bothends.stores import Store
+from bothends.stores.carried_over import Carried, carried, keep
+from bothends.stores.connection import Connection
+from bothends.stores.consumers import Recorded
+from bothends.stores.inbox_types import Entry
+from bothends.stores.rows import KEY_MAX, BlockedKey, OrderingKey, StoredMessage, queue_key
+from bothends.stores.steps import Steps, run
+from bothends.telemetry import logs
+from bothends.worker.delivery import DecodeResult, Delivery, read_envelope
+
+__all__ = ["CarryOver"]
+
+_RETRY = ".retry"
+_ATTEMPTS, _NOT_BEFORE, _ERROR, _ORIGIN = _HEADERS = (
+    "bothends-attempts", "bothends-not-before", "bothends-error", "bothends-origin")
+_NUMBER = re.compile(rb"[0-9]{1,12}(\.[0-9]{1,6})?")
+_POSITION = re.compile(rb"(.+):([0-9]{1,9}):([0-9]{1,18}):(-1|[0-9]{1,18})")
+"""Topic, partition, offset and timestamp."""
+_ATTEMPTS_MAX = 1_000_000_000
+_ELSEWHERE_MAX = 100
+_SILENT_S = 60.0
+"""Seconds after which the database ends the transaction of a frozen worker."""
+_log = logs.get("worker")
+
+
+class CarryOver:
+    """Takes over the consumer that the database knows as ``row``. ``group`` is its full name in the code."""
+
+    def __init__(
+        self, consumer: Consumer, group: str, row: Recorded, store: Store, connection: Connection, broker: Broker,
+    ) -> None:
+        self._consumer, self._group, self._row = consumer, group, row
+        self._inbox, self._admin, self._connection, self._broker = store.inbox, store.admin, connection, broker
+        self.note = run(carried(self._admin, row), connection)
+        """None if the consumer was not carried over."""
+
+    def steps(self) -> Iterator[None]:
+        """Does what is left to do, and yields between its parts. Raises PositionLost if unread records may be gone."""
+        if self.note is None or self.note.done:
+            return
+        note = self._change(self._start)
+        self._consumer = as_carried(self._consumer, note)
+        if note.topic_ids is None:
+            note = self._see_topics(note)
+        if note.topic_ids is None:
+            return
+        for topic in self._retry_topics(note):
+            yield from self._take_over(topic, note)
+        self._change(self._setting(lambda note: replace(note, done=True)))
+
+    def _change(self, change: Callable[[Carried], Steps[Carried]]) -> Carried:
+        """Runs ``change`` in a transaction, unless another worker has finished. Stores and returns the note that it returns."""
+        def steps() -> Steps[Carried]:
+            admitted = yield from self._inbox.admit(self._row.id, (), lock_timeout_ms=None, lease_s=_SILENT_S)
+            note = yield from carried(self._admin, self._row, lock=True)
+            assert note is not None
+            if not note.done:
+                note = yield from change(note)
+                yield from keep(self._admin, self._row.id, note)
+            yield from self._inbox.check_commit(None, admitted.transaction, last=True)
+            return note
+
+        self.note = in_transaction(self._connection, steps)
+        return self.note
+
+    @staticmethod
+    def _setting(change: Callable[[Carried], Carried]) -> Callable[[Carried], Steps[Carried]]:
+        def steps(note: Carried) -> Steps[Carried]:
+            yield from ()
+            return change(note)
+
+        return steps
+
+    # How messages are named
+
+    def _start(self, note: Carried) -> Steps[Carried]:
+        if note.started:
+            return note
+        yield from self._shorten_keys()
+        name = self._consumer.name if self._group == note.group else note.name
+        return replace(note, started=True, name=name, foreign=(yield from self._had_format(note)))
+
+    def _had_format(self, note: Carried) -> Steps[bool]:
+        """Returns False if the consumer has no ``format``, or its latest message shows that it has only got one now."""
+        if (format := self._consumer.format) is None:
+            return False
+        latest = yield self._admin.sql(
+            "select source from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit 1",
+            consumer=self._row.id)
+        return all(source in (format.source, *(f"topic:{topic}" for topic in note.topics)) for [source] in latest.rows)
+
+    def _shorten_keys(self) -> Steps[None]:
+        """Gives long keys the form under which later messages wait behind them."""
+        for table in ("blocked_keys", "parked", "dead_letters"):
+            rows = f"{{s}}.{table}", "where consumer = :consumer and keyed"
+            while (found := (yield self._admin.sql(
+                f"select distinct key from {rows[0]} {rows[1]} and length(key) > {KEY_MAX} limit 1000", consumer=self._row.id,
+            ))).rows:
+                for [key] in found.rows:
+                    yield self._admin.change(
+                        f"update {rows[0]} set key = :short {rows[1]} and key = :key",
+                        consumer=self._row.id, key=bytes(key), short=queue_key(bytes(key)))
+
+    def _see_topics(self, note: Carried) -> Carried:
+        """Notes the ids of the topics. A worker that was given the wrong broker must not settle them."""
+        broker = self._broker.cluster_id()
+        if broker in note.elsewhere:
+            return note
+        if not (ids := self._broker.topic_ids(note.topics)):
+            return self._change(self._setting(
+                lambda note: replace(note, elsewhere=(*note.elsewhere, broker)[-_ELSEWHERE_MAX:])))
+        lags = self._broker.lag(note.group, [topic for topic in self._consumer.topics if topic in ids])
+        if self._row.handled and lags and all(lag.position < 0 for lag in lags):
+            raise PositionLost(lags[0].topic, lags[0].partition, position=-1, low=lags[0].low, high=lags[0].high)
+        return self._change(self._setting(lambda note: replace(note, topic_ids=ids) if note.topic_ids is None else note))
+
+    # Retry topics
+
+    def _retry_topics(self, note: Carried) -> list[str]:
+        """Leaves out a topic that the consumer declares: it reads that one anyway."""
+        return [topic + _RETRY for topic in note.topics
+                if topic + _RETRY in note.topics and topic + _RETRY not in self._consumer.topics]
+
+    def _take_over(self, topic: str, note: Carried) -> Iterator[None]:
+        if not self._broker.topic_ids([topic]):
+            _log.warning("retry_topic_missing", consumer=self._group, topic=topic, effect="retries that waited there are lost")
+            self._change(partial(self._missing, topic))
+            return
+        lags = self._broker.lag(note.group, [topic])
+        begins = [_begin(lag, note) for lag in lags]
+        if self._consumer.format is not None and self._consumer.inbox:
+            for lag in lags:  # all of them first: a later copy of an unread record may have been handled
+                for page in pages(self._broker, topic, lag.partition, lag.low, lag.high):
+                    self._change(partial(self._name_handled, [self._read(record) for record in page]))
+                    yield
+        for lag, begin in zip(lags, begins, strict=True):
+            for page in pages(self._broker, topic, lag.partition, begin, lag.high):
+                self._change(partial(self._park, [self._read(record) for record in page]))
+                yield
+        _log.info("retry_topic_taken_over", consumer=self._group, topic=topic, effect="this consumer does not need it any more")
+
+    def _missing(self, topic: str, note: Carried) -> Steps[Carried]:
+        actor = Actor("worker", "the topic was deleted before its retries were taken over")
+        yield from audit(self._admin, actor, "lost a retry topic", self._group, {"topic": topic})
+        return note
+
+    def _read(self, record: Record) -> tuple[Delivery, Delivery]:
+        """Decodes a record of a retry topic as it lies there, and as it failed first. A ``format`` may name them differently,
+        since ids and sources can depend on the topic."""
+        record = replace(record, log="")
+        return read_envelope(self._consumer, record), read_envelope(self._consumer, _first(record))
+
+    def _name_handled(self, page: Sequence[tuple[Delivery, Delivery]], note: Carried) -> Steps[Carried]:
+        """Records the first names of messages that the inbox knows by a copy's name, so that no other copy runs."""
+        known = yield from self._inbox.known(self._row.id, [copy.name for copy, _ in page])
+        yield from self._admit([first for copy, first in page if copy.name in known])
+        return note
+
+    def _admit(self, deliveries: Sequence[Delivery]) -> Steps[set[tuple[str, str]]]:
+        entries = {one.name: Entry(*one.name, one.hash) for one in reversed(deliveries) if one.decoded is DecodeResult.RUN}
+        admitted = yield from self._inbox.admit(self._row.id, list(entries.values()), lock_timeout_ms=None, lease_s=_SILENT_S)
+        return set(admitted.fresh)
+
+    def _park(self, page: Sequence[tuple[Delivery, Delivery]], note: Carried) -> Steps[Carried]:
+        topic, partition, last = page[-1][0].record.origin
+        begin = note.positions.get(place := f"{topic}:{partition}", 0)
+        page = [(copy, first) for copy, first in page
+                if copy.record.origin.offset >= begin and first.decoded is not DecodeResult.IGNORE]
+        if self._consumer.inbox:
+            page = yield from self._unknown(page)
+        # A run of the copy may have called another system. Those calls are found under the copy's name.
+        begun = yield self._admin.sql(
+            "select source, message_id from {s}.effects where consumer = :consumer and (message_id, source) in {names}",
+            consumer=self._row.id, **self._admin.names([copy.name for copy, _ in page]))
+        called = {(source, id) for source, id in begun.rows}
+        page = [(copy, copy if copy.name in called and copy.name != first.name else first) for copy, first in page]
+        if self._consumer.inbox:
+            yield from self._admit([one for _, one in page])
+        now_s = (yield from self._inbox.consumed(self._row.id, 0)).now_s
+        messages, delays = [_parked(one, copy.record) for copy, one in page], dict[OrderingKey, float]()
+        for message, (copy, _) in zip(messages, page, strict=True):
+            delay_s = min(_number(copy.record, _NOT_BEFORE) - now_s, DELAY_MAX_S)
+            delays[message.queue] = max(delay_s, delays.get(message.queue, 0.0))
+        yield from self._inbox.blocked(self._row.id, sorted(delays))  # so that none is freed meanwhile
+        yield from self._inbox.park(
+            self._row.id, messages, [BlockedKey(key, KeyState.RETRYING.value, delay_s) for key, delay_s in delays.items()])
+        return replace(note, positions=note.positions | {place: max(begin, last + 1)})
+
+    def _unknown(self, page: Sequence[tuple[Delivery, Delivery]]) -> Steps[list[tuple[Delivery, Delivery]]]:
+        """Admits the messages and returns those that the inbox did not have. One that it has with another content is dead."""
+        fresh = yield from self._admit([first for _, first in page])
+        known = yield from self._inbox.known(self._row.id, [first.name for _, first in page])
+        unknown = []
+        for copy, first in page:
+            if first.message is None or first.name in fresh:
+                fresh.discard(first.name)
+                unknown.append((copy, first))
+            elif first.name in known and known[first.name].hash != first.hash:
+                yield from self._inbox.dead_letter(self._row.id, self._consumer.owner or "", [first.to_stored(
+                    reason="conflict", error="the inbox has this id with another content",
+                    fingerprint=fingerprint_of_reason("conflict", first.message.type))])
+        return unknown
+
+
+def _begin(lag: Lag, note: Carried) -> int:
+    """Returns the first offset of a partition that is neither read nor taken over."""
+    begin = max(lag.position, note.positions.get(f"{lag.topic}:{lag.partition}", -1))
+    if begin >= 0 and not lag.low <= begin <= lag.high:
+        error = PositionLost(lag.topic, lag.partition, position=begin, low=lag.low, high=lag.high)
+        error.args = (f"{error}; for this retry topic of an earlier release add --topic {lag.topic}",)
+        raise error
+    return max(begin, lag.low)
+
+
+def _first(copy: Record) -> Record:
+    """Returns the record of which ``copy`` is a retry, or ``copy`` if it does not say so."""
+    topic = copy.origin.topic.removesuffix(_RETRY)
+    found = _POSITION.fullmatch(dict(copy.headers).get(_ORIGIN, b""))
+    if found is None or found[1] != topic.encode():
+        return copy
+    headers = [header for header in copy.headers if header[0] not in _HEADERS]
+    return Record(RecordPosition(topic, int(found[2]), int(found[3])), copy.key, copy.value, headers, int(found[4]))
+
+
+def _number(record: Record, header: str) -> float:
+    value = dict(record.headers).get(header, b"")
+    return float(value) if _NUMBER.fullmatch(value) else 0.0
+
+
+def _parked(delivery: Delivery, copy: Record) -> StoredMessage:
+    """Returns the message with the attempts and the error of its ``copy``. One that cannot be decoded waits alone, and its
+    retry makes it a dead letter."""
+    error = delivery.hide(plain(dict(copy.headers).get(_ERROR, b"").decode(errors="replace")))[:ERROR_MAX]
+    stored = delivery.to_stored(reason="handler_error", error=error, fingerprint="")
+    if delivery.message is None:
+        stored = stored._replace(queue=stored.queue._replace(key="/".join(map(str, delivery.record.origin)).encode()))
+    return stored._replace(attempts=int(min(_number(copy, _ATTEMPTS), _ATTEMPTS_MAX)))
