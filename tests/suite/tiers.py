@@ -21,7 +21,7 @@ from tests.suite.postgresql import PROVIDED
 from tests.suite.services import needed_by
 
 TIERS = ("logic", "contract", "smoke", "long", "alone")
-LANES = ("kafka", "servers", "postgresql", "local-0", "local-1")
+LANES = ("kafka", "servers", "postgresql-0", "postgresql-1", "local-0", "local-1")
 TABLE = tomllib.loads(Path(__file__).with_name("tiers.toml").read_text())
 
 
@@ -53,13 +53,14 @@ def tier_of(item: pytest.Item) -> str:
 
 def lane_of(item: pytest.Item) -> str:
     needed = needed_by(item)
+    half = zlib.crc32(item.nodeid.partition("::")[0].encode()) % 2
     if not needed:
-        return f"local-{zlib.crc32(item.nodeid.partition('::')[0].encode()) % 2}"
+        return f"local-{half}"
     if PROVIDED:  # there is one PostgreSQL, and tests of any broker may use it
         return "servers"
     if needed & {"kafka", "kafka_proxied"}:
         return "kafka"
-    return "postgresql" if needed == {"postgresql"} else "servers"
+    return f"postgresql-{half}" if needed == {"postgresql"} else "servers"
 
 
 def _turn(item: pytest.Item) -> int:
