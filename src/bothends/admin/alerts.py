@@ -70,7 +70,7 @@ class Alerts:
         read |= {one["consumer"] for one in numbers["consumers"] if one["lag"] is not None}
         for id_, (alert, true_at) in list(firing.items()):
             where = alert.finding.where
-            unknown = numbers["problems"] and where not in read and alert.finding.kind != "unreachable"
+            unknown = numbers["problems"] and where not in read and alert.finding.kind not in ("unreachable", "tables")
             if id_ not in found and not unknown and now - true_at >= self._settings(where).alert_after_s:
                 del firing[id_]
                 self._tell(alert, "resolved", now - true_at)

@@ -25,12 +25,16 @@ from bothends.stores.consumers import Recorded, by_name, recorded
 from bothends.stores.faults import fault_of
 from bothends.stores.steps import Steps, run
 
-__all__ = ["Console", "Database", "actor", "console"]
+__all__ = ["Console", "Database", "WrongTables", "actor", "console"]
 
 T = TypeVar("T")
 _PING_S = 2.0
 _LIMIT_S, _COMMAND_LIMIT_S = 10.0, 300.0
 """Seconds that a question or change may take, and the same on the command line."""
+
+
+class WrongTables(ConfigError):
+    """The database answers, but the tables of bothends are missing or do not fit."""
 
 
 @dataclass(eq=False)
@@ -70,7 +74,7 @@ class Console:
         """Each broker that was asked for an answer, with the error if there was none."""
 
     def database(self, service: Service, *, any_shape: bool = False) -> Database:
-        """Returns the service's database. Raises ConfigError if the tables of bothends are missing, or, without ``any_shape``,
+        """Returns the service's database. Raises WrongTables if the tables of bothends are missing, or, without ``any_shape``,
         if this package cannot use them."""
         url = need_database(self.app.settings[service.name])
         key = (url, service.schema)
@@ -82,10 +86,10 @@ class Console:
                 found = schema.shape(store, connection=connection)
                 if not found.version and not found.faults:
                     where = f" (schema {service.schema})" if store.dialect.has_schemas else ""
-                    raise ConfigError(
+                    raise WrongTables(
                         f"{mask(url)} has no tables of bothends{where}; run `bothends schema apply --app {self.app.name}`")
                 if not any_shape and (problem := found.problem()):
-                    raise ConfigError(f"{mask(url)} {problem}")
+                    raise WrongTables(f"{mask(url)} {problem}")
                 self._databases[key] = Database(service.name, store, connection, self.app.redactor, self._limit_s)
                 unless_kept.pop_all()
         return self._databases[key]

@@ -62,11 +62,13 @@ def findings(numbers: Mapping[str, Any]) -> list[HealthFinding]:
         found += of_outbox(f"outbox {outbox['name']}", outbox) if "error" not in outbox else []
     for consumer in numbers["consumers"]:
         found += of_consumer(consumer)
+    wrong_tables = {outbox["name"] for outbox in numbers["outboxes"] if outbox.get("wrong_tables")}
     for problem in numbers["problems"]:
         where, _, what = problem.partition(": ")
         what, _, fix = what.partition("; ")
         found.append(HealthFinding(
-            where, what, fix or "see that it is up and that `bothends config` shows the right URL", "unreachable"))
+            where, what, fix or "see that it is up and that `bothends config` shows the right URL",
+            "tables" if where in wrong_tables else "unreachable"))
     return found
 
 

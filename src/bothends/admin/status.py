@@ -14,7 +14,7 @@ from typing import Any
 
 from bothends.admin import causes
 from bothends.admin.audit import COUNT_MAX, SCAN_MAX, counted, named
-from bothends.admin.console import Console
+from bothends.admin.console import Console, WrongTables
 from bothends.admin.jobs import job_status
 from bothends.brokers.contract import Broker, Lag
 from bothends.config.urls import mask
@@ -59,7 +59,7 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
                 if (job := console.declared(row["consumer"])) is not None and job.schedule is not None:
                     row["job"] = database.ask(job_status(admin, row["consumer"], job.schedule))
         except BothendsError as error:
-            outboxes.append({"name": one.name, "error": str(error)})
+            outboxes.append({"name": one.name, "error": str(error), "wrong_tables": isinstance(error, WrongTables)})
             problems.append(f"{one.name}: {error}")
             continue
         if outbox:

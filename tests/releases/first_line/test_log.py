@@ -1,0 +1,85 @@
+"""An embedded log of format 1 upgrades itself, but not under workers that read it."""
+
+import sqlite3
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from bothends.brokers import embedded, embedded_formats
+from bothends.brokers.embedded import EmbeddedBroker
+from bothends.errors import Blame, PublishError
+from bothends.system.processes import boot_id
+from tests.releases.listed import RELEASES
+from tests.releases.stored.record import load
+from tests.releases.stored.sites import Site
+from tests.waiting import HANG_S
+
+
+@pytest.fixture
+def log(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(embedded, "_OPEN_TIMEOUT_S", HANG_S)
+    load(Site(RELEASES[0], tmp_path))
+    with closing(sqlite3.connect("events.db", isolation_level=None)) as connection:
+        yield connection
+
+
+def opened(path="events.db"):
+    return closing(EmbeddedBroker(f"embedded:///{path}"))
+
+
+def tables(connection):
+    return connection.execute(
+        "select t.name, c.* from sqlite_master t, pragma_table_info(t.name) c order by 1, 2").fetchall()
+
+
+def test_it_keeps_its_identity_and_positions_and_gets_the_tables_of_a_new_log(log):
+    [(identity,)] = log.execute("select value from meta where name = 'id'")
+    positions = log.execute("select grp, name, number, offset from positions join topics on id = topic").fetchall()
+    with opened() as broker, opened("anew.db") as anew, closing(sqlite3.connect("anew.db")) as new_log:
+        assert broker.cluster_id() == identity != anew.cluster_id()
+        assert positions
+        for group, topic, number, offset in positions:
+            assert broker.lag(group, [topic])[number].position == offset
+        assert tables(log) == tables(new_log)
+
+
+def test_processes_that_open_it_at_once_see_the_same_topic_ids(log):
+    together = threading.Barrier(4)
+
+    def ids(_):
+        with opened() as broker:
+            together.wait(HANG_S)
+            return broker.topic_ids(["orders", "payments"])
+
+    with ThreadPoolExecutor(4) as pool:
+        first, *others = pool.map(ids, range(4))
+    assert len(set(first.values())) == 2
+    assert others == [first] * 3
+
+
+@pytest.mark.parametrize("renews", [True, False])
+def test_a_member_with_a_lease_is_waited_for_and_left_alone_if_it_lives(log, monkeypatch, renews):
+    now_s = 1000.0
+    log.execute("insert into members values ('g', 'm', 't', '[]', ?, ?, 1)", [boot_id(), now_s])
+
+    def sleep(seconds):
+        nonlocal now_s
+        now_s += seconds
+        if renews:
+            log.execute("update members set seen = ?", [int(now_s)])
+
+    monkeypatch.setattr(embedded_formats, "boot_clock", lambda: now_s)
+    monkeypatch.setattr(embedded_formats, "time", SimpleNamespace(sleep=sleep))
+    with opened() as broker:
+        if renews:
+            with pytest.raises(PublishError, match=r"workers of the first release .*; stop them") as refusal:
+                broker.cluster_id()
+            assert refusal.value.blame is Blame.BROKER
+        else:
+            broker.cluster_id()
+            assert now_s > 1004
+    assert log.execute("pragma user_version").fetchone() == (1 if renews else embedded.FORMAT,)

@@ -1,0 +1,197 @@
+"""The tables of the first release become today's, by command or by hand, and never under a relay that runs."""
+
+import re
+import sqlite3
+import uuid
+from contextlib import closing, suppress
+
+import psycopg
+import pytest
+
+from bothends import ConfigError, DuplicateEventId, Service
+from bothends.stores import drift, open_store, schema
+from bothends.stores.migration_files import statements
+from bothends.stores.steps import Sql, run
+from bothends.system.processes import this_process
+from tests.releases.listed import RELEASES
+from tests.releases.stored import rows
+from tests.releases.stored.record import load
+from tests.releases.stored.sites import SQLITE, Site
+from tests.stores.test_shape import ask, do
+
+POSTGRESQL = pytest.param("pg_database", marks=pytest.mark.needs("postgresql"))
+only_postgresql = pytest.mark.parametrize("site", [POSTGRESQL], indirect=True)
+only_sqlite = pytest.mark.parametrize("site", [""], indirect=True)
+_DEFINITIONS = """
+    select c.relname || ' ' || attname || ' ' || attnotnull || attidentity::text || coalesce(pg_get_expr(adbin, adrelid), '')
+    from pg_class c join pg_attribute on attrelid = c.oid left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
+    where relnamespace = :space::regnamespace and relkind in ('r', 'p') and attnum > 0 and not attisdropped
+    union all select indexdef from pg_indexes where schemaname = :name
+    union all select pg_get_triggerdef(t.oid) from pg_trigger t join pg_class c on c.oid = tgrelid
+    where relnamespace = :space::regnamespace and not tgisinternal
+    union all select pg_get_functiondef(oid) from pg_proc where pronamespace = :space::regnamespace
+    union all select sequencename || data_type || max_value from pg_sequences where schemaname = :name"""
+
+
+@pytest.fixture(params=["", POSTGRESQL], ids=["sqlite", "postgresql"])
+def site(request, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    made = Site(RELEASES[0], tmp_path, request.getfixturevalue(request.param) if request.param else SQLITE)
+    load(made)
+    return made
+
+
+@pytest.fixture
+def store(site):
+    return open_store(site.database)
+
+
+def definitions(store):
+    """Returns columns, indexes, triggers and functions, without comments and the schema's name."""
+    with closing(store.connect()) as connection:
+        parts = run(drift.present(store.admin), connection)
+        if store.dialect.has_server:
+            texts = connection.execute(Sql(_DEFINITIONS, {"space": store.schema, "name": store.schema})).rows
+        else:
+            texts = connection.execute(Sql(
+                "select sql from sqlite_master where name glob 'bothends_*' and type <> 'table' union all "
+                "select t.name || c.name || c.\"notnull\" || c.pk || iif(c.name = 'record_log', '', coalesce(dflt_value, '')) "
+                "from sqlite_master t, pragma_table_info(t.name) c where t.name glob 'bothends_*'")).rows
+    return parts, sorted(re.sub(r"\s*--.*", "", text).replace("anew", "bothends") for (text,) in texts)
+
+
+def new_tables(store):
+    fresh = open_store(store.url, "anew") if store.dialect.has_server else open_store("sqlite:///anew.db")
+    schema.apply(fresh)
+    return definitions(fresh)
+
+
+def by_hand(store, text):
+    if store.dialect.has_server:
+        with psycopg.connect(store.url) as connection:
+            connection.execute(text.encode())
+    else:
+        with closing(sqlite3.connect("shop.db")) as connection:
+            connection.executescript(f"begin; {text} commit;")
+
+
+def test_they_become_the_tables_of_a_new_database(store):
+    before = schema.status(store)
+    assert (before.version, before.pending[:2], before.ok) == (5, ["first_line", "0002_markers"], False)
+    assert schema.apply(store) == [f"{name} up" for name in before.pending]
+    assert definitions(store) == new_tables(store)
+    assert schema.apply(store) == []
+
+
+def test_the_script_does_the_same(site, store):
+    before = rows.tables(site)
+    text = schema.script(store, first_line=True)
+    assert text.startswith("-- Not for a rolling upgrade")
+    by_hand(store, text)
+    rows.check_nothing_is_lost(before, rows.tables(site))
+    assert schema.status(store).ok
+    assert definitions(store) == new_tables(store)
+
+
+def test_the_script_for_todays_version_5_fails_on_them(site, store):
+    before = rows.tables(site)
+    with pytest.raises((sqlite3.OperationalError, psycopg.errors.UndefinedColumn), match="group_name"):
+        by_hand(store, schema.script(store, since=5))
+    assert rows.tables(site) == before
+
+
+@only_postgresql
+def test_also_after_psql_went_through_that_script_in_spite_of_its_errors(store):
+    with psycopg.connect(store.url, autocommit=True) as connection:
+        for statement in statements(schema.script(store, since=5), ""):
+            with suppress(psycopg.errors.UndefinedColumn):
+                connection.execute(statement.encode())
+    assert (schema.status(store).version, schema.status(store).ok) == (6, False)
+    schema.apply(store)
+    assert definitions(store) == new_tables(store)
+
+
+def test_nothing_runs_on_them(store):
+    with pytest.raises(ConfigError, match=r"the tables of the first release.*; run `bothends schema apply`"):
+        schema.need(store)
+
+
+def test_a_part_of_the_first_line_is_refused(site, store):
+    do(store, "alter table {s}.relays drop column reason", "update {s}.meta set value = '4' where name = 'schema_version'")
+    before = rows.tables(site)
+    with pytest.raises(ConfigError, match=r"no known shape: they say version 4.*the release that began them"):
+        schema.apply(store)
+    assert rows.tables(site) == before
+
+
+def test_they_can_be_removed(store):
+    schema.apply(store, 0)
+    assert schema.shape(store) == (0, schema.status(store).latest, 1, False, ())
+
+
+def lease(store, process):
+    with closing(store.connect()) as connection:
+        leases = store.relay.leases
+        run(leases.register(name="relay", pid=4711, host="web-1", lease_s=1e6, former=None, process=process), connection)
+
+
+@pytest.mark.parametrize("process", ["web-1/7:4711:99", this_process()], ids=["elsewhere", "here"])
+def test_a_relay_that_runs_is_named_and_nothing_is_changed(site, store, monkeypatch, process):
+    lease(store, process)
+    before = rows.tables(site)
+    monkeypatch.setattr(schema, "sleep", lambda _: None)
+    with pytest.raises(ConfigError, match=r"a relay is running .*\(process 4711 on web-1\), and nothing was changed; .* stop"):
+        schema.apply(store)
+    assert rows.tables(site) == before
+
+
+def test_the_lease_of_a_relay_that_was_killed_elsewhere_is_waited_for(store, monkeypatch, caplog):
+    lease(store, "web-1/7:4711:99")
+    monkeypatch.setattr(schema, "sleep", lambda _: do(store, "update {s}.relays set lease_until = {ago:s}", s=1.0))
+    assert schema.apply(store)[0] == "first_line up"
+    assert sum(text.startswith("migration_waits") for text in caplog.messages) == 1
+
+
+def test_one_that_was_killed_on_this_machine_is_not(store, caplog):
+    lease(store, f"{this_process()}0")
+    assert schema.apply(store)[0] == "first_line up"
+    assert not caplog.messages
+
+
+@only_sqlite
+def test_a_users_view_of_the_consumers_still_works_and_no_id_is_given_twice(store):
+    do(store, "create view mine as select name from {s}.consumers",
+       "delete from {s}.consumers where id = (select max(id) from {s}.consumers)")
+    names, [(last,)] = ask(store, "select * from mine order by 1"), ask(store, "select max(id) + 1 from {s}.consumers")
+    schema.apply(store)
+    assert ask(store, "select * from mine order by 1") == names
+    added = ask(store, "insert into {s}.consumers (name, group_name, service) values ('n', 'n', 's') returning id")
+    assert added == [(last + 1,)]
+
+
+@only_postgresql
+def test_roles_keep_their_rights_and_gain_no_others(store):
+    app, relay = (f"role {uuid.uuid4().hex}" for _ in range(2))
+    with psycopg.connect(store.url, autocommit=True) as connection:
+        connection.execute(f'''create role "{app}"; create role "{relay}";
+            alter default privileges revoke execute on functions from public;
+            revoke execute on all functions in schema bothends from public;
+            {schema.grants("bothends", relay, "run")}
+            {schema.grants("bothends", app, "add").replace(', "bothends".given_ids', "")}''')
+        try:
+            schema.apply(store)
+            tables = "select relname from pg_class where relnamespace = 'bothends'::regnamespace and relkind in ('r', 'p')"
+            allowed = connection.execute(f"{tables} and has_table_privilege(%s, oid, 'select, insert') order by 1", [app])
+            assert allowed.fetchall() == [("given_ids",), ("outbox",)]
+            for right in ("select", "insert", "update", "delete"):
+                assert connection.execute(f"{tables} and not has_table_privilege(%s, oid, %s)", [relay, right]).fetchall() == []
+            assert connection.execute(
+                "select proname from pg_proc where pronamespace = 'bothends'::regnamespace and "
+                "prorettype <> 'trigger'::regtype and not has_function_privilege(%s, oid, 'execute')", [relay]).fetchall() == []
+            with connection.transaction():
+                connection.execute(f'set local role "{app}"')
+                Service("shop").outbox.add(connection, {}, type="t", id="given")
+                with pytest.raises(DuplicateEventId):
+                    Service("shop").outbox.add(connection, {}, type="t", id="given")
+        finally:
+            connection.execute(f'drop owned by "{app}", "{relay}"; drop role "{app}", "{relay}"')
