@@ -58,6 +58,8 @@ if TYPE_CHECKING:
     from bothends.versions import downcast as downcast
     from bothends.versions import upcast as upcast
 
+__version__ = "0.2.0"
+
 _ROOMS = {
     "contexts": "AsyncBatchContext AsyncContext BatchContext Context",
     "core.retry": "Retry",

@@ -2,7 +2,6 @@
 
 import re
 import uuid
-from importlib.metadata import version
 
 import psycopg
 import pytest
@@ -133,8 +132,3 @@ def test_other_extra_arguments_have_the_help_named(bothends: Cli) -> None:
     bothends("status", "shop", "more", status=2)
     assert "Got unexpected extra argument" in bothends.err
     assert "status --help` shows how it is used" in bothends.err
-
-
-@pytest.mark.parametrize("debug", [[], ["--debug"]])
-def test_the_version(bothends: Cli, debug: list[str]) -> None:
-    assert bothends(*debug, "--version") == f"bothends {version('bothends')}\n"

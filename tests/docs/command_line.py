@@ -28,7 +28,10 @@ exits 1, wrong use and wrong configuration exit 2, Ctrl-C 130. An error is two l
 `schema apply` asks only before a downgrade, with the numbers of what would be lost.
 
 **Output** is a table on a terminal, tab-separated columns elsewhere, and one JSON document with `--json`. Keys that are
-not UTF-8 are written `base64:...`. `bothends --debug COMMAND` shows tracebacks; `bothends --version` says which one it is.
+not UTF-8 are written `base64:...`. `bothends --debug COMMAND` shows tracebacks.
+
+**`bothends --version`** prints the version, the commit if pip or uv installed it from git, and the versions of the tables and
+of the embedded log that it writes.
 
 `relay`, `work` and `run` are a supervisor and its children. They log a line with the event `ready` when work begins.
 After SIGTERM or Ctrl-C they finish what they have begun, within `--stop-timeout`; a second signal ends them at once.

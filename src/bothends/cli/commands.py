@@ -61,15 +61,15 @@ def build(arguments: Sequence[str] = ()) -> typer.Typer:
 
 def _version(asked: bool) -> None:
     if asked:
-        from importlib.metadata import version
+        from bothends.cli.version import described
 
-        print(f"bothends {version('bothends')}")
+        print(described())
         raise typer.Exit
 
 
 def _options(
     debug: bool = typer.Option(False, "--debug", help="Show tracebacks."),
-    version: bool = typer.Option(False, "--version", help="Show the version.", is_eager=True, callback=_version),
+    version: bool = typer.Option(False, "--version", help="Show version and formats.", is_eager=True, callback=_version),
 ) -> None:
     """Defines the global options. ``execute`` has already read them, since they also apply to errors in the arguments."""
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from functools import cache
-from importlib.metadata import version
 from typing import Any, Literal, NamedTuple, get_type_hints
 
 import msgspec
 
+from bothends import __version__
 from bothends.web import acts, answers, inputs, views
 from bothends.web.backend import Visit
 
@@ -104,7 +104,7 @@ def openapi() -> dict[str, Any]:
     for route, schema in zip(routes, schemas, strict=True):
         paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, schema)
     return {
-        "openapi": "3.1.0", "info": {"title": "bothends", "version": version("bothends")}, "security": [{"token": []}],
+        "openapi": "3.1.0", "info": {"title": "bothends", "version": __version__}, "security": [{"token": []}],
         "paths": paths, "components": {
             "schemas": components, "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
             "responses": {code: {"description": text, "content": _json(error)} for code, text in _ERRORS.items()}}}
