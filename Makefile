@@ -19,7 +19,7 @@ MINUTES ?= 10
 CASES := kills freezes overlap outage handlers failing-key drop delay half-close stop leader full-disk clock slot server \
 	promote requests loops imports documents
 
-.PHONY: help env demo marketplace test test-all prepared versions newest models lint types imports docs pictures check bench bench-peers prove soak services services-down lock clean
+.PHONY: help env demo marketplace test test-all prepared versions newest models lint types imports docs pictures check bench bench-peers prove soak services services-down release lock clean
 
 help: ## list the tasks
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -122,6 +122,10 @@ services: $(STAMP) ## start PostgreSQL 15 and 18, Kafka, RabbitMQ, Redis and a s
 
 services-down: ## stop them
 	@scripts/services down
+
+release: $(STAMP) ## record the surface and the stored data of a new line in releases.toml
+	@$(SERVICES)
+	$(BIN)/python -m tests.releases
 
 lock: ## resolve all dependencies anew into requirements.lock
 	@scripts/lock

@@ -1,0 +1,22 @@
+"""Prints the surface of the bothends that is imported: ``python -m tests.releases.surface PART [RECORDING ...]``.
+
+PART is ``declared`` or ``json``. With recordings, the Python names are those that they have.
+"""
+
+import sys
+from pathlib import Path
+
+import bothends
+from tests.releases.surface import declared, lines, python
+
+part, *recordings = sys.argv[1:]
+tree = Path(bothends.__file__).parents[2]
+if part == "json":
+    from tests.releases.surface import story
+
+    surface = story.told()
+elif recordings:
+    surface = declared.declared(tree) | python.looked_up(lines.read("".join(Path(one).read_text() for one in recordings)))
+else:
+    surface = declared.declared(tree) | python.recorded(python.named_in(tree))
+print(lines.written(surface), end="")

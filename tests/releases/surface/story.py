@@ -1,0 +1,226 @@
+"""Leads a shop into each kind of trouble, and asks each command and route for its JSON on the way.
+
+The shop has PostgreSQL, whose documents have every field that SQLite's have, and those of slots too. What a worker reports only
+now and then is read after its stop, so the fields do not depend on timing.
+"""
+
+import csv
+import json
+import os
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import timedelta
+from pathlib import Path
+
+import psycopg
+
+import bothends
+from bothends.demo import result
+from bothends.ids import derived_id
+from tests.releases.surface import shop
+from tests.releases.surface.documents import Documents
+from tests.releases.surface.lines import Surface
+from tests.waiting import HANG_S, until
+
+_STOCK = "--consumer shop.stock"
+_DEAD = ("held", "edited", "redriven", "discarded", "in-job")
+_SETTINGS = {"APP": shop.__name__, "PARTITIONS": "1", "LEASE_S": "60", "STOP_TIMEOUT_S": str(HANG_S), "PURGE_INTERVAL_S": "0"}
+_LOSSES = """insert into bothends.audit (by, reason, verb, target, detail) values
+    ('relay', 'gone', 'lost the slot', 'slot', '{"after": "0/1", "until": "0/2"}'),
+    ('worker', 'gone', 'lost a topic', 'shop.stock', '{"topic": "shop.events"}')"""
+
+
+def told() -> Surface:
+    """Plays the story in the working directory."""
+    os.environ.update({f"BOTHENDS_{name}": value for name, value in _SETTINGS.items()})
+    Path("body.json").write_text('{"order": "other"}')
+    found = Documents()
+    _before_the_start(found)
+    with psycopg.connect(os.environ["SHOP_DATABASE"]) as connection:
+        _add_troubles(connection)
+        _while_it_runs(found)
+        _add_what_waits(connection)
+    letters = {letter["key"]: letter for letter in found.answer("dead list")}
+    _reading(found, letters)
+    _repairing(found, letters)
+    return found.surface
+
+
+def _before_the_start(found: Documents) -> None:
+    for line in ("config", "init new", "plan --rate 1 --capacity 2 --outage 1h --within 1h", "check --database sqlite:///check.db",
+                 "contracts write", "contracts check"):
+        found.command(line)
+    demo = getattr(result, "DemoResult", None) or result.Result  # a run takes too long; this is what it prints
+    found.note("bothends demo", demo().to_json())
+    for line in ("status", "schema status", "doctor"):
+        found.command(line, "without tables")
+    for line in ("schema apply", "schema status", "topics check", "topics create"):
+        found.command(line)
+    found.command("status", "before the start")
+
+
+def _add_troubles(connection) -> None:
+    add = shop.shop.outbox.add
+    connection.execute(_LOSSES)
+    add(connection, shop.Noted("ignored"))
+    add(connection, shop.Placed("done"), id="done")
+    for key in _DEAD:
+        add(connection, shop.Placed(key, "dead"), id=key)
+    add(connection, shop.Placed("held"), id="behind")
+    for key in ("later", "skipped"):
+        add(connection, shop.Placed(key, "later"), id=key)
+    add(connection, shop.Placed("delayed"), id="delayed", delay=timedelta(days=1))
+    add(connection, shop.Placed("stuck"), id="stuck", topic="missing.events")
+    if shop.ASKS:
+        add(connection, shop.Changed("early", 3))
+        shop.shop.inbox.add(connection, "loop", id="once")
+    connection.commit()
+
+
+def _add_what_waits(connection) -> None:
+    """Adds what no relay takes away, and an event that a broker has refused for good."""
+    connection.execute("update bothends.held set state = 'dead' where id = 'stuck'")
+    shop.shop.outbox.add(connection, shop.Noted("waits"), id="waits")
+    shop.shop.outbox.add(connection, shop.Noted("caused"), id=derived_id(shop.shop.source, "done", "shop.stock", 0))
+    connection.commit()
+    if shop.ASKS:
+        with suppress(bothends.ReplyTimeout):
+            shop.shop.ask(shop.Count("nails"), reply=shop.Noted, timeout_s=0.001, id="asked")
+
+
+@contextmanager
+def _started(*arguments: str) -> Iterator[Path]:
+    """Runs a command that serves until it is stopped, and gives the file with its output."""
+    output = Path(f"{arguments[0]}.out")
+    with output.open("w") as file, subprocess.Popen(
+            [sys.executable, "-m", "bothends", *arguments, "--json"], stdout=file, stderr=file) as process:
+        try:
+            yield output
+        finally:
+            process.terminate()
+            try:
+                process.wait(HANG_S)
+            finally:
+                process.kill()
+
+
+def _line(output: Path, **wanted: str) -> dict:
+    """Waits for the first line of JSON with these values."""
+    def lines():
+        whole = [json.loads(line) for line in output.read_text().split("\n")[:-1] if line.startswith("{")]
+        return [line for line in whole if wanted.items() <= line.items()]
+
+    return until(lines, said=output.read_text)[0]
+
+
+def _while_it_runs(found: Documents) -> None:
+    probes = found.has("run --metrics-port")
+    with _started("run", *(["--metrics-port", "0"] if probes else [])) as output:
+        for role in ("relay", "work"):
+            ready = _line(output, event="ready", role=role)
+            found.note("bothends run", ready)
+            found.note(f"bothends {role}", ready)  # `run` has the children of these two commands
+        keys = len(_DEAD) + 2 + shop.ASKS
+        until(lambda: len(found.answer("keys list")) == keys and found.answer("keys list --outbox"), said=output.read_text)
+        until(lambda: len(found.answer(f"keys show held {_STOCK}")["waiting"]) == 1, said=output.read_text)
+        until(lambda: found.answer("status")["outboxes"][0]["slots"], said=output.read_text)
+        found.command("status", "while it runs", only=".outboxes")
+        found.command("keys list --outbox")
+        for path in ("/livez", "/readyz", "/metrics") if probes else ():
+            url = _line(output, event="metrics_served")["url"].replace("/metrics", path)
+            found.surface |= {f"probe GET {path}": set()} if _is_there(url) else {}
+        if found.has("web"):
+            with _dashboard(found) as ask:
+                ask("/api/outbox", "while it runs")
+                until(lambda: ask("/api/consumer?consumer=shop.stock", "while it runs", only=".workers")["workers"])
+
+
+def _is_there(url: str) -> bool:
+    try:
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=HANG_S).close()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code != 404
+    return True
+
+
+@contextmanager
+def _dashboard(found: Documents):
+    """Gives a function that notes the answer of a route, and returns it."""
+    from starlette.testclient import TestClient
+
+    from bothends import web
+
+    web.backend.QUERY_S = HANG_S  # a slow machine is no slow database
+    application = web.app(shop.shop, login=lambda request: web.User("anna", "operator"))
+    client = TestClient(application, headers={"sec-fetch-site": "same-origin"})
+
+    def ask(address: str, when: str = "", *, only: str = "", post: dict | None = None, status: int = 200, **values):
+        method = "GET" if post is None else "POST"
+        answer = client.request(method, address.format(**values), json=post)
+        assert answer.status_code == status, f"{method} {address}: {answer.text}"
+        if answer.headers["content-type"].startswith("text/csv"):
+            document = dict.fromkeys(next(csv.reader(answer.text.splitlines())))
+        else:
+            document = answer.json()
+        found.note(f"{method} {address.partition('?')[0]} {when}".strip(), document, only=only)
+        return document
+
+    try:
+        yield ask
+    finally:
+        application.backend.close()
+
+
+def _reading(found: Documents, letters: dict[str, dict]) -> None:
+    cause = letters["held"]["fingerprint"]
+    for line in ("consumers pause shop.stock", f"dead hold {cause} --until 3d --reason known",
+                 f"dead edit {letters['edited']['id']} --body body.json"):
+        found.command(line)
+    job = (found.command(f"dead redrive {letters['in-job']['id']} --detach") or {}).get("job")
+    for line in (
+        "status", "health", "doctor", "metrics", "consumers list", "requests list", "requests show asked", "topics map",
+        "dead list", "dead list --group fingerprint", "dead list --outbox", f"dead show {letters['edited']['id']}", "dead jobs",
+        "keys list", f"keys show held {_STOCK}", "trace --key held",
+        *(f"trace {id_}" for id_ in ("done", "held", "later", "delayed", "stuck", "waits")),
+    ):
+        found.command(line)
+    if found.has("web"):
+        _browsing(found, cause, letters["edited"]["id"], job)
+    found.command(f"dead cancel {job}")
+    found.command(f"dead release {cause}")
+
+
+def _browsing(found: Documents, cause: str, letter: int, job: int) -> None:
+    with _dashboard(found) as ask:
+        for page in ("status", "health", "causes", "keys", "consumers", "outbox", "audit?limit=2", "audit", "settings",
+                     "message?q=held", "message?q=stuck", "message?q=ignored"):
+            ask(f"/api/{page}")
+        for page in ("dead-letters", "dead-letters.csv", "redrive"):
+            ask(f"/api/{page}?consumer=shop.stock&fingerprint={cause}")
+        for page in ("key", "key/replace"):
+            ask(f"/api/{page}?consumer=shop.stock&key=held")
+        ask("/api/consumer?consumer=shop.stock")
+        ask("/api/dead-letters/{service}/{id}", service="shop", id=letter)
+        ask("/api/jobs/{service}/{id}", service="shop", id=job)
+        ask("/api/jobs/{service}/{id}", "of no job", service="shop", id=99, status=404)
+        ask("/api/consumer/pause", post={"consumer": "shop.stock"})  # every act answers with the same fields
+    with _started("web", "--port", "0") as output:
+        found.note("bothends web", _line(output))
+
+
+def _repairing(found: Documents, letters: dict[str, dict]) -> None:
+    redriven, [stuck] = letters["redriven"]["id"], found.answer("dead list --outbox")
+    for line in (
+        "consumers resume shop.stock", f"dead redrive {redriven} --dry-run", f"dead redrive {redriven}",
+        f"dead edit {letters['edited']['id']} --body body.json --redrive", f"dead discard {letters['discarded']['id']}",
+        "dead redrive --outbox --dry-run", "dead redrive --outbox", f"dead discard {stuck['seq']} --outbox",
+        f"keys retry later {_STOCK}", f"keys skip skipped {_STOCK}", f"keys replace later {_STOCK} --body body.json",
+        "keys advance early --consumer shop.history --to 2", "consumers reset shop.stock --to earliest --dry-run",
+        "consumers forget shop.loop --dry-run", "consumers forget shop.loop", "purge", "topics delete shop.events",
+    ):
+        found.command(line)
