@@ -10,15 +10,22 @@ import pytest
 from tests.suite.tiers import TABLE, listed_tier, matches
 
 ROOT = Path(__file__).parents[2]
+LISTING = """
+import pytest
+
+class Listing:
+    def pytest_itemcollected(self, item):
+        print(item.nodeid)
+
+raise SystemExit(pytest.main(["--collect-only", "-s", "-qqq"], plugins=[Listing()]))
+"""
 
 
 @pytest.fixture(scope="module")
 def ids():
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("CI", "true")  # a missing service deselects nothing
-        done = subprocess.run(
-            [sys.executable, "-m", "pytest", "--collect-only", "-q"], cwd=ROOT, capture_output=True, text=True, check=True)
-    return [line for line in done.stdout.splitlines() if line.startswith("tests/")]
+    """Also of the tests that are deselected because a service, the order data or git's history is missing."""
+    done = subprocess.run([sys.executable, "-c", LISTING], cwd=ROOT, capture_output=True, text=True, check=True)
+    return [line for line in done.stdout.splitlines() if line.startswith("tests/") and "::" in line]
 
 
 def test_every_pattern_names_a_test(ids):
