@@ -9,11 +9,13 @@ import json
 import os
 import subprocess
 import sys
+import threading
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import psycopg
@@ -45,8 +47,13 @@ def told() -> Surface:
         _while_it_runs(found)
         _add_what_waits(connection)
     letters = {letter["key"]: letter for letter in found.answer("dead list")}
+    if found.has("metrics --port"):
+        found.note("alert", _alert())
     _reading(found, letters)
     _repairing(found, letters)
+    if found.has("web"):
+        with _dashboard(found) as ask:
+            ask("/api/audit", "after repairs")
     return found.surface
 
 
@@ -93,11 +100,12 @@ def _add_what_waits(connection) -> None:
 
 
 @contextmanager
-def _started(*arguments: str) -> Iterator[Path]:
+def _started(*arguments: str, **variables: str) -> Iterator[Path]:
     """Runs a command that serves until it is stopped, and gives the file with its output."""
     output = Path(f"{arguments[0]}.out")
     with output.open("w") as file, subprocess.Popen(
-            [sys.executable, "-m", "bothends", *arguments, "--json"], stdout=file, stderr=file) as process:
+            [sys.executable, "-m", "bothends", *arguments, "--json"], stdout=file, stderr=file,
+            env=os.environ | variables) as process:
         try:
             yield output
         finally:
@@ -146,6 +154,25 @@ def _is_there(url: str) -> bool:
         with error:
             return error.code != 404
     return True
+
+
+def _alert() -> dict:
+    """Returns the first alert that `metrics --port` posts to a webhook."""
+    posted = []
+
+    class Webhook(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            posted.append(json.loads(self.rfile.read(int(self.headers["content-length"]))))
+            self.send_response(200)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Webhook) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}/"
+        with _started("metrics", "--port", "0", BOTHENDS_ALERT_WEBHOOK_URL=url, no_proxy="127.0.0.1") as output:
+            until(lambda: posted, said=output.read_text)
+        server.shutdown()
+    return posted[0]
 
 
 @contextmanager
