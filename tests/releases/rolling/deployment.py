@@ -172,8 +172,10 @@ class Deployment:
         def check():
             for one in (*self._producers.values(), *self._live["old"], *self._live["new"]):
                 assert one.process.poll() is None, one.said()[-4000:]
-            assert [line for code in self._runs for line in self._logged(code) if line["event"] == "broke"] == []
-            assert self.ours("reason, error", "dead_letters where reason <> 'declined'") == []
+            broke = [line for code in self._runs for line in self._logged(code) if line["event"] == "broke"]
+            assert not broke, broke[0]
+            dead = self.ours("reason, error", "dead_letters where reason <> 'declined'")
+            assert not dead, dead[0]
             time.sleep(0.1)
 
         return until(what, said=said, meanwhile=check)

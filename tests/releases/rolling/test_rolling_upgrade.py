@@ -4,10 +4,18 @@ from collections import Counter, defaultdict
 
 import pytest
 
+from tests.brokers.patience import be_patient
 from tests.releases.rolling.deployment import CONSUMERS, deployed
 
 pytestmark = pytest.mark.history
 needs = pytest.mark.needs
+
+
+@pytest.fixture(autouse=True)
+def _patient(monkeypatch):
+    """For the test's own requests to the broker. It is no member, and forgets the groups when all members have ended."""
+    be_patient(monkeypatch)
+    monkeypatch.setattr("bothends.brokers.log.groups.LEASE_S", 0)
 
 
 @pytest.mark.parametrize(("database", "broker", "source", "runs"), [
