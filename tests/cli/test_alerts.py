@@ -102,14 +102,20 @@ def test_a_cause_is_told_once_then_when_it_is_old_and_not_on_hold(watch: Watch, 
     assert watch.after(60) == ["resolved inventory.stock/new_cause/aa", "resolved inventory.stock/old_dead_letter"]
 
 
-def test_a_short_problem_is_not_told_and_a_database_that_is_away_ends_none(watch: Watch, shelf: Shelf) -> None:
+@pytest.mark.parametrize("kind", ["unreachable", "tables"])
+def test_a_short_problem_is_not_told_and_a_database_that_cannot_be_read_ends_none(
+    watch: Watch, shelf: Shelf, monkeypatch: pytest.MonkeyPatch, kind: str,
+) -> None:
     assert watch.after(0, {"waiting": 1}) + watch.after(59, {"waiting": 1}) + watch.after(1) == []
     shelf.outbox()
     assert [watch.after(60), watch.after(60)] == [[], ["firing outbox inventory/no_relay"]]
     shelf.sql("alter table {s}.meta rename to away")
-    assert watch.after(60) + watch.after(60) == ["firing inventory/unreachable"]
+    with monkeypatch.context() as away:
+        if kind == "unreachable":
+            away.setattr("bothends.stores.sqlite.connection.location", lambda _: "file:no/such/folder.db")
+        assert watch.after(60) + watch.after(60) == [f"firing inventory/{kind}"]
     shelf.sql("alter table away rename to {s}.meta")
-    assert watch.after(60) == ["resolved inventory/unreachable"]
+    assert watch.after(60) == [f"resolved inventory/{kind}"]
 
 
 @pytest.mark.parametrize(("drain_s", "told"), [(900, [0, 0, 0]), (901, [0, 1, 0]), (None, [0, 0, 1])])
@@ -137,7 +143,7 @@ def test_alerts_wait_for_their_receiver_in_order(receiver: Receiver, monkeypatch
 
 
 def test_a_reading_that_fails_is_an_alert(watch: Watch, shelf: Shelf) -> None:
-    shelf.sql("drop table {s}.delayed")
+    shelf.sql("insert into {s}.consumers (name, group_name, service, topics) values ('a', 'a', 'a', 'no JSON')")
     for _ in range(2):
         watch.now += 60
         watch.alerts.look(DatabaseMetrics(watch.app).numbers())

@@ -5,6 +5,10 @@ from contextlib import closing
 
 import pytest
 
+from bothends import app
+from bothends.admin import status
+from bothends.admin.console import Console
+from bothends.admin.health import findings
 from tests.releases.listed import RELEASES
 from tests.releases.stored.record import load
 from tests.releases.stored.sites import Site
@@ -24,8 +28,8 @@ def first_release(request, project):
 
 @pytest.mark.usefixtures("first_release")
 def test_the_tables_of_the_first_release_are_named_and_the_upgrade_says_what_to_stop(bothends):
-    for command, status in ((["status"], 0), (["dead", "list"], 2), (["health"], 1)):
-        said = bothends(*command, status=status) + bothends.err
+    for command, exits in ((["status"], 0), (["dead", "list"], 2), (["health"], 1)):
+        said = bothends(*command, status=exits) + bothends.err
         assert "has the tables of the first release" in said
         assert "run `bothends schema apply`" in said
     [row] = bothends.json("schema", "status", status=1)
@@ -41,11 +45,19 @@ def test_a_missing_column_is_named_and_is_no_outage(bothends):
     bothends("schema", "apply")
     assert bothends.err == ""
     change("alter table bothends_audit drop column detail")
-    for command, status in ((["dead", "list"], 2), (["schema", "apply"], 2), (["schema", "status"], 1)):
-        bothends(*command, status=status)
+    for command, exits in ((["dead", "list"], 2), (["schema", "apply"], 2), (["schema", "status"], 1)):
+        bothends(*command, status=exits)
         assert "bothends_audit has no column detail" in bothends.err
     [finding] = bothends.json("health", status=1)["findings"]
     assert (finding["kind"], finding["what"].rpartition("but ")[2]) == ("tables", "bothends_audit has no column detail")
+
+
+def test_also_on_a_connection_that_is_kept(bothends):
+    bothends("schema", "apply")
+    with closing(Console(app.load("shop"))) as kept:
+        assert findings(status.read(kept, None)) == []
+        change("alter table bothends_delayed rename column deliver_at to due")
+        assert [finding.kind for finding in findings(status.read(kept, None))] == ["tables"]
 
 
 def test_tables_of_a_later_release_are_refused_only_if_they_say_so(bothends):

@@ -50,7 +50,8 @@ class Database:
 
     def ask(self, steps: Steps[T]) -> T:
         """Runs steps that only read, and redacts the result."""
-        return self.redactor.shown(run(limited(steps, self.connection, self.limit_s), self.connection))
+        with self._naming_wrong_tables():
+            return self.redactor.shown(run(limited(steps, self.connection, self.limit_s), self.connection))
 
     def ask_list(self, steps: Steps[list[T]]) -> list[T]:
         """Runs steps that list what a consumer has. Before its first start it has nothing."""
@@ -61,7 +62,18 @@ class Database:
 
     def transact(self, make: Callable[[], Steps[T]]) -> T:
         """Runs steps that change something, in one transaction."""
-        return in_transaction(self.connection, lambda: limited(make(), self.connection, self.limit_s))
+        with self._naming_wrong_tables():
+            return in_transaction(self.connection, lambda: limited(make(), self.connection, self.limit_s))
+
+    @contextmanager
+    def _naming_wrong_tables(self) -> Iterator[None]:
+        """The dashboard keeps its connections, so the tables may have changed since they were checked."""
+        try:
+            yield
+        except Exception as error:
+            if misfit := schema.misfit(self.store, error):
+                raise WrongTables(str(misfit)) from error
+            raise
 
 
 class Console:

@@ -114,6 +114,9 @@ class Relaying(Relay):
         wake_up: Any = _NoWakeUp(self._clock)
         self._terms(_UntilIdle(idle, self._clock), 60.0, wake_up)
 
+    def _check_tables(self, connection: Connection) -> None:
+        """Does nothing: the explorer has made the tables itself, and each statement would be one more place to crash."""
+
 
 class ExploredIntake:
     """One consumer in one simulated worker process."""

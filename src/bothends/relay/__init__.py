@@ -108,7 +108,7 @@ class Relay:
         replicate = partial(self._store.replicate, name=f"bothends {self._name} log") if reads_log else None
         lease: RelayLease | None = None
         try:
-            schema.need(self._store, connection=connection)
+            self._check_tables(connection)
             self._check_identity(steps, connection)
             self._check_broker(steps, connection)
             lease = RelayLease(
@@ -124,6 +124,9 @@ class Relay:
             raise
         finally:
             connection.close()
+
+    def _check_tables(self, connection: Connection) -> None:
+        schema.need(self._store, connection=connection)
 
     def _check_identity(self, steps: RelaySteps, connection: Connection) -> None:
         """Publishes all stored events again if another database server stored the cursors (a restored backup, a failover)."""
