@@ -1,0 +1,95 @@
+"""Records what a release's own code stores, as text under ``data/<commit>/``, and loads it again.
+
+The files are dumps with two changes: paths of the recording machine are replaced, and the random bytes with which the
+embedded log probes the disk are cut short.
+"""
+
+import os
+import re
+import shutil
+import sqlite3
+import subprocess
+import sys
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+from tests.releases.listed import RELEASES, ROOT, Release
+from tests.releases.stored.sites import SQLITE, Site
+
+DATA = Path(__file__).with_name("data")
+_PG_DUMP = "/usr/lib/postgresql/15/bin/pg_dump"
+
+
+def record(release: Release) -> None:
+    """Writes the data of ``release``, unless it is there. Needs the tests' PostgreSQL, and its ``pg_dump``."""
+    if (DATA / release.commit).exists():
+        return
+    from tests.conftest import fresh_database
+
+    with tempfile.TemporaryDirectory() as scratch, fresh_database(os.environ["BOTHENDS_TEST_POSTGRESQL_URL"]) as database:
+        out = Path(scratch, "out")
+        for name, url in (("sqlite", SQLITE), ("postgresql", database)):
+            Path(scratch, name).mkdir()
+            site = Site(release, Path(scratch, name), url)
+            site.leave()
+            _save(site, out / name)
+            if release.first_line and url == SQLITE:  # the next release took these tables for its own
+                site.python_of(RELEASES[1], "-m", "bothends", "schema", "apply")
+                _write(site, out / name / "stamped.sql", _sqlite_dump(site.folder / "shop.db"))
+        shutil.copytree(out, DATA / release.commit)
+
+
+def load(site: Site, *, stamped: bool = False) -> None:
+    """Fills an empty site with the recorded data of its release."""
+    folder = DATA / site.release.commit / ("sqlite" if site.database == SQLITE else "postgresql")
+    shutil.copytree(folder, site.folder, ignore=shutil.ignore_patterns("*.sql"), dirs_exist_ok=True)
+    _sqlite_load(site.folder / "events.db", (folder / "events.sql").read_text())
+    dump = (folder / ("stamped.sql" if stamped else "shop.sql")).read_text()
+    if site.database == SQLITE:
+        _sqlite_load(site.folder / "shop.db", dump)
+        return
+    import psycopg
+
+    with psycopg.connect(site.database) as connection:
+        connection.execute(dump)
+
+
+def _save(site, out):
+    out.mkdir(parents=True)
+    dump = _sqlite_dump(site.folder / "shop.db") if site.database == SQLITE else _postgresql_dump(site.database)
+    _write(site, out / "shop.sql", dump)
+    with closing(sqlite3.connect(site.folder / "events.db")) as log, log:
+        log.execute("update meta set value = substr(value, 1, 16) where name = 'probe'")
+    _write(site, out / "events.sql", _sqlite_dump(site.folder / "events.db"))
+    shutil.copy(site.folder / "outside.txt", out)
+    if site.release.contract_files:
+        shutil.copytree(site.folder / "contracts", out / "contracts")
+
+
+def _sqlite_dump(path):
+    with closing(sqlite3.connect(path)) as connection:
+        pragmas = [f"PRAGMA {name} = {connection.execute(f'pragma {name}').fetchone()[0]};"
+                   for name in ("journal_mode", "application_id", "user_version")]
+        return re.sub(r"(?<=,)Inf(?=[,)])", "9e999", "\n".join([*pragmas, *connection.iterdump(), ""]))
+
+
+def _sqlite_load(path, dump):
+    with closing(sqlite3.connect(path)) as connection:
+        connection.executescript(dump)
+
+
+def _postgresql_dump(url):
+    """Returns plain SQL, without commands of psql."""
+    program = _PG_DUMP if Path(_PG_DUMP).exists() else "pg_dump"
+    dump = subprocess.check_output([program, "--inserts", "--no-owner", "--no-privileges", url], text=True)
+    dump = re.sub(r"(?m)^--\n(--.*\n)+\n*|^-- Dumped .*\n|^\\(un)?restrict .*\n", "", dump)
+    return dump.replace(";\n\n\n", ";\n").strip() + "\n"
+
+
+def _write(site, path, dump):
+    places = {site.folder.resolve(): "/srv/shop", site.folder: "/srv/shop", site.release.tree(): "/opt/bothends",
+              sys.prefix: "/opt/python", sys.base_prefix: "/opt/python", ROOT: "/opt/bothends"}
+    for here, there in places.items():
+        dump = dump.replace(f"{here}/", f"{there}/")
+    path.write_text(dump)
