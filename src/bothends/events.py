@@ -118,7 +118,7 @@ def event(
             stay in order.
         topic: 1 to 249 of the characters ``A-Z a-z 0-9 . _ -``. By default ``<service>.events``.
         strict: Lets transactions that add events of the same key wait for each other, so their order is that of the commits.
-        oldest: No message of an earlier version can arrive any more, so workers start without an upcaster to this one.
+        oldest: No message of an earlier version can arrive any more, so it needs no upcaster to this one.
         codec: Sends the body in Confluent's wire format, with a schema registry: ``"avro"``, ``"json-schema"``, or a Protobuf
             message class with the same field names. By default the body is plain JSON.
         sequence: The attribute that counts the changes of the entity ``key``: 1, 2, 3. Consumers ignore an event unless its

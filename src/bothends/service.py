@@ -19,13 +19,14 @@ from bothends.config.settings import Source
 from bothends.core.redaction import Redactor, Rule
 from bothends.core.retention import retry_horizon_s
 from bothends.core.retry import Retry
-from bothends.deprecated import successor, warn
+from bothends.deprecated import successor, upcasters, warn
 from bothends.errors import ConfigError
 from bothends.events import EventType, check_consumer_name, describe, is_topic, queue_of
 from bothends.foreign import ForeignJson
 from bothends.inbox import Inbox
 from bothends.jobs import JobRun
 from bothends.outbox import Outbox
+from bothends.telemetry import logs
 from bothends.versions import chain, check_upcasters
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ PUBLISH_RETRY = Retry(attempts=10, then="hold")
 """The outbox's default retry policy for events that the broker refuses."""
 
 _SERVICE_NAME = re.compile(r"[a-z][a-z0-9-]{0,62}")
+_log = logs.get("service")
 
 
 @dataclass(frozen=True, slots=True)
@@ -275,9 +277,13 @@ class Consumer:
         return (BatchHandlerDecorator if batch else HandlerDecorator)(self, event, effects, batch, pipeline)
 
     def check_versions(self) -> None:
-        """Raises ConfigError if an event of its handlers lacks an upcaster, or does not fit its codec. Workers call it."""
+        """Raises ConfigError if the upcasters of a handled event have a gap, or it does not fit its codec. Workers call it."""
         for handler in self.handlers.values():
-            check_upcasters(handler.event)
+            if not upcasters.reads_older_as_is(handler.event):
+                check_upcasters(handler.event)
+            elif upcasters.warn_once(handler.event):
+                _log.warning("no_upcaster", type=handler.event.type, effect="older versions are read as the handler's version",
+                             do="write an upcaster, or add oldest=True to its @event")
             for event in chain(handler.event, "up"):
                 if event.codec is not None:
                     format_of(event)
@@ -528,7 +534,7 @@ class Service:
         return [] if self.embedded is None else self.embedded()
 
     def running(self, *, relay: bool = True, workers: bool = True) -> AbstractAsyncContextManager[None]:
-        """Deprecated: use ``bothends.running(service)``."""
+        """Deprecated: use ``bothends.running(service, relay=..., workers=...)``."""
         warn("Service.running()")
         return cast("AbstractAsyncContextManager[None]", successor("bothends.running")(self, relay=relay, workers=workers))
 

@@ -78,7 +78,7 @@ def test_a_job_has_no_contract(bothends: Cli, project: Path) -> None:
     assert "bothends.job" not in bothends("contracts", "write")
 
 
-def test_contracts_miss_the_upcaster_without_which_no_worker_starts(bothends: Cli, project: Path) -> None:
+def test_contracts_miss_an_upcaster(bothends: Cli, project: Path) -> None:
     (project / "shop.py").write_text(SHOP.replace('"order.created"', '"order.created", version=2'))
     bothends("contracts", "check", status=2)
     assert "no upcaster from version 1 to 2" in bothends.err

@@ -105,7 +105,7 @@ class Request:
                 f"{named} was answered with {reply.type} version {reply.version}, not {expected.type} version "
                 f"{expected.version}; give reply= the class that the handler replies with", reason="schema")
         version = reply.version if reply.type else None
-        answer = event_of(Message(self.id, self.source, expected.type, body=reply.body, version=version), expected)
+        answer = event_of(Message(self.id, self.source, expected.type, body=reply.body, version=version), expected, answer=True)
         if answer is DROPPED:
             raise Undecodable(f"an upcaster has dropped the answer to {named}; let it return one", reason="schema")
         return answer

@@ -13,6 +13,7 @@ from typing import Literal, NamedTuple, Protocol
 
 from bothends.core.retention import Window
 from bothends.core.risks import Risk
+from bothends.deprecated import warn_at_reading
 from bothends.errors import PublishError
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
@@ -171,6 +172,13 @@ class Features(NamedTuple):
     """Records below an offset can be removed at any time, not only by the topic's retention."""
     queues: bool = False
     """Consumers can read queues that other programs fill, as the topic ``queue:NAME``. It has neither order nor positions."""
+    repeated_headers: bool = True
+    topics: bool = True
+    cross_process: bool = True
+    """These three are deprecated, and without effect."""
+
+
+warn_at_reading(Features, "repeated_headers", "topics", "cross_process")
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from bothends.codecs.confluent import as_json
 from bothends.codecs.json import codec_for, decode, encode
 from bothends.core.consuming import describe_error
 from bothends.core.hashing import content_hash
+from bothends.deprecated.upcasters import reads_older_as_is
 from bothends.errors import InvalidEvent, Undecodable
 from bothends.events import EventType, Tombstone
 from bothends.message import Message
@@ -48,9 +49,14 @@ def side_by_side(event: object, declared: EventType) -> tuple[object, int, list[
     return event, oldest.version, [*headers, (_BODY_HASH, _hash(encode(event)))]
 
 
-def event_of(message: Message, wanted: EventType) -> object:
-    """Returns the event in ``message`` as the version ``wanted``, None for a tombstone, or ``DROPPED``. Raises Undecodable."""
+def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> object:
+    """Returns the event in ``message`` as the version ``wanted``, None for a tombstone, or ``DROPPED``. Raises Undecodable.
+
+    The ``answer`` to a request is never read as a newer version than it has.
+    """
     written = message.version or 1
+    if written < wanted.version and not answer and reads_older_as_is(wanted):
+        written = wanted.version
     if message.body is None:
         return None
     if written >= wanted.version or (message.version is None and "up" not in wanted.casts):  # no version: the oldest
@@ -65,7 +71,7 @@ def event_of(message: Message, wanted: EventType) -> object:
         raise Undecodable(
             f"{message.type} has version {written}, and the oldest that this consumer reads is {wanted.version}; write a "
             f"function with @upcast, then redrive", reason="schema")
-    old = event_of(message, cast.older)
+    old = event_of(message, cast.older, answer=answer)
     if old is DROPPED:
         return DROPPED
     name = f"the upcaster of {message.type} to version {wanted.version}"

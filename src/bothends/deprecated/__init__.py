@@ -6,14 +6,17 @@ at the moment of use. No name is marked with ``typing_extensions.deprecated``: s
 
 from __future__ import annotations
 
+import functools
 import sys
 import warnings
-from collections.abc import Iterator
 from importlib import import_module
 from types import FrameType
 from typing import Any
 
-__all__ = ["MOVED", "REPLACED", "Starred", "callers", "moved", "starred", "successor", "text_of", "warn"]
+__all__ = [
+    "MOVED", "REPLACED", "Starred", "callers", "direct_user", "moved", "starred", "successor", "text_of", "warn",
+    "warn_at_reading",
+]
 
 MOVED = {
     **{f"bothends.testing.{name}": f"bothends.explorer.{name}"
@@ -32,11 +35,15 @@ MOVED = {
 REPLACED = {
     "Blame.EVENT": "Blame.MESSAGE",
     "Blame.PLACE": "Blame.TOPIC",
+    "Features.cross_process": "the broker's URL: only memory:// stays in one process",
+    "Features.repeated_headers": "True: every broker keeps repeated headers",
+    "Features.topics": "True: every broker has topics",
     "Retry.mode": "Retry without mode: a failed message is always parked, and holds only its own key",
     "Retry(mode='park')": "Retry without mode: a failed message is always parked",
     "Retry(mode='block')": "Retry without mode: a failed message is parked, and holds only its own key, not its partition",
     "Retry(mode='topic')": "Retry without mode: a failed message is parked, and its key keeps its order",
     "Service.running()": "bothends.running(service)",
+    "StoreConformance without dialect": "dialect = MyStore.dialect in the test class; until then fewer tests run",
     "StoreConformance.lease(drainer=)": "lease(worker=)",
     "StoreConformance.made()": "bothends.testing.conformance.bench.added(body=...)",
     "bothends.operating.embedding.problems()": "service.problems()",
@@ -44,25 +51,45 @@ REPLACED = {
     "Message as a dataclass": "msgspec.structs.replace, asdict, astuple and fields",
 }
 
-_NEVER_THE_USER = ("bothends", "dataclasses", "enum", "importlib")
+_NEVER_THE_USER = ("bothends", "dataclasses", "enum")
+_FRAMES_MAX = 30
 
 
 def text_of(old: str) -> str:
     return f"{old} is deprecated; use {MOVED.get(old) or REPLACED[old]}"
 
 
-def callers() -> Iterator[tuple[str, str]]:
-    """Yields the package and the function of each frame, from the caller outwards."""
+def callers() -> list[tuple[str, str]]:
+    """Returns the package and the function of the nearest frames, from the caller outwards."""
+    found: list[tuple[str, str]] = []
     frame: FrameType | None = sys._getframe(1)
-    while frame is not None:
-        yield str(frame.f_globals.get("__name__")).partition(".")[0], frame.f_code.co_name
+    while frame is not None and len(found) < _FRAMES_MAX:
+        found.append((str(frame.f_globals.get("__name__")).partition(".")[0], frame.f_code.co_name))
         frame = frame.f_back
+    return found
+
+
+def direct_user() -> str:
+    """Returns the package that has called into bothends."""
+    return next((package for package, _ in callers() if package != "bothends"), "")
 
 
 def warn(old: str) -> None:
     """Warns at the line of the program that has used ``old``, a key of ``MOVED`` or ``REPLACED``."""
     level = next((n for n, (package, _) in enumerate(callers(), 1) if package not in _NEVER_THE_USER), 1)
     warnings.warn(text_of(old), DeprecationWarning, stacklevel=level)
+
+
+def warn_at_reading(named_tuple: Any, *fields: str) -> None:
+    """Makes these fields of a NamedTuple warn when a program reads them by name."""
+
+    def read(self: Any, field: str) -> Any:
+        if direct_user() != "inspect":
+            warn(f"{named_tuple.__name__}.{field}")
+        return self[named_tuple._fields.index(field)]
+
+    for field in fields:
+        setattr(named_tuple, field, property(functools.partial(read, field=field)))
 
 
 def successor(name: str) -> Any:
@@ -88,7 +115,6 @@ def moved(module: str, name: str) -> Any:
     if old not in MOVED:
         raise AttributeError(f"module {module!r} has no attribute {name!r}")
     # `from package import name` asks twice, first from importlib.
-    probing = next((package for package, _ in callers() if package != "bothends"), "") == "importlib"
-    if not probing and not isinstance(name, Starred):
+    if direct_user() != "importlib" and not isinstance(name, Starred):
         warn(old)
     return successor(MOVED[old])

@@ -14,8 +14,8 @@ __all__ = ["AsOfDataclass"]
 
 _READERS = ("fields", "replace", "_replace")
 """One of these reads the fields once in each call of ``replace``, ``asdict``, ``astuple`` and ``fields``."""
-_PRINTERS = ("_pytest", "pprint", "rich")
-"""These show every object that looks like a dataclass, and the program has not asked for that."""
+_TOOLS = ("_pytest", "pprint", "pydantic", "rich")
+"""These look into every object that looks like a dataclass, and the program has not asked for that."""
 
 
 @functools.cache
@@ -37,6 +37,6 @@ class AsOfDataclass:
     def __get__(self, instance: object, struct: type[msgspec.Struct]) -> Any:
         outside = (caller for caller in callers() if caller[0] != "bothends")
         package, function = next(outside, ("", ""))
-        if package == "dataclasses" and function in _READERS and next(outside, ("", ""))[0] not in _PRINTERS:
+        if package == "dataclasses" and function in _READERS and next(outside, ("", ""))[0] not in _TOOLS:
             warn("Message as a dataclass")
         return getattr(_twin(struct), self._name)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, TypeVar
 
-from bothends.deprecated import callers, warn
+from bothends.deprecated import direct_user, warn
 
 __all__ = ["NOT_GIVEN", "with_mode"]
 
@@ -19,7 +19,7 @@ class _Mode:
     def __get__(self, retry: object, owner: type) -> str:
         if retry is None:
             return _OWN["park"]
-        if next((package for package, _ in callers() if package != "bothends"), "") not in ("dataclasses", "inspect"):
+        if direct_user() not in ("dataclasses", "inspect"):
             warn("Retry.mode")
         return _OWN[vars(retry).get("mode", "park")]
 

@@ -48,7 +48,8 @@ _EMPTIED = (
 
 
 def concerns(**capabilities: bool) -> Callable[[Test], Test]:
-    """Marks a test that concerns only stores with these capabilities. The suites of other stores leave it out."""
+    """Marks a test that concerns only stores with these capabilities. The suites of other stores leave it out, and so do
+    suites that name no dialect."""
 
     def mark(test: Test) -> Test:
         test.capabilities = capabilities  # type: ignore[attr-defined]
@@ -213,8 +214,11 @@ class Bench:
         for base in cls.__bases__:
             own = getattr(base, "_partial", {}) | own
         cls._partial = own
+        undeclared = cls.dialect is None and hasattr(cls, "store")
+        if undeclared and cls.__name__.startswith("Test"):
+            warn("StoreConformance without dialect")
         for name, test in own.items():
-            fits = cls.dialect is None or all(
+            fits = not undeclared if cls.dialect is None else all(
                 getattr(cls.dialect, capability) is value for capability, value in test.capabilities.items())
             setattr(cls, name, test if fits else None)
 

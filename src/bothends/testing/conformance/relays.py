@@ -247,6 +247,7 @@ class LeaseConformance(Bench):
         first.do(first.steps.leases.leave(first.me))
         assert len(second.take()) == LANES - 3
 
+    @concerns()
     def test_a_lease_that_is_over_frees_its_lanes(self, work: Work, relays: Relays) -> None:
         """Fails: the events of a relay whose machine died are never published."""
         dead, alive = relays(lanes=10), relays(lanes=0)
@@ -257,6 +258,7 @@ class LeaseConformance(Bench):
         assert len(alive.take()) == LANES
         assert not dead.renew()
 
+    @concerns()
     def test_a_lease_that_is_renewed_stays(self, work: Work, relays: Relays) -> None:
         """Fails: relays that live lose their lanes again and again."""
         relay, other = relays(lanes=10), relays(lanes=0)

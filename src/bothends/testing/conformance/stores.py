@@ -18,7 +18,7 @@ import pytest
 from bothends.stores import Store
 from bothends.stores.connection import CommitRefused
 from bothends.stores.schema import apply, status
-from bothends.testing.conformance.bench import Work
+from bothends.testing.conformance.bench import Work, concerns
 from bothends.testing.conformance.causes import CauseConformance
 from bothends.testing.conformance.effects import EffectConformance
 from bothends.testing.conformance.held import HeldConformance
@@ -39,6 +39,7 @@ class StoreConformance(
 ):
     """The tests that every store must pass. The docstring of a test says what its failure means for users."""
 
+    @concerns()
     def test_the_suite_knows_the_dialect(self, store: Store) -> None:
         """Fails: ``dialect`` of the test class is not the store's, so the wrong tests have run."""
         assert self.dialect == store.dialect

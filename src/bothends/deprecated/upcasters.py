@@ -1,0 +1,33 @@
+"""Keeps consumers of an event with a version above 1 and no upcaster: they read older messages as their own version."""
+
+from __future__ import annotations
+
+import inspect
+import warnings
+import weakref
+from typing import Any
+
+__all__ = ["reads_older_as_is", "warn_once"]
+
+_warned: weakref.WeakSet[type] = weakref.WeakSet()
+
+
+def reads_older_as_is(event: Any) -> bool:
+    """Returns whether an EventType has a version above 1, and uses nothing that came with upcasters or after them."""
+    return bool(event.version > 1 and not (event.casts or event.oldest or event.codec or event.command or event.sequence))
+
+
+def warn_once(event: Any) -> bool:
+    """Warns at the event's class. Returns False if it has warned of that class before."""
+    if event.cls in _warned:
+        return False
+    try:
+        file, line = inspect.getfile(event.cls), inspect.getsourcelines(event.cls)[1]
+    except (OSError, TypeError):  # it has no source
+        file, line = event.cls.__module__, 0
+    warnings.warn_explicit(
+        f"handling version {event.version} of {event.type} without an upcaster is deprecated, since older messages are read "
+        f"as that version; use @upcast, or oldest=True if none can arrive",
+        DeprecationWarning, file, line, event.cls.__module__)
+    _warned.add(event.cls)
+    return True
