@@ -79,11 +79,22 @@ def shop(tmp_path: Path, pg_database: str, kafka_url: str, topic_prefix: str) ->
     return Shop(tmp_path, pg_database, kafka_url, topic_prefix)
 
 
+OPERATOR = """
+bothends() {
+    case $1 in
+        relay | work) exec bothends "$@" ;;
+        doctor) command bothends "$@" || [ $? = 1 ] ;;  # a test server has findings
+        consumers) command bothends "$@" --yes ;;       # there is no terminal to say yes at
+        replay) ;;                                      # the script's first line says that it does not exist
+        *) command bothends "$@" ;;
+    esac
+}
+"""
+
+
 def script(fingerprint: str) -> str:
-    """The file without what is not there yet; the two processes in the background are stopped at the end."""
-    lines = [
-        line for line in SCRIPT.read_text("utf-8").splitlines() if not re.match(r"bothends (replay|consumers) ", line)]
-    text = "\n".join(lines).replace("&& bothends doctor", "").replace("8f31", fingerprint)
+    """The file with a real fingerprint; the two processes in the background are stopped at the end."""
+    text = OPERATOR + SCRIPT.read_text("utf-8").replace("8f31", fingerprint)
     return f"set -euo pipefail\n{text}\npids=$(jobs -p)\nkill -TERM $pids\nfor pid in $pids; do wait $pid; done\n"
 
 
@@ -116,6 +127,6 @@ def test_the_script_runs_line_by_line(shop: Shop) -> None:
         ("7f3c-order", "good", 1), ("k0", "bad", 1), ("k1", "bad", 1), ("k2", "bad", 1)]
     acts = shop.rows("select verb, by, reason from bothends.audit order by id")
     assert acts[0] == ("keys skip", "anna", "test order")
-    assert {verb for verb, _, _ in acts[1:]} == {"dead redrive"}
-    assert {reason for _, _, reason in acts[1:]} == {"fixed in 4.2"}
+    assert {(verb, reason) for verb, _, reason in acts[1:-2]} == {("dead redrive", "fixed in 4.2")}
+    assert [verb for verb, _, _ in acts[-2:]] == ["consumers pause", "consumers resume"]
     assert shop.rows("select count(*) from bothends.blocked_keys") == [(0,)]

@@ -24,12 +24,12 @@ REGISTRY = "http://localhost:8081"
 TOPICS = ("shop.events", "orders.events", "payments.events", "shop.mails")
 
 
-def _wants(page: Path, what: tuple[str, ...]) -> bool:
-    return any(url in block.text for block in blocks(page) for url in what)
+def _wants(page: list[Block], what: tuple[str, ...]) -> bool:
+    return any(url in block.text for block in page for url in what)
 
 
-def _real(page: Path) -> bool:
-    return _wants(page, POSTGRESQL) or _wants(page, (KAFKA, AMQP, REDIS, REGISTRY))
+def needs_servers(page: Path) -> bool:
+    return _wants(blocks(page), (*POSTGRESQL, KAFKA, AMQP, REDIS, REGISTRY))
 
 
 def _id(page: Path) -> str:
@@ -39,7 +39,7 @@ def _id(page: Path) -> str:
 WITH_CODE = [p for p in pages() if _id(p) not in ELSEWHERE and any(b.language in ("python", "sh") for b in blocks(p))]
 
 
-@pytest.mark.parametrize("page", [p for p in WITH_CODE if not _real(p)], ids=_id)
+@pytest.mark.parametrize("page", [p for p in WITH_CODE if not needs_servers(p)], ids=_id)
 def test_the_page_is_true_on_files(page: Path, tmp_path: Path) -> None:
     with Reader(tmp_path) as reader:
         reader.read(blocks(page))
@@ -58,9 +58,17 @@ def group_prefix(kafka_url: str) -> Iterator[str]:
         deleted.exception()
 
 
-@pytest.mark.parametrize("page", [p for p in WITH_CODE if _real(p)], ids=_id)
+@pytest.mark.parametrize("page", [p for p in WITH_CODE if needs_servers(p)], ids=_id)
 def test_the_page_is_true_on_servers(
     page: Path, tmp_path: Path, pg_database: str, kafka_url: str, amqp_url: str, redis_url: str, registry_url: str,
+    topic_prefix: str, group_prefix: str,
+) -> None:
+    follow_on_servers(
+        blocks(page), tmp_path, pg_database, kafka_url, amqp_url, redis_url, registry_url, topic_prefix, group_prefix)
+
+
+def follow_on_servers(
+    page: list[Block], tmp_path: Path, pg_database: str, kafka_url: str, amqp_url: str, redis_url: str, registry_url: str,
     topic_prefix: str, group_prefix: str,
 ) -> None:
     replace = {url: url.split("://")[0] + "://" + pg_database.split("://")[1] for url in POSTGRESQL}
@@ -69,7 +77,7 @@ def test_the_page_is_true_on_servers(
     with Reader(
         tmp_path, replace=replace, hide=[topic_prefix, group_prefix], environment={"BOTHENDS_GROUP_PREFIX": group_prefix},
     ) as reader:
-        reader.read(blocks(page))
+        reader.read(page)
     if _wants(page, (AMQP, REDIS)):  # nothing finds these at the end of the run, as it does for Kafka
         broker = open_broker(amqp_url if _wants(page, (AMQP,)) else redis_url)
         for topic in TOPICS:
