@@ -1,6 +1,5 @@
 """What ``Retry(mode="topic")`` left unread in ``<topic>.retry`` is handled once."""
 
-import time
 from contextlib import closing
 from types import SimpleNamespace
 
@@ -60,7 +59,7 @@ def test_a_read_that_times_out_is_not_the_end_of_the_topic(old, monkeypatch):
     old.migrated()
     waits = []
     with monkeypatch.context() as patch:
-        patch.setattr("bothends.brokers.kafka.time", SimpleNamespace(monotonic=lambda: time.monotonic() + sum(waits)))
+        patch.setattr("bothends.brokers.kafka.time", SimpleNamespace(monotonic=lambda: sum(waits)))
         patch.setattr(old.broker, "_reader", SimpleNamespace(
             get_watermark_offsets=lambda *_, **__: (0, 1), assign=lambda _: None, unassign=lambda: None,
             consume=lambda _, timeout_s: waits.append(timeout_s) or []))
