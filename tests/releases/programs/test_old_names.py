@@ -193,7 +193,9 @@ def test_a_message_is_a_field_of_a_pydantic_model():
 
 def test_importing_everything_causes_no_warning_and_a_star_gives_the_old_names():
     program = """
-import sys, bothends.testing
+import sys, warnings, typer  # an old typer has warnings of its own
+warnings.simplefilter("error", DeprecationWarning)
+import bothends.testing
 assert "bothends.explorer" not in sys.modules
 from bothends import *
 from bothends.errors import *
@@ -205,8 +207,7 @@ bothends.cli.commands.build()
 inspect.getmembers(bothends.testing)
 print(case.__name__, Report.__name__, problems.__name__, Outgoing.__name__)
 """
-    done = subprocess.run(
-        [sys.executable, "-W", "error::DeprecationWarning", "-c", program], capture_output=True, text=True, timeout=HANG_S)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=HANG_S)
     assert (done.stdout, done.stderr) == ("case Report problems Outgoing\n", "")
 
 
