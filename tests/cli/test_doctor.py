@@ -88,6 +88,13 @@ def test_a_consumer_without_handlers_and_a_broker_in_memory(
     assert rules(bothends, status=1) == ["no-handler", "persistence"]
 
 
+def test_a_version_without_an_upcaster(bothends: Cli, project: Path) -> None:
+    """A worker only warns of it, for the sake of programs of the first release."""
+    (project / "shop.py").write_text(SHOP.replace('"order.created"', '"order.created", version=2'))
+    set_up(bothends)
+    assert rules(bothends, status=1) == ["upcaster"]
+
+
 def test_old_tables_are_no_drift(bothends: Cli) -> None:
     bothends("schema", "apply", "--to", "1")
     bothends("topics", "create")

@@ -19,7 +19,7 @@ from bothends.service import Consumer
 from bothends.stores import drift, schema
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.versions import chain
+from bothends.versions import chain, check_upcasters
 
 __all__ = ["examine"]
 
@@ -130,6 +130,11 @@ def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[Risk]:
 def _of_consumer(consumer: Consumer, broker: Broker | None) -> Iterator[Risk]:
     if not consumer.handlers:
         yield Risk("error", "no-handler", "it has no handler", "name the handlers' module in Service(..., include=[...])")
+    for handler in consumer.handlers.values():
+        try:
+            check_upcasters(handler.event)
+        except ConfigError as error:
+            yield _error("upcaster", error)
     if not consumer.owner:
         yield Risk("warning", "owner", "it has no owner, so its alerts name no team", 'add owner="your-team" to the consumer')
     if consumer.at_most_once:

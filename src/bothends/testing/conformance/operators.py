@@ -43,10 +43,12 @@ class OperatorConformance(Bench):
         return [one.id for one in work.do(work.store.inbox.heads(consumer, KEY, 10))]
 
     def test_the_parts_of_the_tables_are_listed(self, work: Work) -> None:
-        """Fails: ``bothends doctor`` cannot notice a dropped column or index."""
+        """Fails: ``bothends doctor`` cannot notice a dropped column or index, or workers refuse tables that fit."""
         parts = [part for name, part in work.connection.execute(work.store.admin.objects()).rows if name.endswith("inbox")]
         assert any("index" in part for part in parts)
-        assert any("column" in part for part in parts)
+        columns = [names for name, names in work.do(work.store.admin.columns()).items() if name.endswith("inbox")]
+        assert columns == [{part.split()[1] for part in parts if part.startswith("column ")}]
+        assert {"consumer", "source", "id"} <= columns[0]
 
     def test_status_tells_what_waits_in_the_outbox(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
         """Fails: ``bothends status`` and the alarms on it are wrong."""
