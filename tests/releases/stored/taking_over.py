@@ -25,6 +25,7 @@ class TakeOver:
         self.site, self._capsys = site, capsys
         self.shop = importlib.import_module("shop")
         self.before = rows.tables(site)
+        self._clock_is_behind = any(datetime.now(UTC) < datetime.fromisoformat(row["time"]) for row in self.before["outbox"])
         self._log_before = rows.log(site) if site.broker.startswith("embedded") else {}
 
     def command(self, *arguments, status=(0,)):
@@ -88,16 +89,19 @@ class TakeOver:
             if not self.site.release.first_line:
                 assert not self.shop.shop.inbox.add(connection, "loop", id="marked-1", source="elsewhere", body=b"marked")
 
-    def end_waits(self):
-        """Makes all retries due, for recorded data on a machine whose clock is behind that of the recording."""
-        for table in ("blocked_keys", "held", *(() if self.site.release.first_line else ("redrive_jobs",))):
-            self.sql(f"update {{s}}{table} set next_at = {self._long_ago()} where next_at is not null")
+    def _make_up_for_the_clock(self):
+        """Moves the times that work waits for into the past, if this machine's clock is behind that of the recording."""
+        if self._clock_is_behind:
+            for table in ("blocked_keys", "held", *(() if self.site.release.first_line else ("redrive_jobs",))):
+                self.sql(f"update {{s}}{table} set next_at = {self._long_ago()} where next_at is not null")
+            self.sql(f"update {{s}}dead_letters set changed_at = {self._long_ago()}")
 
     def _long_ago(self):
         return "1" if self.site.database == SQLITE else "to_timestamp(1)"
 
     def repair(self):
         """Redrives the dead letters, and waits until all has taken effect. Relay and workers are running."""
+        self._make_up_for_the_clock()
         letters = self.letters()
         for key, name in (("n", "garbled-1"), ("r", "garbled-2")):
             Path("body.json").write_text(story.body(key, name))
@@ -113,14 +117,13 @@ class TakeOver:
         if not self.site.release.first_line:
             answer = self.shop.shop.ask(self.shop.Quote("asked-1"), reply=self.shop.Step, timeout_s=HANG_S, id="asked-1")
             assert answer.name == "answer-to-asked-1"
-            # The job goes on, unless this machine's clock is behind that of the recording.
-            last = max(row["name"] for row in self.before["handled"] if row["consumer"] == "tick")
-            until(lambda: self.sql(f"select 1 from handled where consumer = 'tick' and name > '{last}'")
-                  or datetime.now(UTC).isoformat() < last)
+            ticks = sum(row["consumer"] == "tick" for row in self.before["handled"])
+            until(lambda: self._clock_is_behind or len(self.sql("select 1 from handled where consumer = 'tick'")) > ticks)
         self.settle()
 
     def _wait_for(self, expected):
         def missing():
+            self._make_up_for_the_clock()
             # An early version whose patience has ended since the recording is a dead letter, if it is looked at first.
             for (number,) in self.sql("select id from {s}dead_letters where state = 'open' and reason = 'sequence_gap'"):
                 self.command("dead", "redrive", number, "--yes")

@@ -50,7 +50,6 @@ def check(take_over, monkeypatch):
         assert {"name": "schema_version", "value": str(6 if stamped else site.release.tables)} in today.before["meta"]
         today.upgrade()
         today.go_on()
-        today.end_waits()
         today.finish(partial(running_here, today.shop.shop))
 
     return check
