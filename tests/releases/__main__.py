@@ -5,7 +5,8 @@ import sys
 
 from tests.conftest import fresh_database
 from tests.releases.listed import RELEASES, has_history
-from tests.releases.stored.record import record
+from tests.releases.rolling import record as groups_file
+from tests.releases.stored import record as stored
 from tests.releases.surface import formats, lines, recording
 
 _SERVER = "BOTHENDS_TEST_POSTGRESQL_URL"
@@ -22,7 +23,8 @@ def main() -> None:
                 sys.exit("\n".join(wrong))
             with fresh_database(os.environ[_SERVER]) as database:
                 lines.path_of(release).write_text(lines.written(recording.of_release(release, database)))
-        record(release)
+        stored.record(release)
+        groups_file.record(release)
         print(f"{release} ({release.version}) is recorded")
     print("commit releases.toml with what is new under tests/releases/")
 

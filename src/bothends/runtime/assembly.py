@@ -90,11 +90,11 @@ class Assembly:
                     for consumer in consumers:
                         purged.setdefault(consumer.service, []).append(consumer)
                 describes |= {"consumers": [self._group(c) for c in consumers], "member": membership.index}
+            await asyncio.to_thread(self._check_schemas)  # before a broker is used: an embedded log would upgrade itself
             components += self._purgers(purged)
             if self._counts_s:
                 components.append(Component("counters", self._counters.run, helps=True))
             stack.callback(self._counters.flush)
-            await asyncio.to_thread(self._check_schemas)
             await asyncio.to_thread(self._check_topics)
             threads = ComponentThreads(components, self._tell, describes)
             if self._probes is not None:

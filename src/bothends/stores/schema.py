@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from bothends.config.urls import mask
 from bothends.errors import BothendsError, ConfigError, StoreUnavailable
 from bothends.stores.connection import Connection
-from bothends.stores.faults import StoreFault, fault_of, fault_within
+from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
 from bothends.stores.migration_files import Migration, carry_over, migrations, statements
 from bothends.stores.shape import Shape, shape_of
 from bothends.stores.steps import Sql, Steps, run
@@ -40,6 +40,8 @@ NOT_ROLLING = "workers and relays of the earlier release cannot run on the new t
 _FROZEN_S = 30.0
 """Seconds without a statement after which the server ends a migration, which frees its tables."""
 _FIRST_LINE = "first_line"
+_IN_USE = ("0A000", "2BP01")
+"""PostgreSQL's errors for a column or table that a view, a rule or a policy uses."""
 _log = logs.get("schema")
 _SCHEMA = re.compile(r"[^\W\d][\w $-]*")
 _SCHEMA_MAX = 63
@@ -201,6 +203,10 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
                     raise ConfigError(str(error)) from None
                 reason = "a relay of the earlier release still has its lease"
             except Exception as error:
+                if sqlstate_of(error) in _IN_USE:
+                    raise ConfigError(
+                        f"an object in {mask(store.url)} depends on what the migration changes, and nothing was changed: "
+                        f"{' '.join(str(error).split())}; drop that object, migrate, and create it again") from error
                 if fault_of(error) is not StoreFault.CONTENTION:
                     raise
                 reason = "another transaction uses a table"

@@ -4,11 +4,12 @@ import re
 import sqlite3
 import uuid
 from contextlib import closing, suppress
+from datetime import timedelta
 
 import psycopg
 import pytest
 
-from bothends import ConfigError, DuplicateEventId, Service
+from bothends import ConfigError, DuplicateEventId, Service, running
 from bothends.stores import drift, open_store, schema
 from bothends.stores.migration_files import statements
 from bothends.stores.steps import Sql, run
@@ -18,10 +19,10 @@ from tests.releases.stored import rows
 from tests.releases.stored.record import load
 from tests.releases.stored.sites import SQLITE, Site
 from tests.stores.test_shape import ask, do
+from tests.worker.conftest import Placed
 
 POSTGRESQL = pytest.param("pg_database", marks=pytest.mark.needs("postgresql"))
 only_postgresql = pytest.mark.parametrize("site", [POSTGRESQL], indirect=True)
-only_sqlite = pytest.mark.parametrize("site", [""], indirect=True)
 _DEFINITIONS = """
     select c.relname || ' ' || attname || ' ' || attnotnull || attidentity::text || coalesce(pg_get_expr(adbin, adrelid), '')
     from pg_class c join pg_attribute on attrelid = c.oid left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
@@ -54,8 +55,10 @@ def definitions(store):
             texts = connection.execute(Sql(_DEFINITIONS, {"space": store.schema, "name": store.schema})).rows
         else:
             texts = connection.execute(Sql(
-                "select sql from sqlite_master where name glob 'bothends_*' and type <> 'table' union all "
-                "select t.name || c.name || c.\"notnull\" || c.pk || iif(c.name = 'record_log', '', coalesce(dflt_value, '')) "
+                "select sql from sqlite_master where name glob 'bothends_*' and type <> 'table' "
+                "and name <> 'bothends_consumers_group_name' union all "  # in a new database it is a constraint
+                "select t.name || c.name || c.\"notnull\" || c.pk || "
+                "iif(c.name in ('group_name', 'seen_at', 'record_log'), '', coalesce(dflt_value, '')) "
                 "from sqlite_master t, pragma_table_info(t.name) c where t.name glob 'bothends_*'")).rows
     return parts, sorted(re.sub(r"\s*--.*", "", text).replace("anew", "bothends") for (text,) in texts)
 
@@ -158,15 +161,42 @@ def test_one_that_was_killed_on_this_machine_is_not(store, caplog):
     assert not caplog.messages
 
 
-@only_sqlite
-def test_a_users_view_of_the_consumers_still_works_and_no_id_is_given_twice(store):
-    do(store, "create view mine as select name from {s}.consumers",
-       "delete from {s}.consumers where id = (select max(id) from {s}.consumers)")
-    names, [(last,)] = ask(store, "select * from mine order by 1"), ask(store, "select max(id) + 1 from {s}.consumers")
+def test_what_users_have_added_stays(store):
+    do(store, "create view mine as select name from {s}.consumers", "alter table {s}.consumers add column pager text",
+       "update {s}.consumers set pager = name", "create index my_index on {s}.consumers (owner)")
+    names = ask(store, "select * from mine order by 1")
     schema.apply(store)
-    assert ask(store, "select * from mine order by 1") == names
-    added = ask(store, "insert into {s}.consumers (name, group_name, service) values ('n', 'n', 's') returning id")
-    assert added == [(last + 1,)]
+    assert ask(store, "select * from mine order by 1") == ask(store, "select pager from {s}.consumers order by 1") == names
+    assert any("index (owner)" in parts for parts in definitions(store)[0].values())
+
+
+@only_postgresql
+def test_a_view_that_is_in_the_way_is_named(store):
+    do(store, "create view mine as select consumer from {s}.dead_letters")
+    with pytest.raises(ConfigError, match=r"nothing was changed: .* view mine .*; drop that object"):
+        schema.apply(store)
+    assert schema.shape(store).first_line
+
+
+def test_a_consumer_that_is_added_later_has_a_sign_of_life(store):
+    schema.apply(store)
+    with closing(store.connect()) as connection:
+        connection.begin()
+        run(store.inbox.register(name="later", service="shop", owner="", start_at="earliest", topics=["t"]), connection)
+        connection.commit()
+    assert ask(store, "select group_name from {s}.consumers where name = 'later' and {age:seen_at} < 3600") == [("later",)]
+
+
+async def test_a_start_that_is_refused_leaves_the_log_to_the_first_release(site, monkeypatch):
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", site.database)
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", site.broker)
+    shop = Service("shop")
+    shop.consumer("ledger", topic="orders", inbox_keep=timedelta(days=30)).handle(Placed)(lambda event, ctx: None)
+    with pytest.raises(ConfigError, match="the tables of the first release"):
+        async with running(shop):
+            pass
+    with closing(sqlite3.connect("events.db")) as log:
+        assert log.execute("pragma user_version").fetchone() == (1,)
 
 
 @only_postgresql

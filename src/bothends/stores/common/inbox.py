@@ -54,8 +54,8 @@ class InboxSteps(ParkingSteps):
         answer = "returning id, start_at, paused, processed, group_name, topic_ids, broker"
         if known is None:
             result = yield self._texts.sql(
-                "insert into {s}.consumers (name, group_name, service, former, owner, start_at, topics, database) "
-                f"values (:name, :name, :service, :former, :owner, :start_at, :topics, :database) {answer}",
+                "insert into {s}.consumers (name, group_name, service, former, owner, start_at, topics, database, seen_at) "
+                f"values (:name, :name, :service, :former, :owner, :start_at, :topics, :database, {{now}}) {answer}",
                 **values, start_at=start_at, former=_names(former, name))
         else:
             group = known.group_for(name, database, adopt=adopt)

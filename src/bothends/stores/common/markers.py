@@ -114,8 +114,8 @@ class MarkerSteps:
             _log.warning("inbox_begins_empty", consumer=key.consumer, known=alike[-10:],
                          do="nothing if it is new; a renamed one needs inbox.alias, or copies take effect again")
         yield self._admin.change(
-            "insert into {s}.consumers (name, group_name, service) values (:name, :name, :service) on conflict do nothing",
-            name=key.consumer, service=service)
+            "insert into {s}.consumers (name, group_name, service, seen_at) values (:name, :name, :service, {now}) "
+            "on conflict do nothing", name=key.consumer, service=service)
 
 
 def _with_prefix(row: Recorded, name: str) -> bool:

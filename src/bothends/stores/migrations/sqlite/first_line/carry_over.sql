@@ -3,16 +3,17 @@
 {0001:given_ids}
 {0001:consumer_hours}
 
--- SQLite cannot add a unique column, or one whose default is the time. Renaming the old table would redirect users' views.
-create table bothends_first_consumers as
-    select *, (select seq from sqlite_sequence where name = 'bothends_consumers') as last_id from bothends_consumers;
-drop table bothends_consumers;
-{0001:consumers}
-insert into bothends_consumers (id, name, group_name, service, owner, started_at, start_at, topics, paused, seen_at, processed)
-    select id, name, name, service, owner, started_at, start_at, topics, paused, started_at, processed
-    from bothends_first_consumers;
-update sqlite_sequence set seq = (select max(last_id) from bothends_first_consumers) where name = 'bothends_consumers';
-drop table bothends_first_consumers;
+-- Tables are changed in place, which keeps what users have added to them. So three columns have other defaults than in 0001:
+-- SQLite can add a column only with a constant one. Every insert names group_name, seen_at and record_log.
+alter table bothends_consumers add column group_name text not null default '';
+alter table bothends_consumers add column former text not null default '[]';
+alter table bothends_consumers add column database text not null default '';
+alter table bothends_consumers add column broker text not null default '';
+alter table bothends_consumers add column topic_ids text not null default '{}';
+alter table bothends_consumers add column parked_full integer not null default 0;
+alter table bothends_consumers add column seen_at real not null default 0;
+update bothends_consumers set group_name = name, seen_at = started_at;
+create unique index bothends_consumers_group_name on bothends_consumers (group_name);
 
 -- Workers need to know which consumers are from then, and which topics those read.
 insert into bothends_meta (name, value) select 'carried_over:' || id, topics from bothends_consumers;
