@@ -60,8 +60,8 @@ class ForeignJson:
 
     A CloudEvent in the same topic keeps its own id, source and type, so the inbox still knows it after a format was added.
 
-    Raises ConfigError for an empty name, for ``type`` and ``type_field`` together (or neither), and for ``source`` and
-    ``source_field`` together.
+    Raises ConfigError for an empty name other than ``key`` and ``time``, for ``type`` and ``type_field`` together (or
+    neither), and for ``source`` and ``source_field`` together.
     """
 
     POSITION: Final[Callable[[Message], str]] = staticmethod(_position)
@@ -73,11 +73,11 @@ class ForeignJson:
         key: Rule | None = None, time: Rule | None = None, time_unit: Literal["ms", "s"] | None = None,
         source: Rule | None = None, source_field: str | None = None, data: str | None = None,
     ) -> None:
-        names = (id, type, type_field, version, key, time, source, source_field, data)
+        names = (id, type, type_field, version, source, source_field, data)
         if "" in names or (type is None) == (type_field is None) or (source is not None and source_field is not None):
             raise ConfigError(
-                "ForeignJson: id and one of type or type_field are needed, source and source_field exclude each other, and no "
-                "name may be empty"
+                "ForeignJson: id and one of type or type_field are needed, source and source_field exclude each other, and "
+                "only key and time may be empty"
             )
         if time_unit not in (None, *_UNITS):
             raise ConfigError(f"ForeignJson: time_unit is 'ms' or 's', not {time_unit!r}")
@@ -129,7 +129,7 @@ class ForeignJson:
     def _fields(self, record: Record) -> dict[str, msgspec.Raw]:
         """Returns the top-level fields, each still undecoded. Empty if no rule names a field."""
         rules = (self.id, self.key, self.time, self.version, self.type_field, self.source_field, self.data)
-        if record.value is None or not any(isinstance(rule, str) for rule in rules):
+        if record.value is None or not any(isinstance(rule, str) and rule for rule in rules):
             return {}
         try:
             return _object.decode(record.value)
@@ -175,7 +175,7 @@ class ForeignJson:
             (self.id, id), (self.type_field, type), (self.version, version), (self.source_field, source), (self.time, when),
             (self.data, msgspec.Raw(data)),
         ):
-            if isinstance(path, str):
+            if isinstance(path, str) and path:
                 _put(envelope, path.split("."), value)
         return msgspec.json.encode(envelope)
 

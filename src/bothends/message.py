@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec import Struct, field
 
 from bothends.deprecated import moved
-from bothends.deprecated.message_fields import AsOfDataclass
+from bothends.deprecated.message_fields import like_dataclass
 
 __all__ = ["Headers", "Message", "RecordPosition", "Record"]
 
@@ -27,6 +27,7 @@ class RecordPosition(NamedTuple):
     offset: int
 
 
+@like_dataclass
 class Message(Struct, frozen=True):
     """One event as a consumer receives it, or as the relay sends it.
 
@@ -61,11 +62,8 @@ class Message(Struct, frozen=True):
     log: str = ""
     """See ``Record.log``."""
 
-    if not TYPE_CHECKING:
-        __dataclass_fields__ = AsOfDataclass("__dataclass_fields__")
-        __dataclass_params__ = AsOfDataclass("__dataclass_params__")
 
-
+@like_dataclass
 class Record(Struct, frozen=True):
     """The raw bytes of one copy, as a broker delivers it, before decoding.
 

@@ -20,6 +20,7 @@ from bothends.core.redaction import Redactor, Rule
 from bothends.core.retention import retry_horizon_s
 from bothends.core.retry import Retry
 from bothends.deprecated import successor, upcasters, warn
+from bothends.deprecated.blocking import runs_coroutines
 from bothends.errors import ConfigError
 from bothends.events import EventType, check_consumer_name, describe, is_topic, queue_of
 from bothends.foreign import ForeignJson
@@ -79,16 +80,17 @@ def name_of(function: Callable[..., Any]) -> str:
     return name
 
 
-def gives_coroutines(function: Any) -> bool:
+def gives_coroutines(function: Any, *, declared: bool = False) -> bool:
     """Returns whether calling ``function`` gives a coroutine.
 
-    Sees through decorators with ``functools.wraps``, partials and objects with ``__call__``.
+    Sees through decorators with ``functools.wraps``, partials and objects with ``__call__``. A decorator that runs the
+    coroutine itself gives none, unless the function is ``declared`` to be asynchronous.
     """
     if inspect.iscoroutinefunction(function):
         return True
     hidden = function.func if isinstance(function, functools.partial) else getattr(function, "__wrapped__", None)
     if hidden is not None:
-        return gives_coroutines(hidden)
+        return gives_coroutines(hidden, declared=declared) and (declared or not runs_coroutines(function))
     return not inspect.isroutine(function) and inspect.iscoroutinefunction(type(function).__call__)
 
 
@@ -136,7 +138,8 @@ class HandlerDecorator(Generic[E]):
                 f"for events"
             )
         # With a synchronous ctx, a decorator may wrap a coroutine function and run it, so only the decorated function counts.
-        is_async = inspect.iscoroutinefunction(fn) if context in ("Context", "BatchContext") else gives_coroutines(fn)
+        is_async = inspect.iscoroutinefunction(fn) if context in ("Context", "BatchContext") else gives_coroutines(
+            fn, declared=context in _CONTEXTS)
         handler = Handler(
             event=describe(self._event), function=fn, is_async=is_async,
             takes_context=len(parameters) > 1, effects=self._effects, batch=self._batch, pipeline=self._pipeline,

@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from typing import Any, Literal
 
@@ -48,6 +49,9 @@ class Declared:
     def parse(self, raw: object, where: str) -> Any:
         """Converts text from a variable, or a TOML value, to the setting's type. Raises ConfigError, which names ``where``."""
         text = raw.strip() if isinstance(raw, str) and self.kind is not str else raw
+        if isinstance(text, str) and self.kind in (int, float):
+            with suppress(ValueError):  # Python reads 01, .5 and 1_000; msgspec reads 1e3 as a whole number
+                text = self.kind(text)
         try:
             known = _WORDS.get(str(text).lower(), text) if self.kind is bool else text
             value: Any = msgspec.convert(known, self.kind, strict=False)

@@ -14,8 +14,8 @@ from types import FrameType
 from typing import Any
 
 __all__ = [
-    "MOVED", "REPLACED", "Starred", "callers", "direct_user", "moved", "starred", "successor", "text_of", "warn",
-    "warn_at_reading",
+    "MOVED", "REPLACED", "TOOLS", "Starred", "callers", "direct_user", "moved", "starred", "successor", "text_of",
+    "warn", "warn_at_reading",
 ]
 
 MOVED = {
@@ -49,7 +49,11 @@ REPLACED = {
     "bothends.operating.embedding.problems()": "service.problems()",
     "bothends.pytest_plugin": "bothends.explorer.pytest_plugin",
     "Message as a dataclass": "msgspec.structs.replace, asdict, astuple and fields",
+    "Record as a dataclass": "msgspec.structs.replace, asdict, astuple and fields",
 }
+
+TOOLS = ("_pytest", "fastapi", "pprint", "pydantic", "rich")
+"""These read every field of what looks like a dataclass, and the program has not asked for that."""
 
 _NEVER_THE_USER = ("bothends", "dataclasses", "enum")
 _FRAMES_MAX = 30

@@ -46,6 +46,8 @@ class Harness:
     for the test, or a stand-in made by ``answering``. Every other call or write is refused, and fails the test with the
     line that caused it.
 
+    ``guard``: False refuses nothing, so handlers and lifespans reach real servers, files and processes.
+
     ``deliver_twice``: after each ``settle`` every record is delivered again. The users' tables, the topics and the dead
     letters must not change; otherwise an AssertionError shows the difference.
 
@@ -54,7 +56,7 @@ class Harness:
 
     def __init__(
         self, *services: Service, database: str | Mapping[str, str] | None = None, resources: Mapping[str, Any] = {},
-        servers: Sequence[str | Answering] = (), deliver_twice: bool = False,
+        servers: Sequence[str | Answering] = (), deliver_twice: bool = False, guard: bool = True,
     ) -> None:
         names = [service.name for service in services]
         if not services:
@@ -65,11 +67,11 @@ class Harness:
             raise ConfigError(f"resources= names {', '.join(unknown)}, which is no service of this harness")
         self._services, self._resources, self._servers = services, resources, servers
         self._urls = _urls(names, database)
-        self._deliver_twice = deliver_twice
+        self._deliver_twice, self._guard = deliver_twice, guard
         self._opened: Stage | None = None
 
     def __enter__(self) -> Self:
-        stage = Stage(self._services, self._urls, self._resources, self._servers)
+        stage = Stage(self._services, self._urls, self._resources, self._servers, guard=self._guard)
         stage.open()
         return self._enter(stage)
 
@@ -79,7 +81,7 @@ class Harness:
             stage.close()
 
     async def __aenter__(self) -> Self:
-        stage = Stage(self._services, self._urls, self._resources, self._servers)
+        stage = Stage(self._services, self._urls, self._resources, self._servers, guard=self._guard)
         await stage.open_async()
         return self._enter(stage)
 

@@ -63,7 +63,7 @@ class Scenario:
     consumers itself. ``ticks_async`` is the time if it only does the work that no consumer does, and publishes an event.
     ``database`` is a URL; by default a new in-memory database. ``resources`` are the objects that handlers get as
     ``ctx.resources``, in place of the service's lifespan. ``servers`` are servers that handlers may call, as in
-    ``Harness``; any other action outside of this process fails the test.
+    ``Harness``; any other action outside of this process fails the test, unless ``guard`` is False.
     """
 
     ticks_sync: int
@@ -71,14 +71,14 @@ class Scenario:
 
     def __init__(
         self, service: Service, *, costs: Mapping[str, int] = {}, database: str | None = None, resources: Any = None,
-        servers: Sequence[str | Answering] = (),
+        servers: Sequence[str | Answering] = (), guard: bool = True,
     ) -> None:
         self._service = service
         self._failures: Counter[str] = Counter()
         played = _with_failures(service, self._failures)
         self._stage = stage = Stage(
             [played], {service.name: database if database is not None else memory_url()},
-            {service.name: resources} if resources is not None else {}, servers,
+            {service.name: resources} if resources is not None else {}, servers, guard=guard,
         )
         stage.open()
         self._finalizer = weakref.finalize(self, stage.close)

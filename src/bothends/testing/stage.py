@@ -28,22 +28,24 @@ from bothends.worker.commands import Commands
 __all__ = ["Stage"]
 
 _log = logs.get("testing")
+_WAYS_OUT = "A server that runs for this test is named in servers=['host:port']; guard=False allows every action"
 
 
 class Stage:
     """The opened services of one test.
 
     ``urls`` has the database of each service, by name. ``resources``, also by name, replace lifespans. Handlers may call
-    ``servers``.
+    ``servers``, and without ``guard`` do anything.
     """
 
     def __init__(
         self, services: Sequence[Service], urls: Mapping[str, str], resources: Mapping[str, Any] = {},
-        servers: Sequence[str | Answering] = (),
+        servers: Sequence[str | Answering] = (), *, guard: bool = True,
     ) -> None:
         self.services = services
         self._resources = resources
         self._urls = urls
+        self._guarded = guard
         self._stand_ins = [server for server in servers if isinstance(server, Answering)]
         self._guard = OutsideGuard(urls.values(), reachable=[server for server in servers if isinstance(server, str)])
         self.broker: Broker = open_broker(f"memory://{memory_name()}")
@@ -115,11 +117,18 @@ class Stage:
     def _refusing(self) -> Iterator[None]:
         """Refuses actions outside of this process while the user's code runs in the block. Raises AssertionError if there
         were any."""
+        if not self._guarded:
+            yield
+            return
         guard = self._guard
         with guard.up():
             guard.begin()
             try:
                 yield
+            except Exception as error:
+                if guard.attempts:
+                    error.add_note(_WAYS_OUT)
+                raise
             finally:
                 guard.end()
         while guard.unrelated:
@@ -130,7 +139,7 @@ class Stage:
         guard.attempts.clear()
         if refused:
             said = "\n".join(f"{one.where}: {one.text} was refused: {one.advice}" for one in refused)
-            raise AssertionError(f"{said}\nA server that runs for this test is named in servers=['host:port']")
+            raise AssertionError(f"{said}\n{_WAYS_OUT}")
 
     def _entering(self) -> Any:
         """Imports the modules that register handlers, then yields the lifespan of each service, which the caller must

@@ -65,7 +65,15 @@ def _ran(result: Any) -> Any:
 
 def _awaited(function: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
     async def call(event: Any, ctx: Any) -> Any:
-        return await _waiting(function(event, ctx))
+        try:
+            result = function(event, ctx)
+        except RuntimeError as error:
+            if "event loop" not in str(error):
+                raise
+            raise ConfigError(
+                f"{error}: the handler counts as a coroutine function; if its decorator runs the coroutine itself, annotate "
+                f"ctx as Context") from error
+        return await _waiting(result)
 
     return call
 

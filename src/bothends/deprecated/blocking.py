@@ -1,0 +1,50 @@
+"""Recognises a plain wrapper that runs its coroutine function to the end, and so is a synchronous handler.
+
+A worker chooses between a thread and the event loop before the first call, so only the wrapper's code can tell.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dis
+import inspect
+import itertools
+from types import FunctionType, ModuleType
+from typing import Any
+
+__all__ = ["runs_coroutines"]
+
+_WITH_RUN = ("asyncio", "anyio", "uvloop")
+_RUNNING = ({"run_until_complete"}, {"async_to_sync"}, {"run_coroutine_threadsafe", "result"}, {"asyncio", "Runner", "run"})
+"""Code that has all names of one of these waits for a coroutine."""
+_ADAPTING = {"get_running_loop", "_get_running_loop", "is_running"}
+"""Code that has one of these names looks for a running loop, and can return the coroutine there."""
+_HELPERS_DEEP = 2
+
+
+def runs_coroutines(wrapper: Any, depth: int = _HELPERS_DEEP) -> bool:
+    """Returns whether a plain function, or a function that it names, uses ``asyncio.run`` or the like."""
+    function = getattr(wrapper, "__func__", wrapper) if inspect.isroutine(wrapper) else type(wrapper).__call__
+    if not isinstance(function, FunctionType) or inspect.iscoroutinefunction(function):
+        return False
+    values, names = _named_by(function), set(function.__code__.co_names)
+    if names & _ADAPTING:
+        return False
+    if any(running <= names for running in _RUNNING) or any(value is asyncio.run for value in values.values()):
+        return True
+    for first, second in itertools.pairwise(dis.get_instructions(function)):
+        if second.argval == "run" and second.opname in ("LOAD_ATTR", "LOAD_METHOD") and isinstance(first.argval, str):
+            owner = values.get(first.argval)
+            if type(owner) is asyncio.Runner or (owner.__name__ if type(owner) is ModuleType else first.argval) in _WITH_RUN:
+                return True
+    return depth > 0 and any(runs_coroutines(value, depth - 1) for value in values.values() if type(value) is FunctionType)
+
+
+def _named_by(function: FunctionType) -> dict[str, Any]:
+    """Returns the globals and the enclosing variables that a function uses."""
+    values = {name: function.__globals__.get(name) for name in function.__code__.co_names}
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with contextlib.suppress(ValueError):  # it has no value yet
+            values[name] = cell.cell_contents
+    return values
