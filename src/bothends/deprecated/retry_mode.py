@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from bothends.deprecated import TOOLS, direct_user, warn
 
-__all__ = ["NOT_GIVEN", "with_mode"]
+__all__ = ["NOT_GIVEN", "asks_to_block", "with_mode"]
 
 T = TypeVar("T")
 
@@ -33,6 +33,11 @@ class _Mode:
         if mode is _WRITTEN or (mode != "park" and mode is not _OWN[mode]):
             warn(f"Retry(mode='{_OWN[mode]}')")
         vars(retry)["mode"] = _OWN[mode]
+
+
+def asks_to_block(retry: object) -> bool:
+    """Returns whether a Retry has ``mode="block"``, which promised more order than a key's. Gives no warning."""
+    return vars(retry).get("mode") == "block"
 
 
 def with_mode(retry: type[T]) -> type[T]:

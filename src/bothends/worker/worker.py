@@ -24,6 +24,7 @@ from bothends.admin.consumers import as_carried
 from bothends.brokers.contract import Broker, DatabaseId, Partition, StartAt, Subscription
 from bothends.config.urls import address_of, mask
 from bothends.core.capacity import Room
+from bothends.deprecated.retry_mode import asks_to_block
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError, StoreUnavailable
 from bothends.events import queue_of
 from bothends.message import Record
@@ -168,6 +169,10 @@ class Worker:
             raise ConfigError(f"consumer {consumer.name} reads Avro, which needs a schema registry; set BOTHENDS_REGISTRY_URL")
         check_factory(consumer)
         consumer.check_versions()
+        if asks_to_block(consumer.retry):
+            _log.warning("retry_mode_ignored", consumer=consumer.name, mode="block",
+                         effect="a failed message holds only its own key, not its partition",
+                         do="give messages that must stay in order the same key, and remove mode=")
 
     def _when_there(self, action: Callable[[], T], stop: threading.Event, *used: str) -> T | None:
         """Calls ``action`` until database and broker answer it. Returns None if ``stop`` is set before. An outage of the URLs

@@ -16,11 +16,14 @@ import pydantic
 import pytest
 from fastapi.encoders import jsonable_encoder
 
-from bothends import AsyncContext, ConfigError, ForeignJson, Message, Retry, Service, event
+from bothends import AsyncContext, ConfigError, ForeignJson, Message, Retry, Service, event, running
+from bothends.brokers import open_broker
 from bothends.config.settings import DECLARED
 from bothends.message import Record, RecordPosition
+from bothends.stores import open_store
+from bothends.stores.schema import apply
 from bothends.testing import Harness, Scenario
-from tests.waiting import HANG_S
+from tests.waiting import HANG_S, until
 
 pytestmark = pytest.mark.filterwarnings("error::DeprecationWarning")
 
@@ -246,3 +249,16 @@ def test_dumps_of_todays_objects_cause_no_warning():
     assert model.model_validate_json(model(retry=Retry(3)).model_dump_json()).model_dump()["retry"]["attempts"] == 3
     assert Retry(**json.loads(json.dumps(dataclasses.asdict(Retry(3))))) == Retry(3)
     assert jsonable_encoder(MESSAGE)["id"] == "1"
+
+
+@pytest.mark.parametrize(("mode", "lines"), [("block", 1), ("topic", 0), ("park", 0)])
+async def test_a_worker_logs_that_a_failure_no_longer_blocks_its_partition(tmp_path, caplog, mode, lines):
+    service = Service("shop", database=f"sqlite:///{tmp_path}/shop.db", broker=f"embedded:///{tmp_path}/log.db")
+    with pytest.warns(DeprecationWarning, match="without mode"):
+        service.consumer("stock", retry=Retry(mode=mode)).handle(Placed)(lambda placed: None)
+    apply(open_store(service.database))
+    with contextlib.closing(open_broker(service.broker)) as broker:
+        broker.create_topic("orders", 1)
+    async with running(service, relay=False):
+        await asyncio.to_thread(until, lambda: not service.problems())
+    assert sum(text.startswith("retry_mode_ignored") for text in caplog.messages) == lines
