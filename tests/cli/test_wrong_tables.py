@@ -9,6 +9,7 @@ from bothends import app
 from bothends.admin import status
 from bothends.admin.console import Console
 from bothends.admin.health import findings
+from tests.cli.conftest import SHOP
 from tests.releases.listed import RELEASES
 from tests.releases.stored.record import load
 from tests.releases.stored.sites import Site
@@ -73,3 +74,17 @@ def test_tables_of_a_later_release_are_refused_only_if_they_say_so(bothends):
     for command in (["dead", "list"], ["schema", "apply"]):
         bothends(*command, status=2)
         assert "do: upgrade bothends" in bothends.err
+
+
+def test_a_database_that_was_migrated_is_told_although_the_next_fails(bothends, project, monkeypatch):
+    (project / "shop.py").write_text(f'{SHOP}\nmail = Service("mail")')
+    monkeypatch.setenv("BOTHENDS_MAIL_DATABASE_URL", "sqlite:///mail.db")
+    with closing(sqlite3.connect("mail.db")) as db:
+        db.execute("create table bothends_audit_verb (n int)")  # the name of an index
+    assert "inventory: 0001_tables up" in bothends("schema", "apply", status=1)
+
+
+def test_a_role_that_may_not_migrate_is_told_to_use_the_owner(bothends, pg_database, monkeypatch):
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"{pg_database}?options=-c%20role%3Dpg_monitor")
+    bothends("schema", "apply", status=1)
+    assert "do: run it as the tables' owner" in bothends.err

@@ -92,7 +92,8 @@ def execute(arguments: list[str], early: list[SpareProcess]) -> int:
         said = _wrong_use(error)
         if said is None and debug:
             raise
-        return _told(error, _app_in(arguments)) if said is None else said
+        migrates = ("schema", "apply") in pairwise(arguments)
+        return _told(error, _app_in(arguments), migrates=migrates) if said is None else said
 
 
 def _app_in(arguments: Sequence[str]) -> str | None:
@@ -101,7 +102,7 @@ def _app_in(arguments: Sequence[str]) -> str | None:
     return next((value for name, value in pairwise(parts) if name == "--app"), None)
 
 
-def _told(error: Exception, app: str | None) -> int:
+def _told(error: Exception, app: str | None, *, migrates: bool) -> int:
     """Prints an error in two lines, what is wrong and what to do, and returns the exit status."""
     if isinstance(error, BothendsError):
         what, _, fix = str(error).partition("; ")
@@ -115,6 +116,7 @@ def _told(error: Exception, app: str | None) -> int:
         return EXIT_WRONG_USE
     if sqlstate_of(error) == "42501":  # insufficient privilege
         fix = "`bothends schema sql --grants relay=ROLE` prints the rights that a role needs; run them as the tables' owner"
+        fix = "run it as the tables' owner, or as a role that may create them" if migrates else fix
     complain(f"{type(error).__name__}: {error}", copyable(fix, app))
     return EXIT_FAILED
 

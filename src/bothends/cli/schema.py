@@ -34,15 +34,16 @@ def apply_(
         note(notice)
     if to is not None and not yes and (lost := operations.losses([tables.store for tables in found], to)):
         ask(f"{' '.join(lost)} Go on?", yes=False)  # once for all databases, before any is changed
-    rows = [operations.apply(tables, to) for tables in found]
+    rows = []
+    for tables in found:  # each is told at once, since the next may be refused
+        rows.append(row := operations.apply(tables, to))
+        unchanged = "a later release has migrated the tables, and this one can run on them" if row["newer"] else "up to date"
+        if not json:
+            say(f"{row['service']}: {', '.join(row['applied']) or unchanged} ({row['database']})")
+        if not json and row["slot"]:
+            say(f"{row['service']}: the slot {row['slot']} keeps messages from now on")
     if json:
         as_json(rows)
-        return
-    for row in rows:
-        unchanged = "a later release has migrated the tables, and this one can run on them" if row["newer"] else "up to date"
-        say(f"{row['service']}: {', '.join(row['applied']) or unchanged} ({row['database']})")
-        if row["slot"]:
-            say(f"{row['service']}: the slot {row['slot']} keeps messages from now on")
 
 
 @app.command("status")

@@ -42,6 +42,8 @@ _FROZEN_S = 30.0
 _FIRST_LINE = "first_line"
 _IN_USE = ("0A000", "2BP01")
 """PostgreSQL's errors for a column or table that a view, a rule or a policy uses."""
+_WORKERS_RUN, _SLOT_TOO_SMALL = "BE003", "BE004"
+"""The errors with which a migration refuses to begin."""
 _log = logs.get("schema")
 _SCHEMA = re.compile(r"[^\W\d][\w $-]*")
 _SCHEMA_MAX = 63
@@ -185,12 +187,12 @@ def _no_relay_runs(store: Store) -> Steps[None]:
     leased = yield store.admin.sql(
         "select host, pid, process from {s}.relays where -{age:lease_until} between 0 and lease_s + 1 order by id limit 100")
     if running := [f"process {pid} on {host}" for host, pid, process in leased.rows if lives(process) is not False]:
-        raise _RelaysRun(f"a relay is running on {mask(store.url)} ({running[0]}), and nothing was changed; {NOT_ROLLING}")
+        raise _RelaysRun(f"a relay is running ({running[0]}); {NOT_ROLLING}")
 
 
 def apply(store: Store, target: int | None = None, *, connection: Connection | None = None) -> list[str]:
     """Migrates ``store`` in one transaction, on ``connection`` or a new one, and returns the migrations that were run. Raises
-    ConfigError as ``migrate`` does, after about 20 s if relays still run; and StoreUnavailable, also if other transactions
+    ConfigError as ``migrate`` does, after about 20 s if old processes run; and StoreUnavailable, also if other transactions
     keep a table locked for about 40 s."""
     own = connection or store.connect(name="bothends schema")
     try:
@@ -198,18 +200,16 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
             own.begin()
             try:
                 done = run(migrate(store, target), own)
-            except _RelaysRun as error:
-                if not tries_left:
-                    raise ConfigError(str(error)) from None
-                reason = "a relay of the earlier release still has its lease"
             except Exception as error:
-                if sqlstate_of(error) in _IN_USE:
-                    raise ConfigError(
-                        f"an object in {mask(store.url)} depends on what the migration changes, and nothing was changed: "
-                        f"{' '.join(str(error).split())}; drop that object, migrate, and create it again") from error
-                if fault_of(error) is not StoreFault.CONTENTION:
+                runs = isinstance(error, _RelaysRun) or sqlstate_of(error) == _WORKERS_RUN
+                if runs and tries_left:
+                    reason = "a relay or worker of the earlier release has not ended"
+                elif fault_of(error) is StoreFault.CONTENTION:
+                    reason = "another transaction uses a table"
+                elif refusal := _refusal(error):
+                    raise ConfigError(f"nothing was changed in {mask(store.url)}: {refusal}") from error
+                else:
                     raise
-                reason = "another transaction uses a table"
             else:
                 own.commit()
                 return done
@@ -223,6 +223,15 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
         own.rollback()
         if connection is None:
             own.close()
+
+
+def _refusal(error: Exception) -> str | None:
+    """Returns the cause and the next act, if ``error`` is one that the operator can remove."""
+    if isinstance(error, _RelaysRun) or sqlstate_of(error) in (_WORKERS_RUN, _SLOT_TOO_SMALL):
+        return str(error).partition("\n")[0]
+    if sqlstate_of(error) in _IN_USE:
+        return f"{' '.join(str(error).split())}; drop that object, migrate, and create it again"
+    return None
 
 
 # Printing

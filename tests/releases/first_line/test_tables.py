@@ -19,10 +19,13 @@ from tests.releases.stored import rows
 from tests.releases.stored.record import load
 from tests.releases.stored.sites import SQLITE, Site
 from tests.stores.test_shape import ask, do
+from tests.waiting import until
 from tests.worker.conftest import Placed
 
 POSTGRESQL = pytest.param("pg_database", marks=pytest.mark.needs("postgresql"))
 only_postgresql = pytest.mark.parametrize("site", [POSTGRESQL], indirect=True)
+_GUARD = "first_release"
+"""In the names of triggers that only carried-over tables have."""
 _DEFINITIONS = """
     select c.relname || ' ' || attname || ' ' || attnotnull || attidentity::text || coalesce(pg_get_expr(adbin, adrelid), '')
     from pg_class c join pg_attribute on attrelid = c.oid left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
@@ -60,7 +63,8 @@ def definitions(store):
                 "select t.name || c.name || c.\"notnull\" || c.pk || "
                 "iif(c.name in ('group_name', 'seen_at', 'record_log'), '', coalesce(dflt_value, '')) "
                 "from sqlite_master t, pragma_table_info(t.name) c where t.name glob 'bothends_*'")).rows
-    return parts, sorted(re.sub(r"\s*--.*", "", text).replace("anew", "bothends") for (text,) in texts)
+    return ({name: [part for part in some if _GUARD not in part] for name, some in parts.items()},
+            sorted(re.sub(r"\s*--.*", "", text).replace("anew", "bothends") for (text,) in texts if _GUARD not in text))
 
 
 def new_tables(store):
@@ -143,7 +147,7 @@ def test_a_relay_that_runs_is_named_and_nothing_is_changed(site, store, monkeypa
     lease(store, process)
     before = rows.tables(site)
     monkeypatch.setattr(schema, "sleep", lambda _: None)
-    with pytest.raises(ConfigError, match=r"a relay is running .*\(process 4711 on web-1\), and nothing was changed; .* stop"):
+    with pytest.raises(ConfigError, match=r"nothing was changed in .*: a relay is running \(process 4711 on web-1\); .* stop"):
         schema.apply(store)
     assert rows.tables(site) == before
 
@@ -161,6 +165,51 @@ def test_one_that_was_killed_on_this_machine_is_not(store, caplog):
     assert not caplog.messages
 
 
+@only_postgresql
+def test_a_worker_that_runs_is_waited_for_and_named(store, monkeypatch):
+    """It would fail each message, and with ``mode="topic"`` publish it to a retry topic that is read no more."""
+    monkeypatch.setattr(schema, "sleep", lambda _: None)
+    with closing(store.connect(name="bothends shop.mails keeper")), pytest.raises(ConfigError, match=r"mails keeper.*stop"):
+        schema.apply(store)
+    until(lambda: not ask(store, "select 1 from pg_stat_activity where application_name = 'bothends shop.mails keeper'"))
+    with closing(store.connect(name="bothends other.mails keeper")):
+        assert schema.apply(store)[0] == "first_line up"
+
+
+@pytest.mark.parametrize("statement", [
+    "update {s}.held set state = 'place'",
+    "insert into {s}.held (seq, lane, id, source, type, topic, time, version, state) "
+    "values (999, 0, '', '', '', '', '', 1, 'place')",
+    "insert into {s}.consumers (name, service) values ('eu-shop.mails', 'shop') on conflict (name) do update set owner = ''",
+], ids=["holds again", "holds", "registers"])
+def test_the_first_release_cannot_go_on_afterwards(store, statement):
+    schema.apply(store)
+    with pytest.raises((sqlite3.IntegrityError, psycopg.IntegrityError)):
+        do(store, statement)
+
+
+@only_postgresql
+def test_a_slot_of_messages_that_would_not_outlast_the_migration_stops_it(store):
+    def limit(change, value):
+        do(store, f"alter system {change}", "select pg_reload_conf()")
+        until(lambda: ask(store, "show max_slot_wal_keep_size") == [(value,)])
+
+    [(before,)] = ask(store, "show max_slot_wal_keep_size")
+    do(store, "alter table {s}.parked alter body set storage external",
+       "update {s}.parked set body = repeat('x', 45000000)::bytea where position = (select min(position) from {s}.parked)")
+    slots = store.relay.log(messages=True).slots
+    with closing(store.connect()) as connection:
+        slot = run(slots.prepare(), connection)
+        try:
+            limit("set max_slot_wal_keep_size = '64MB'", "64MB")
+            with pytest.raises(ConfigError, match=f"the slot {slot} would lose its events; raise max_slot_wal_keep_size"):
+                schema.apply(store)
+        finally:
+            limit("reset max_slot_wal_keep_size", before)
+            run(slots.remove(), connection)
+    assert schema.shape(store).first_line
+
+
 def test_what_users_have_added_stays(store):
     do(store, "create view mine as select name from {s}.consumers", "alter table {s}.consumers add column pager text",
        "update {s}.consumers set pager = name", "create index my_index on {s}.consumers (owner)")
@@ -173,7 +222,7 @@ def test_what_users_have_added_stays(store):
 @only_postgresql
 def test_a_view_that_is_in_the_way_is_named(store):
     do(store, "create view mine as select consumer from {s}.dead_letters")
-    with pytest.raises(ConfigError, match=r"nothing was changed: .* view mine .*; drop that object"):
+    with pytest.raises(ConfigError, match=r"nothing was changed in .* view mine .*; drop that object"):
         schema.apply(store)
     assert schema.shape(store).first_line
 

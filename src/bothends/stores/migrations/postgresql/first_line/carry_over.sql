@@ -1,5 +1,26 @@
 -- Makes the tables of version 1 from those of the first release. {0001:name} stands for the statements with which migration
 -- 0001 creates that function, or that table and its indexes. The outbox is not locked, so applications can go on adding events.
+do $$
+declare
+    v_name text;
+    v_bytes bigint := 2 * (pg_total_relation_size('{s}.inbox') + pg_total_relation_size('{s}.effects')
+        + pg_total_relation_size('{s}.parked') + pg_total_relation_size('{s}.dead_letters'));
+begin
+    -- Each worker of that release has a session named "bothends <consumer> keeper", cut to 63 bytes.
+    select a.application_name into v_name from pg_stat_activity a join {s}.consumers c
+        on a.application_name = left('bothends ' || substr(c.name, strpos(c.name, c.service || '.')) || ' keeper', 63)
+    where a.datname = current_database();
+    if found then
+        raise exception using errcode = 'BE003', message = 'a worker is running (session "' || v_name || '"); stop it first';
+    end if;
+    -- The tables are written anew while no relay reads the log. Messages are nowhere else, so their slot must outlast that.
+    select slot_name into v_name from pg_replication_slots where slot_name ~ '^be_.*_m$' and not active and safe_wal_size < v_bytes;
+    if found then
+        raise exception using errcode = 'BE004', message = 'the migration writes up to ' || pg_size_pretty(v_bytes)
+            || ' of log, and the slot ' || v_name || ' would lose its events; raise max_slot_wal_keep_size until relays run again';
+    end if;
+end $$;
+
 {0001:given_ids}
 {0001:consumer_hours}
 {0001:group_members}
@@ -36,6 +57,8 @@ create unique index on {s}.dead_letters (consumer, topic, record_log, record_par
 
 drop index if exists {s}.held_topic_seq_idx;
 update {s}.held set state = 'unavailable' where state = 'place';
+-- Stops a relay of the first release that is started again: today's would never release what it holds in this state.
+alter table {s}.held add constraint no_relay_of_the_first_release check (state <> 'place');
 create index on {s}.held (topic, seq) where state = 'unavailable';
 
 alter function {s}.inbox_gate rename to inbox_commit_check;

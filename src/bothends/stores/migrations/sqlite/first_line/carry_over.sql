@@ -30,3 +30,15 @@ create unique index bothends_dead_letters_origin
 drop index if exists bothends_held_place;
 update bothends_held set state = 'unavailable' where state = 'place';
 create index bothends_held_unavailable on bothends_held (topic, seq) where state = 'unavailable';
+
+-- These stop processes of the first release that are started again. A relay would hold events in a state that today's never
+-- releases, and a worker would publish to retry topics that are read no more.
+create trigger bothends_first_release_holds before insert on bothends_held when new.state = 'place' begin
+    select raise(abort, 'a later release has migrated these tables; upgrade bothends');
+end;
+create trigger bothends_first_release_holds_again before update of state on bothends_held when new.state = 'place' begin
+    select raise(abort, 'a later release has migrated these tables; upgrade bothends');
+end;
+create trigger bothends_first_release_registers before insert on bothends_consumers when new.group_name = '' begin
+    select raise(abort, 'a later release has migrated these tables; upgrade bothends');
+end;
