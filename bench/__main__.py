@@ -18,7 +18,7 @@ from bench import machine
 
 NAMES = (
     "relay", "latency", "worker", "enqueue", "failing_key", "backlog", "growth", "pinned", "kill", "rebalance", "embedded",
-    "idempotency", "dashboard", "scale", "peers",
+    "idempotency", "dashboard", "upgrade", "scale", "peers",
 )
 RESULTS = Path(__file__).parent / "results"
 PAGE = Path(__file__).parents[1] / "docs" / "benchmarks.md"

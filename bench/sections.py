@@ -149,6 +149,13 @@ With {inbox_rows} inbox rows and {dead_letters} dead letters ({consumers} consum
 first page in {page_ms:spread} ms. Each request asked PostgreSQL and Kafka anew; no worker ran. The first request after a
 start also connects, and takes {after_start_ms} ms.
 """,
+    "upgrade": """\
+## Upgrade
+
+With {inbox_rows} inbox rows, `schema apply` carries over [the first release's tables](how-to/upgrade.md#from-deacb9c) in
+{postgresql_s:spread} s on PostgreSQL, where `VACUUM FULL` of that inbox takes {rewrite_s:spread} s. On SQLite it takes
+{sqlite_s:spread} s. Checking that the tables fit, as each start and command does, takes {check_ms} ms on PostgreSQL.
+""",
     "scale": """\
 ## Larger loads
 

@@ -51,6 +51,7 @@ FIGURES = {
             "events", "duplicates", "per_million", "p50_ms", "p99_ms", "max_ms")), "doubled",
     },
     "embedded": {"add_alone_per_s", "add_together_per_s", "relay_per_s", "worker_per_s"},
+    "upgrade": {"rewrite_s", "postgresql_s", "ratio", "sqlite_s", "check_ms"},
     "dashboard": {"page_ms", "page_p99_ms", "after_start_ms"},
     "peers": {
         f"{peer}_{what}" for peer in ("raw", "ours-poll", "one-by-one") for what in (
@@ -64,7 +65,7 @@ GOALS = {
     "idempotency": [],
     "relay": [0.6], "latency": [6, 15, 3, 10, 3, 10], "worker": [4, 8, 8, 2.5, 2.2], "enqueue": [1.1, 1.1, 1.08, 1.05],
     "failing_key": [0.95, 1.05], "backlog": [0.8, 200], "growth": [1.1] * 3, "pinned": [1.5] * 3, "kill": [5, 10, 0],
-    "rebalance": [0], "embedded": [], "scale": [], "peers": [50], "dashboard": [100],
+    "rebalance": [0], "embedded": [], "scale": [], "peers": [50], "dashboard": [100], "upgrade": [],
 }
 SMALLER: dict[str, dict[str, Any]] = {
     "idempotency": {"TRANSACTIONS": 3, "REQUESTS": 3},
@@ -76,7 +77,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "pinned": {"RATE": 50},
     "kill": {"RATE_QUICK": 50, "KINDS": {name: KINDS[name] for name in ("relay", "worker_supervisor", LEFT)}},
     "rebalance": {"RATE": 100},
-    "scale": {},
+    "scale": {}, "upgrade": {},
     "dashboard": {"INBOX_QUICK": 1_000},
     "embedded": {"EVENTS_QUICK": 120, "ALONE_QUICK": 20},
     "peers": {"QUICK": Sizes(backlog=200, live=100, seconds=0.4, warm_seconds=0.1)},

@@ -9,7 +9,7 @@ import typer
 from bothends.admin import schema as operations
 from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
-from bothends.cli.output import WrongUse, as_json, ask, note, say, table
+from bothends.cli.output import WrongUse, as_json, ask, note, progress, say, table
 from bothends.config.resolving import app_name
 from bothends.config.urls import mask
 from bothends.stores import schema
@@ -36,7 +36,8 @@ def apply_(
         ask(f"{' '.join(lost)} Go on?", yes=False)  # once for all databases, before any is changed
     rows = []
     for tables in found:  # each is told at once, since the next may be refused
-        rows.append(row := operations.apply(tables, to))
+        with progress(f"migrating the tables of {tables.service}", None):
+            rows.append(row := operations.apply(tables, to))
         unchanged = "a later release has migrated the tables, and this one can run on them" if row["newer"] else "up to date"
         if not json:
             say(f"{row['service']}: {', '.join(row['applied']) or unchanged} ({row['database']})")

@@ -210,6 +210,17 @@ def test_a_slot_of_messages_that_would_not_outlast_the_migration_stops_it(store)
     assert schema.shape(store).first_line
 
 
+@only_postgresql
+def test_applications_add_events_while_the_migration_is_open(store):
+    with closing(store.connect()) as migrating, psycopg.connect(store.url, options="-c lock_timeout=1ms") as application:
+        migrating.begin()
+        run(schema.migrate(store), migrating)
+        ids = {Service("shop").outbox.add(application, {}, type="t", id=given) for given in (None, "given")}
+        migrating.commit()
+        ids.add(Service("shop").outbox.add(application, {}, type="t", id="given afterwards"))
+    assert {id_ for (id_,) in ask(store, "select id from {s}.outbox where type = 't'")} == ids
+
+
 def test_what_users_have_added_stays(store):
     do(store, "create view mine as select name from {s}.consumers", "alter table {s}.consumers add column pager text",
        "update {s}.consumers set pager = name", "create index my_index on {s}.consumers (owner)")
