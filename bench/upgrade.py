@@ -52,7 +52,7 @@ def on_postgresql(rows: int) -> dict[str, float]:
         store = open_store(url)
         migrate_s = timed(lambda: schema.apply(store))
         with contextlib.closing(store.connect()) as own:
-            check_s = timed(lambda: [schema.need(store, connection=own) for _ in range(CHECKS)]) / CHECKS
+            check_s = sum(timed(lambda: schema.need(store, connection=own)) for _ in range(CHECKS)) / CHECKS
     return {"rewrite_s": rewrite_s, "postgresql_s": migrate_s, "check_ms": check_s * 1e3}
 
 
