@@ -12,7 +12,7 @@ import pytest
 
 from tests.waiting import HANG_S
 
-pytest.register_assert_rewrite("tests.suite")
+pytest.register_assert_rewrite("tests.suite", "tests.releases.stored.rows", "tests.releases.stored.taking_over")
 
 from tests.suite.services import ORDERS, VARIABLES  # noqa: E402
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import bothends
 from bothends.brokers.embedded import FORMAT
-from bothends.stores.schema import migrations
+from bothends.stores.migration_files import newest
 
 __all__ = ["described"]
 
@@ -16,7 +16,7 @@ __all__ = ["described"]
 def described() -> str:
     """Returns the version, the commit if it is known, and the formats that this code writes."""
     parts = [f"commit {commit[:12]}"] if (commit := _commit()) else []
-    parts += [f"tables {len(migrations('postgresql'))}", f"embedded log {FORMAT}"]
+    parts += [f"tables {newest()}", f"embedded log {FORMAT}"]
     return f"bothends {bothends.__version__} ({', '.join(parts)})"
 
 

@@ -5,7 +5,6 @@ A worker chooses between a thread and the event loop before the first call, so o
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import dis
 import inspect
@@ -25,6 +24,8 @@ _HELPERS_DEEP = 2
 
 def runs_coroutines(wrapper: Any, depth: int = _HELPERS_DEEP) -> bool:
     """Returns whether a plain function, or a function that it names, uses ``asyncio.run`` or the like."""
+    import asyncio  # not at the top: a supervisor must start without it
+
     function = getattr(wrapper, "__func__", wrapper) if inspect.isroutine(wrapper) else type(wrapper).__call__
     if not isinstance(function, FunctionType) or inspect.iscoroutinefunction(function):
         return False

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from bothends.errors import ConfigError
 
-__all__ = ["Migration", "carry_over", "migrations", "statements"]
+__all__ = ["Migration", "carry_over", "migrations", "newest", "statements"]
 
 _FOLDER = Path(__file__).parent / "migrations"
 _NAME = re.compile(r"(\d{4})_([a-z0-9_]+)\.up\.sql")
@@ -51,6 +51,11 @@ def migrations(dialect: str) -> tuple[Migration, ...]:
     if [m.number for m in found] != list(range(1, len(found) + 1)):
         raise ConfigError(f"the package's migrations in {folder} have gaps: reinstall it")
     return tuple(found)
+
+
+def newest() -> int:
+    """Returns the version that this package needs. All kinds of database count the same versions."""
+    return len(migrations("sqlite"))
 
 
 def carry_over(dialect: str) -> tuple[str, str]:

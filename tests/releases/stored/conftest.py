@@ -3,11 +3,8 @@ import sys
 
 import pytest
 
+from tests.releases.stored.taking_over import TakeOver
 from tests.waiting import HANG_S
-
-pytest.register_assert_rewrite("tests.releases.stored.rows", "tests.releases.stored.taking_over")
-
-from tests.releases.stored.taking_over import TakeOver  # noqa: E402
 
 
 @pytest.fixture

@@ -215,7 +215,7 @@ class Bench:
             own = getattr(base, "_partial", {}) | own
         cls._partial = own
         undeclared = cls.dialect is None and hasattr(cls, "store")
-        if undeclared and cls.__name__.startswith("Test"):
+        if undeclared and own and cls.__name__.startswith("Test"):
             warn("StoreConformance without dialect")
         for name, test in own.items():
             fits = not undeclared if cls.dialect is None else all(
