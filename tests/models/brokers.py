@@ -88,6 +88,8 @@ class SimulatedBroker(LogBroker):
         self.mood = Mood.PROMPT
         self.refused: set[int] = set()
         """Events (``number``) that are rejected."""
+        self.take_their_topic: set[int] = set()
+        """Of those, the ones after whose next rejection their topic is missing."""
         self.away: set[str] = set()
         """Topics that are said to be missing."""
         self.whole = True
@@ -126,6 +128,9 @@ class SimulatedBroker(LogBroker):
             return PublishError("there is no such topic", blame=Blame.TOPIC, reason="unknown_topic")
         if number in self.refused:
             self.rejections[number] += 1
+            if number in self.take_their_topic:
+                self.take_their_topic.remove(number)
+                self.away.add(record.topic)
             return PublishError("rejected", blame=Blame.MESSAGE, reason="rejected")
         return None
 

@@ -170,10 +170,13 @@ class Relays(Several):
                 publisher.on_its_way.clear()
         self.after(after)
 
-    @rule(which=st.integers(0, 9), whole=st.booleans(), after=afters)
-    def refuse(self, which: int, whole: bool, after: After) -> None:
+    @rule(which=st.integers(0, 9), whole=st.booleans(), then_away=st.booleans(), after=afters)
+    def refuse(self, which: int, whole: bool, then_away: bool, after: After) -> None:
+        """With ``then_away`` the retry meets a missing topic, which two rules would rarely bring about."""
         likely = [number for number in range(1, len(self.events) + 4) if number not in self.first]
-        self.broker.refused.add(likely[which % len(likely)])
+        self.broker.refused.add(number := likely[which % len(likely)])
+        if then_away:
+            self.broker.take_their_topic.add(number)
         self.broker.whole = whole
         self.after(after)
 

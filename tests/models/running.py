@@ -1,6 +1,6 @@
 """How long models run: a few examples, always the same, in CI; many new ones with ``HYPOTHESIS_PROFILE=long``.
 
-``derandomize`` goes before ``--seed``, so the same examples catch the mutants in each run.
+``derandomize`` goes before ``--seed``, so each run of the same code has the same examples.
 """
 
 from __future__ import annotations
