@@ -23,6 +23,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import BatchReport, Broker, Outgoing, Partition, Publisher, StartAt
 from bothends.core.consuming import describe_error
 from bothends.errors import BothendsError
+from bothends.handling.transactions.delivery import read
 from bothends.relay import Relay
 from bothends.relay.events import LanesChanged, Published, SourceChanged
 from bothends.relay.settings import RelaySettings
@@ -30,7 +31,6 @@ from bothends.runtime.child import settle_memory
 from bothends.service import Consumer
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from bothends.worker.delivery import read
 from bothends.worker.events import Delivered
 
 __all__ = ["consumer_of", "main"]

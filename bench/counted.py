@@ -17,12 +17,12 @@ from bench.child import consumer_of
 from bench.enqueue import transactions
 from bench.shop import backlog, records, sales, stock
 from bothends.core.relaying import EVERY_LANE, Segment, Stream
+from bothends.handling.running.runner import Runner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import read
 from bothends.stores import open_store
 from bothends.stores.steps import run
-from bothends.worker.batch import Batch
-from bothends.worker.consumer_config import ConsumerConfig
-from bothends.worker.delivery import read
-from bothends.worker.runner import Runner
 
 __all__ = ["Cost", "counted", "measure"]
 

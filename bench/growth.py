@@ -18,9 +18,9 @@ from bench.children import Child, child, until
 from bench.counted import open_runner
 from bench.figures import figure, goal, ratios, report
 from bench.shop import backlog, records, sales, service, stock
-from bothends.worker.batch import Batch
-from bothends.worker.delivery import read
-from bothends.worker.runner import Runner
+from bothends.handling.running.runner import Runner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.delivery import read
 
 ROUNDS = 7
 SIZES, SIZES_QUICK = (0, 100_000, 1_000_000), (0, 10_000)

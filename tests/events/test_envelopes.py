@@ -10,8 +10,8 @@ import pytest
 from bothends import ConfigError, ForeignJson, InvalidEvent, Message, Service, Tombstone, event, upcast
 from bothends.codecs.outbox_rows import outbox_row
 from bothends.errors import Undecodable
+from bothends.handling.transactions.delivery import DecodeResult, read
 from bothends.message import Record, RecordPosition
-from bothends.worker.delivery import DecodeResult, read
 
 HOUSE = ForeignJson(
     id="id", type_field="tipus", version="versio", source_field="origen", time="moment", time_unit="ms", data="dades",

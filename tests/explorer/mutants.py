@@ -21,6 +21,12 @@ from bothends.core import effecting
 from bothends.core.ordering import OffsetTracker
 from bothends.core.relaying import Page
 from bothends.core.states import Outcome
+from bothends.handling.running import once as effects
+from bothends.handling.running.runner import Runner
+from bothends.handling.running.scope import HandlerScope
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.relay.pipeline import Pipeline
 from bothends.stores.common.effects import EffectSteps
 from bothends.stores.inbox_types import Admitted
@@ -30,12 +36,6 @@ from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.outbox import SqliteOutbox
 from bothends.stores.sqlite.relay import SqliteRows
 from bothends.stores.steps import Result, Sql
-from bothends.worker import once as effects
-from bothends.worker.batch import Batch
-from bothends.worker.context_scope import HandlerScope
-from bothends.worker.key_retry import KeyRetry
-from bothends.worker.runner import Runner
-from bothends.worker.transaction import HandlerTransaction
 
 __all__ = ["MUTANTS", "Mutant"]
 

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from bothends.core.states import Outcome
+from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.message import Message, Record, RecordPosition
 from bothends.relay.events import DeadLettered, Published, Rejected
 from bothends.runtime import probes as probing
@@ -21,7 +22,6 @@ from bothends.runtime.spawning import Link, Report, split
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.telemetry.metrics import TOPICS_MAX, text
-from bothends.worker.delivery import DecodeResult, Delivery
 from bothends.worker.events import Delivered
 from tests.cli.test_processes import Project
 from tests.metrics.scraping import samples

@@ -27,7 +27,7 @@ from bothends.stores import Store
 from bothends.stores.common import inbox
 from bothends.stores.sqlite import connection as sqlite_connection
 from bothends.stores.steps import Result, Sql
-from bothends.worker import crash_isolation, database_clock, in_flight, maintenance, worker_thread
+from bothends.worker import database_clock, handler_thread, in_flight, isolation, maintenance
 from bothends.worker import worker as member
 
 BUSY_S = 5.0
@@ -178,8 +178,8 @@ class Simulation:
         for owner, name, value in (
             (time, "sleep", self.wait), (threading.Event, "wait", lambda *arguments: self._wait_for(*arguments)),
             (sqlite_connection, "BUSY_TIMEOUT_MS", 0),  # ``SimulatedConnection`` waits
-            (worker_thread, "threading", Threading), (maintenance, "threading", Threading),
-            (crash_isolation, "threading", Threading), (in_flight, "threading", Threading),
+            (handler_thread, "threading", Threading), (maintenance, "threading", Threading),
+            (isolation, "threading", Threading), (in_flight, "threading", Threading),
             (database_clock.DatabaseClock, "start", lambda *_: None),  # no database here ends a transaction for its silence
             (lease, "this_process", self._name), (member, "this_process", self._name),
             (lease, "lives", self.lives), (inbox, "lives", self.lives),

@@ -19,7 +19,7 @@ from bothends.admin.redrive import decision, redrive
 from bothends.brokers.contract import Outgoing
 from bothends.message import Record
 from bothends.worker import Worker
-from bothends.worker.crash_isolation import Isolation
+from bothends.worker.isolation import Isolation
 from tests.models.brokers import number_of
 from tests.models.outside import TOPIC, Outside, Sent, service_of
 from tests.models.several import LEASE_S, PROCESSES_MAX, SESSION_S, After, Several, adds, afters, keys

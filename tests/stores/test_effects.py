@@ -15,11 +15,11 @@ from bothends import NOT_DONE, Permanent
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.effecting import EffectMove, EffectState, next_move
 from bothends.errors import EffectNotAllowed, NotSent
+from bothends.handling.running.once import Effects, effect_key
+from bothends.handling.transactions.commands import Pause
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Result, Sql, run, run_async
-from bothends.worker.commands import Pause
-from bothends.worker.once import Effects, effect_key
 from tests.waiting import HANG_S
 
 LEASE_S = 1_000.0

@@ -16,6 +16,12 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.backoff import Backoff
+from bothends.handling.running.runner import Runner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Command, Commands
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import Delivery, read
+from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores import Store, open_store
@@ -23,12 +29,6 @@ from bothends.stores.connection import Connection
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, run
 from bothends.testing.clock import clock_forward
-from bothends.worker.batch import Batch
-from bothends.worker.commands import Command, Commands
-from bothends.worker.consumer_config import ConsumerConfig
-from bothends.worker.delivery import Delivery, read
-from bothends.worker.key_retry import KeyRetry
-from bothends.worker.runner import Runner
 from tests.conftest import fresh_database
 from tests.waiting import HANG_S
 from tests.worker.simulated import staged
@@ -39,7 +39,7 @@ LEASE_S = HANG_S
 _SHORT_PAUSES = {
     "brokers.log.subscription.STORE_EVERY_S": 0.05, "brokers.kafka.subscription.STORE_EVERY_S": 0.05,
     "worker.worker._IDLE_POLL_S": 0.03, "worker.worker._START_AGAIN_S": 0.05, "worker.maintenance._IDLE_S": 0.1,
-    "worker.maintenance._REPORT_S": 0.2, "worker.worker_thread._DATABASE_AGAIN": Backoff(0.01, 0.1),
+    "worker.maintenance._REPORT_S": 0.2, "worker.handler_thread._DATABASE_AGAIN": Backoff(0.01, 0.1),
 }
 
 

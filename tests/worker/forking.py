@@ -8,9 +8,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
 from bothends.stores import open_store
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
 from tests.worker.conftest import Desk, Placed
 
 

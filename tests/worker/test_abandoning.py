@@ -15,10 +15,10 @@ import pytest
 
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
-from bothends.worker.batch import Batch
-from bothends.worker.commands import Released
-from bothends.worker.guards import GuardedSqlite
-from bothends.worker.worker_thread import WorkerThread
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Released
+from bothends.stores.guard import GuardedSqlite
+from bothends.worker.handler_thread import HandlerThread
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import publish, working
@@ -68,18 +68,18 @@ def test_a_handler_that_ends_after_a_stop_has_cut_it_off_leaves_no_start_marker(
     desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The next worker would take its message for the cause of a crash."""
-    began, may_return, give_up = threading.Event(), threading.Event(), WorkerThread.give_up
+    began, may_return, give_up = threading.Event(), threading.Event(), HandlerThread.give_up
 
     def handler(event: Placed, ctx: Any) -> None:
         began.set()
         may_return.wait(20)
 
-    def give_up_and_wait(thread: WorkerThread) -> None:
+    def give_up_and_wait(thread: HandlerThread) -> None:
         give_up(thread)
         may_return.set()
         assert thread.join(HANG_S)
 
-    monkeypatch.setattr(WorkerThread, "give_up", give_up_and_wait)
+    monkeypatch.setattr(HandlerThread, "give_up", give_up_and_wait)
     desk.declare(handler, concurrency=1)
     with working(desk, broker, stop_timeout_s=0.1):
         assert began.wait(HANG_S)
@@ -258,7 +258,7 @@ def test_a_handler_that_is_stuck_within_a_statement_commits_nothing(
             ctx.connection.create_function("hang", 0, hang)
             ctx.connection.execute("insert into log (id) values (hang())")
 
-    monkeypatch.setattr("bothends.worker.guards._INTERRUPTED_S", 0.0)
+    monkeypatch.setattr("bothends.stores.guard._INTERRUPTED_S", 0.0)
     with closing(desk.declare(handler).runner()) as runner, pytest.raises((Released, StoreUnavailable)):
         desk.deliver(desk.record("1"), runner=runner)
     assert was_open == [where == "a function of SQL"], "only a function keeps the file locked until it returns"

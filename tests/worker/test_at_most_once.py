@@ -13,9 +13,9 @@ import pytest
 
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
-from bothends.worker.batch import Batch
-from bothends.worker.runner import Runner
-from bothends.worker.worker_thread import WorkerThread
+from bothends.handling.running.runner import Runner
+from bothends.handling.transactions.batch import Batch
+from bothends.worker.handler_thread import HandlerThread
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import Run, fast_time, lag, publish, working
@@ -122,13 +122,13 @@ def test_so_does_a_worker_that_gives_its_partitions_to_another(desk: Desk, broke
 def test_a_handler_that_ends_just_as_it_is_abandoned_does_not_run_again(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     """The handler returns, and its thread ends, before its connection is cut and before the next thread begins."""
     may_return, has_ended, runs = threading.Event(), threading.Event(), list[str]()
-    replace, abandon = WorkerThread.replace, Runner.abandon
+    replace, abandon = HandlerThread.replace, Runner.abandon
 
     def handler(event: Placed, ctx: Any) -> None:
         runs.append(ctx.message.id)
         may_return.wait(20)
 
-    def replace_slowly(thread: WorkerThread, culprits: Any) -> WorkerThread | None:
+    def replace_slowly(thread: HandlerThread, culprits: Any) -> HandlerThread | None:
         successor = replace(thread, culprits)
         may_return.set()
         assert thread.join(HANG_S)
@@ -139,7 +139,7 @@ def test_a_handler_that_ends_just_as_it_is_abandoned_does_not_run_again(desk: De
         has_ended.wait(20)
         abandon(runner)
 
-    monkeypatch.setattr(WorkerThread, "replace", replace_slowly)
+    monkeypatch.setattr(HandlerThread, "replace", replace_slowly)
     monkeypatch.setattr(Runner, "abandon", abandon_late)
     desk.declare(handler, at_most_once=True, timeout_s=0.2)
     with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:

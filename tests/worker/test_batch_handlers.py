@@ -8,11 +8,11 @@ import pytest
 
 from bothends import Permanent, Retry, Transient
 from bothends.core.consuming import HandlerTimeout
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import HandlerCall
 from bothends.ids import derived_id
 from bothends.stores import Store
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
-from bothends.worker.commands import HandlerCall
 from bothends.worker.events import failed_together
 from tests.worker.conftest import Booked, Desk, Placed
 

@@ -10,11 +10,11 @@ import pytest
 
 from bothends import Retry
 from bothends.errors import StoreUnavailable
+from bothends.handling.running.runner import Runner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import HandlerCall, Released
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Result, Sql
-from bothends.worker.batch import Batch
-from bothends.worker.commands import HandlerCall, Released
-from bothends.worker.runner import Runner
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Booked, Desk, Placed, go_on
 from tests.worker.working import join, session_is_over

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from bothends import Retry
-from bothends.worker.batch import Batch
-from bothends.worker.commands import Commands
-from bothends.worker.key_retry import KeyRetry
-from bothends.worker.runner import Runner
+from bothends.handling.running.runner import Runner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Commands
+from bothends.handling.transactions.key_retry import KeyRetry
 from tests.worker.conftest import Booked, Desk, Placed
 
 

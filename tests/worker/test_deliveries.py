@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from bothends import ForeignJson, Service
+from bothends.handling.transactions.delivery import DecodeResult, read, read_stored
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores.rows import OrderingKey, pack_headers, unpack_headers
-from bothends.worker.delivery import DecodeResult, read, read_stored
 from tests.worker.conftest import TOPIC, Placed
 
 

@@ -9,8 +9,8 @@ import pytest
 from bothends import AsyncContext, Context
 from bothends.core.states import Outcome
 from bothends.errors import EffectNotAllowed
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
 from tests.worker.conftest import Desk, Placed
 
 REFUSED = r"call ctx\.begin\(\) first"

@@ -11,8 +11,8 @@ import pytest
 from bothends import Retry
 from bothends.admin import consumers
 from bothends.admin.audit import Actor
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
 from tests.worker.conftest import Booked, Desk, Placed
 from tests.worker.test_savepoints import emitted
 

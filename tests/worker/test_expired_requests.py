@@ -7,9 +7,9 @@ import pytest
 
 from bothends import Permanent, command
 from bothends.errors import StoreUnavailable
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Begin
 from bothends.message import Record
-from bothends.worker.batch import Batch
-from bothends.worker.commands import Begin
 from tests.worker.conftest import TOPIC, Desk
 
 

@@ -12,12 +12,12 @@ import psycopg
 import pytest
 
 from bothends.core.states import Outcome
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.runner import Runner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Command, Control, Released
 from bothends.stores import Store, open_store
 from bothends.stores.steps import Result, Sql
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
-from bothends.worker.commands import Command, Control, Released
-from bothends.worker.runner import Runner
 from tests.conftest import fresh_database
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk, Placed, prepared
@@ -100,7 +100,7 @@ def test_a_sign_of_life_under_way_is_waited_for_and_charged_to_nobody(desk: Desk
 
 def test_a_sign_of_life_that_meets_a_rollback_costs_no_connection(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     """The database holds back its answer to the sign of life until the worker waits for it."""
-    monkeypatch.setattr("bothends.worker.runner.KEEP_ALIVE", "select pg_advisory_xact_lock(7)")
+    monkeypatch.setattr("bothends.handling.running.runner.KEEP_ALIVE", "select pg_advisory_xact_lock(7)")
     desk.declare(lambda event, ctx: 1 / 0)
     runner = desk.runner()
     perform, speaking = runner.perform, threading.Thread(target=runner.keep_alive, args=(-1.0,))
@@ -130,7 +130,7 @@ def test_a_sign_of_life_that_meets_a_rollback_costs_no_connection(desk: Desk, mo
 
 def test_a_sign_of_life_just_after_settings_are_reset_is_charged_to_nobody(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     """The database holds back its answer to the sign of life until the worker waits for it."""
-    monkeypatch.setattr("bothends.worker.runner.KEEP_ALIVE", "select pg_advisory_xact_lock(8)")
+    monkeypatch.setattr("bothends.handling.running.runner.KEEP_ALIVE", "select pg_advisory_xact_lock(8)")
     desk.declare(lambda event, ctx: ctx.connection.execute("set local work_mem = '5MB'"))
     runner = desk.runner()
     runner.connect()
@@ -189,7 +189,7 @@ def test_a_sign_of_life_that_meets_a_cancelled_coroutine_costs_no_connection(
     desk: Desk, monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The database answers the sign of life when the cancelled run waits for something. Its start marker must be deleted."""
-    monkeypatch.setattr("bothends.worker.async_runner.KEEP_ALIVE", "select pg_advisory_xact_lock(9)")
+    monkeypatch.setattr("bothends.handling.running.async_runner.KEEP_ALIVE", "select pg_advisory_xact_lock(9)")
 
     async def handler(event: Placed, ctx: Any) -> None:
         runner.keep_alive(-1.0)

@@ -14,8 +14,8 @@ from psycopg.rows import dict_row
 from psycopg.types.string import TextLoader
 
 from bothends import Retry
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
 from tests.waiting import until
 from tests.worker.conftest import Desk, Placed
 

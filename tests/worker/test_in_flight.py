@@ -17,8 +17,8 @@ from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
+from bothends.worker import handler_thread
 from bothends.worker import in_flight as inflight
-from bothends.worker import worker_thread
 from bothends.worker.in_flight import FetchedRecords
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
@@ -94,8 +94,8 @@ def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed()
 def test_records_that_are_read_ahead_run_once_and_in_order(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.stores.postgresql.connection._is_busy", lambda pgconn: True)
     decoded: list[Record] = []
-    plain, ahead, ids = worker_thread.read_envelope, [], [str(n) for n in range(60)]
-    monkeypatch.setattr(worker_thread, "read_envelope", lambda consumer, one: (decoded.append(one), plain(consumer, one))[1])
+    plain, ahead, ids = handler_thread.read_envelope, [], [str(n) for n in range(60)]
+    monkeypatch.setattr(handler_thread, "read_envelope", lambda consumer, one: (decoded.append(one), plain(consumer, one))[1])
     with closing(Desk(pg_store)) as desk, closing(open_broker(f"memory://{desk.service.name}")) as broker:
         def handler(event: Placed, ctx: Any) -> None:
             ahead.append(decoded[-1].origin.offset - ctx.message.offset)

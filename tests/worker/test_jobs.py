@@ -19,9 +19,9 @@ from bothends.admin.jobs import job_status
 from bothends.admin.redrive import redrive
 from bothends.admin.status import consumer_status
 from bothends.brokers import open_broker
+from bothends.handling.transactions.planning import plan
 from bothends.stores.consumers import by_name, recorded
 from bothends.testing import Harness
-from bothends.worker.planning import plan
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Booked, Desk
 from tests.worker.working import working

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from bothends import Retry
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
 from bothends.telemetry import logs
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
 from tests.worker.conftest import Desk, Placed
 
 SHOP = logging.getLogger("shop.stock")

@@ -19,10 +19,10 @@ from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.memory import MemoryBroker
 from bothends.demo.proxies import Address, Proxies
 from bothends.errors import Blame, PublishError, StoreUnavailable
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Commit
 from bothends.stores import open_store
 from bothends.stores.steps import Sql, run
-from bothends.worker.batch import Batch
-from bothends.worker.commands import Commit
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed, go_on

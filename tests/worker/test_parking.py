@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 
 from bothends import Retry
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Released
+from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql
 from bothends.testing.clock import earlier
-from bothends.worker.batch import Batch
-from bothends.worker.commands import Released
-from bothends.worker.key_retry import KeyRetry
 from tests.waiting import HANG_S
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed
 

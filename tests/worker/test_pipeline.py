@@ -12,12 +12,12 @@ from sqlalchemy.orm import sessionmaker
 
 from bothends import ConfigError, Retry, Service
 from bothends.brokers import open_broker
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Control, Released
+from bothends.handling.transactions.pace import Pace
 from bothends.stores import Store
 from bothends.stores.postgresql.pipeline import UnsentCursor
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
-from bothends.worker.commands import Control, Released
-from bothends.worker.pace import Pace
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.working import move_loop_clock, publish, working

@@ -12,9 +12,9 @@ import pytest
 from bothends import Retry
 from bothends.brokers import open_broker
 from bothends.errors import StoreUnavailable
+from bothends.handling.transactions.batch import Batch
 from bothends.stores import Store
 from bothends.stores.postgresql.pipeline import Pipeline
-from bothends.worker.batch import Batch
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.test_pipeline import BAD, DIVIDE, IDS, SLEEP, declare, deliver, fails

@@ -13,7 +13,7 @@ from bothends.admin.audit import Actor, in_transaction
 from bothends.admin.dead import discard, edit
 from bothends.admin.purge import Purged, purge_history
 from bothends.admin.redrive import decision, redrive
-from bothends.worker.commands import Released
+from bothends.handling.transactions.commands import Released
 from tests.worker.conftest import Desk, Placed
 
 ANNA = Actor("anna")

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from bothends import AsyncContext, Context
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
 from tests.worker.conftest import Desk, Placed
 
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from bothends import event
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.test_sessions import deliver_async
 

@@ -15,9 +15,9 @@ from sqlalchemy.ext.asyncio import async_sessionmaker
 from sqlalchemy.orm import sessionmaker
 
 from bothends import Retry
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
 from bothends.ids import derived_id
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
 from tests.worker.conftest import Booked, Desk, Placed
 
 pytestmark = pytest.mark.filterwarnings("error:.*session.commit")

@@ -12,10 +12,10 @@ from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_asyn
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
 from bothends import AsyncContext, ConfigError, Context, EffectNotAllowed, Retry
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
-from bothends.worker.middleware import check_middleware
-from bothends.worker.sessions import check_factory
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.middleware import check_middleware
+from bothends.handling.running.sessions import check_factory
+from bothends.handling.transactions.batch import Batch
 from tests.waiting import HANG_S
 from tests.worker.conftest import Booked, Desk, Placed
 from tests.worker.working import move_loop_clock

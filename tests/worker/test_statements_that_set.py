@@ -2,7 +2,7 @@
 
 import pytest
 
-from bothends.worker.psycopg_guards import _leaves
+from bothends.stores.postgresql.guard import _leaves
 
 SETTING = [
     "SET search_path = a", "\n  set local a.b = 1", "-- why\nset a.b = 1", "/* why */ reset all", "select 1; set role x",

@@ -18,16 +18,16 @@ import pytest
 
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
+from bothends.handling.running.runner import Runner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Command
+from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.pace import Pace
 from bothends.message import Record
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
-from bothends.worker import worker_thread as threads
-from bothends.worker.batch import Batch
-from bothends.worker.commands import Command
-from bothends.worker.delivery import Delivery
+from bothends.worker import handler_thread as threads
 from bothends.worker.events import Delivered
-from bothends.worker.pace import Pace
-from bothends.worker.runner import Runner
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.test_crashes import each_death
@@ -284,7 +284,7 @@ def test_the_work_goes_on_if_the_search_for_duplicates_fails(desk: Desk, monkeyp
 
 @fast_time
 def test_a_message_that_was_wrongly_expected_to_be_a_duplicate_runs(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(threads.WorkerThread, "_in_inbox", lambda thread, envelopes: {one.name for one in envelopes})
+    monkeypatch.setattr(threads.HandlerThread, "_in_inbox", lambda thread, envelopes: {one.name for one in envelopes})
     assert sum(batch.get("processed", 0) for batch in replay(desk)) == 3
 
 

@@ -10,8 +10,8 @@ import pytest
 from sqlalchemy import text
 from sqlalchemy.ext.asyncio import async_sessionmaker
 
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
 from tests.worker.conftest import Booked, Desk, Placed
 
 INSERT = "insert into log (consumer, id, attempt) values ('{}', '{}', 1)"

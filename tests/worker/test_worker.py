@@ -17,8 +17,8 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.errors import PositionLost
 from bothends.worker import Worker
 from bothends.worker.events import Failed
+from bothends.worker.handler_thread import HandlerThread
 from bothends.worker.worker import ABANDONED_MAX, EXIT_STUCK
-from bothends.worker.worker_thread import WorkerThread
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import Run, fast_time, join, lag, publish, real_time, set_back, working
@@ -312,11 +312,11 @@ def test_nothing_runs_before_the_start_markers_of_dead_workers_are_read(
     """Meanwhile a thread looks for work by itself, and must not find the message that ended the last process."""
     ran: list[str] = []
     early: list[bool] = []
-    looking: list[WorkerThread] = []
+    looking: list[HandlerThread] = []
     inbox = type(desk.store.inbox)
-    read, over = inbox.open_runs, WorkerThread._over
+    read, over = inbox.open_runs, HandlerThread._over
 
-    def look(thread: WorkerThread) -> bool:
+    def look(thread: HandlerThread) -> bool:
         looking.append(thread)
         return over(thread)
 
@@ -329,7 +329,7 @@ def test_nothing_runs_before_the_start_markers_of_dead_workers_are_read(
             early.append(bool(ran))
         return (yield from read(self, *arguments))
 
-    monkeypatch.setattr(WorkerThread, "_over", look)
+    monkeypatch.setattr(HandlerThread, "_over", look)
     monkeypatch.setattr(inbox, "open_runs", open_runs)
     desk.declare(lambda event, ctx: ran.append(ctx.message.id), concurrency=1)
     publish(broker, desk, [("1", "a")])

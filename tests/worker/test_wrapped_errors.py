@@ -13,10 +13,10 @@ import pytest
 
 from bothends import Retry
 from bothends.errors import StoreUnavailable
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Sql
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
 from tests.waiting import HANG_S
 from tests.worker.conftest import Desk, Placed
 from tests.worker.working import join

@@ -18,7 +18,7 @@ __all__ = ["in_editor", "read_body", "warn_unreadable"]
 
 def warn_unreadable(consumer: Consumer | None, record: Record, body: bytes | None) -> str | None:
     """Warns if the consumer could not decode ``record`` with this body, since it would fail again. Returns the reason."""
-    from bothends.worker.delivery import problem_with
+    from bothends.handling.transactions.delivery import problem_with
 
     if (problem := problem_with(consumer, record, body)) is not None:
         note(f"with this body the message cannot be read: {problem}")

@@ -19,8 +19,8 @@ from bothends.explorer.connections import Explored, ExploredAsyncConnection, Exp
 from bothends.explorer.statements import kind_of, writes
 from bothends.stores import Store
 from bothends.stores.connection import AsyncConnection, Connection
+from bothends.stores.guard import Guard, GuardedSqlite
 from bothends.stores.sqlite.connection import BUSY_TIMEOUT_MS
-from bothends.worker.guards import Guard, GuardedSqlite
 
 __all__ = ["ExploredSqliteStore", "broken_sqlite", "probed_sqlite", "without_waiting"]
 

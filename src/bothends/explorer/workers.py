@@ -23,6 +23,13 @@ from bothends.explorer.boundaries import Crash, Fault, Kind
 from bothends.explorer.brokers import ExploredBroker, name_of
 from bothends.explorer.clock import Clock
 from bothends.explorer.recording import GivenUp, Recording, Runaway
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.runner import Runner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Commands, Control, HandlerCall, HandlerResult, Released
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import Delivery, read
+from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.message import Record
 from bothends.relay import Relay, RelaySettings
 from bothends.service import Consumer
@@ -31,13 +38,6 @@ from bothends.stores.connection import Connection
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Steps, run
 from bothends.testing.guard import OutsideGuard, Where
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
-from bothends.worker.commands import Commands, Control, HandlerCall, HandlerResult, Released
-from bothends.worker.consumer_config import ConsumerConfig
-from bothends.worker.delivery import Delivery, read
-from bothends.worker.key_retry import KeyRetry
-from bothends.worker.runner import Runner
 
 __all__ = ["ExploredIntake", "Relaying", "Waits", "is_outage"]
 

@@ -258,7 +258,7 @@ def _create_topic(broker: Broker, topic: str, settings: Settings) -> None:
 
 def prepare(app: App) -> None:
     """Imports the modules that relays and workers of ``app`` will need. No I/O. Services without a URL are allowed."""
-    from bothends.worker.guards import guarded_class  # and with it the whole worker
+    from bothends.stores.guard import guarded_class  # and with it the whole worker
 
     for service in app.services:
         settings = app.settings[service.name]

@@ -6,13 +6,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from bothends.handling.transactions.delivery import read
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores import Store
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
-from bothends.worker.delivery import read
 
 __all__ = ["Dead", "dead_of"]
 

@@ -8,20 +8,20 @@ from datetime import datetime
 from typing import Any
 
 from bothends.brokers.contract import Broker, StartAt, Subscription
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.middleware import check_middleware
+from bothends.handling.running.runner import Runner
+from bothends.handling.running.sessions import check_factory
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import Delivery, read
+from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.planning import plan
 from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores.inbox_types import Lease
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import StageDatabase
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
-from bothends.worker.consumer_config import ConsumerConfig
-from bothends.worker.delivery import Delivery, read
-from bothends.worker.key_retry import KeyRetry
-from bothends.worker.middleware import check_middleware
-from bothends.worker.planning import plan
-from bothends.worker.runner import Runner
-from bothends.worker.sessions import check_factory
 
 __all__ = ["TAKE_MAX", "Intake"]
 

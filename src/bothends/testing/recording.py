@@ -17,9 +17,9 @@ from bothends.codecs.outbox_rows import outbox_row, reply_row
 from bothends.contexts import AsyncBatchContext, AsyncContext, BatchContext, Causes, Context, not_allowed, second_reply
 from bothends.errors import EffectNotAllowed
 from bothends.events import NOT_DONE, EventId
+from bothends.handling.running.once import KEY_MAX, NAME_MAX, effect_key
 from bothends.ids import derived_id
 from bothends.message import Message
-from bothends.worker.once import KEY_MAX, NAME_MAX, effect_key
 
 __all__ = [
     "AsyncRecordingBatchContext", "AsyncRecordingContext", "RecordingBatchContext", "RecordingContext", "async_batch_context",

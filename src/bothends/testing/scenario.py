@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Self
 from bothends.codecs.cloudevents import from_record
 from bothends.core.states import Outcome
 from bothends.errors import ConfigError, Transient
+from bothends.handling.transactions.delivery import Delivery
 from bothends.message import Record
 from bothends.service import Handler, Service
 from bothends.testing.clock import retry_now
@@ -26,7 +27,6 @@ from bothends.testing.http import Answering
 from bothends.testing.intake import Intake
 from bothends.testing.publishing import added_ids, records_of
 from bothends.testing.stage import Stage
-from bothends.worker.delivery import Delivery
 
 if TYPE_CHECKING:
     from sqlalchemy.orm import Session

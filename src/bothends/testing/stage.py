@@ -12,6 +12,8 @@ from typing import Any
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.errors import ConfigError
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.commands import Commands
 from bothends.service import Service, check_receivers
 from bothends.telemetry import logs
 from bothends.testing.asking import RefusingCaller, asking_through
@@ -22,8 +24,6 @@ from bothends.testing.guard import Action, OutsideGuard
 from bothends.testing.http import Answering, http_answered
 from bothends.testing.intake import Intake
 from bothends.testing.publishing import Publishing
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.commands import Commands
 
 __all__ = ["Stage"]
 

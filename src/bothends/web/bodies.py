@@ -11,8 +11,8 @@ from bothends.admin.console import Console
 from bothends.admin.text import diff
 from bothends.core.redaction import Redactor
 from bothends.errors import ConfigError
+from bothends.handling.transactions.delivery import problem_with
 from bothends.message import Record
-from bothends.worker.delivery import problem_with
 
 __all__ = ["Edited", "body_of", "editable", "edited"]
 

@@ -22,6 +22,7 @@ from bothends.core.consuming import ERROR_MAX, fingerprint_of_reason, plain
 from bothends.core.retry import DELAY_MAX_S
 from bothends.core.states import KeyState
 from bothends.errors import PositionLost
+from bothends.handling.transactions.delivery import DecodeResult, Delivery, read_envelope
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores import Store
@@ -32,7 +33,6 @@ from bothends.stores.inbox_types import Entry
 from bothends.stores.rows import KEY_MAX, BlockedKey, OrderingKey, StoredMessage, queue_key
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
-from bothends.worker.delivery import DecodeResult, Delivery, read_envelope
 
 __all__ = ["CarryOver"]
 

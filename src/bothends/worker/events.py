@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from bothends.core.consuming import describe_error, fingerprint
-from bothends.worker.delivery import Delivery, hide_all, problem_failure
+from bothends.handling.transactions.delivery import Delivery, hide_all, problem_failure
 
 __all__ = ["Delivered", "Failed", "failed_of", "failed_together"]
 

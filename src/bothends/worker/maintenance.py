@@ -18,15 +18,15 @@ from bothends.core.capacity import Room
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.states import Outcome
 from bothends.errors import ConfigError
+from bothends.handling.transactions.planning import plan
 from bothends.stores import schema
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs, outages
+from bothends.worker.handler_thread import HandlerThread
 from bothends.worker.identity import application_of
-from bothends.worker.planning import plan
 from bothends.worker.redriving import Redriver
 from bothends.worker.shared_state import SharedState
-from bothends.worker.worker_thread import WorkerThread
 
 __all__ = ["Maintenance"]
 
@@ -53,7 +53,7 @@ _log = logs.get("worker")
 class Maintenance:
     """Runs the maintenance thread. ``threads`` returns the current worker threads; ``room`` limits the parked messages."""
 
-    def __init__(self, shared: SharedState, threads: Callable[[], Sequence[WorkerThread]], room: Room) -> None:
+    def __init__(self, shared: SharedState, threads: Callable[[], Sequence[HandlerThread]], room: Room) -> None:
         self._shared, self._config, self._in_flight = shared, shared.config, shared.in_flight
         self._inbox, self._number = shared.config.store.inbox, shared.config.number
         self._threads, self._room, self._application = threads, room, application_of(shared.config.consumer)

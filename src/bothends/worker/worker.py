@@ -27,6 +27,12 @@ from bothends.core.capacity import Room
 from bothends.deprecated.retry_mode import asks_to_block
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError, StoreUnavailable
 from bothends.events import queue_of
+from bothends.handling.running.middleware import check_middleware
+from bothends.handling.running.sessions import check_factory
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import log_fields, read
+from bothends.handling.transactions.pace import Pace
+from bothends.handling.transactions.schemas import without_schema
 from bothends.message import Record
 from bothends.registry import Registry
 from bothends.service import Consumer
@@ -41,19 +47,13 @@ from bothends.system.processes import this_process
 from bothends.telemetry import logs, outages
 from bothends.versions import chain
 from bothends.worker.carrying_over import CarryOver
-from bothends.worker.consumer_config import ConsumerConfig
-from bothends.worker.crash_isolation import PROCESS, Isolation
 from bothends.worker.database_clock import DatabaseClock
-from bothends.worker.delivery import log_fields, read
+from bothends.worker.handler_thread import HandlerThread
 from bothends.worker.in_flight import DispatchKey, InFlight
+from bothends.worker.isolation import PROCESS, Isolation
 from bothends.worker.maintenance import Maintenance
-from bothends.worker.middleware import check_middleware
-from bothends.worker.pace import Pace
 from bothends.worker.renaming import row_of
-from bothends.worker.schemas import without_schema
-from bothends.worker.sessions import check_factory
 from bothends.worker.shared_state import SharedState
-from bothends.worker.worker_thread import WorkerThread
 
 __all__ = ["ABANDONED_MAX", "EXIT_STUCK", "Worker"]
 
@@ -118,9 +118,9 @@ class Worker:
             self._thread_count, consumer.batch_max, self._key_of, acknowledged_first=consumer.at_most_once)
         self._shared: SharedState  # set in ``_start``, like the next one
         self._maintenance: Maintenance
-        self._threads: list[WorkerThread] = []
+        self._threads: list[HandlerThread] = []
         self._subscription: Subscription | None = None
-        self._abandoned: dict[WorkerThread, float] = {}
+        self._abandoned: dict[HandlerThread, float] = {}
         """Abandoned threads that have not ended, with the time from which each counts as stuck (monotonic seconds)."""
 
     def run(self, stop: threading.Event, ready: threading.Event, *, stop_timeout_s: float = 20.0) -> None:
@@ -241,7 +241,7 @@ class Worker:
         check_middleware(config)
         self._shared = SharedState(
             config, self.group, self.in_flight, self._clock, self._isolation, self._loop, self._resources, self._observe)
-        self._threads = [WorkerThread(self._shared, index) for index in range(self._thread_count)]
+        self._threads = [HandlerThread(self._shared, index) for index in range(self._thread_count)]
         self._maintenance = Maintenance(self._shared, lambda: self._threads, self._room)
         self.in_flight.halt("paused", registered.paused)
         self._clock.start(self._shared.halted)

@@ -8,10 +8,10 @@ from bothends.admin.consumers import detach
 from bothends.admin.trace import trace
 from bothends.brokers import open_broker
 from bothends.errors import PositionLost
+from bothends.handling.running.once import effect_key
 from bothends.ids import derived_id
 from bothends.message import Record, RecordPosition
 from bothends.stores.rows import BlockedKey, OrderingKey
-from bothends.worker.once import effect_key
 from tests.releases.consumers.conftest import body, both_brokers, cloud_event
 from tests.waiting import until
 from tests.worker.conftest import Booked

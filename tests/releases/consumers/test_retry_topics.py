@@ -9,11 +9,11 @@ from bothends import ForeignJson
 from bothends.admin.audit import Actor, audit_rows, in_transaction
 from bothends.admin.redrive import redrive
 from bothends.errors import Blame, PositionLost, PublishError
+from bothends.handling.running.once import effect_key
 from bothends.message import Record, RecordPosition
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.rows import EffectKey
 from bothends.worker.carrying_over import CarryOver
-from bothends.worker.once import effect_key
 from tests.releases.consumers.conftest import append, body, both_brokers, cloud_event
 from tests.waiting import until
 from tests.worker.working import Run, fast_time

@@ -18,7 +18,7 @@ from bothends.stores.steps import Sql, Steps
 
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow
-    from bothends.worker.delivery import Delivery
+    from bothends.handling.transactions.delivery import Delivery
 
 __all__ = [
     "Begin", "Command", "Commands", "Commit", "Control", "HandlerCall", "HandlerResult", "Pause", "Released", "SendPipeline",

@@ -15,16 +15,16 @@ from collections.abc import Container, Sequence
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import KeyState, Outcome
 from bothends.errors import StoreUnavailable
+from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.dead_topics import redriven
+from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
+from bothends.handling.transactions.schemas import fetch_schemas
+from bothends.handling.transactions.sequences import out_of_turn
+from bothends.handling.transactions.transaction import Contended, HandlerTransaction, PendingWrites
 from bothends.stores.inbox_types import Entry, Known
 from bothends.stores.rows import BlockedKey, OrderingKey
-from bothends.worker.commands import Commands, Control, Released, Superseded, begin_with
-from bothends.worker.consumer_config import ConsumerConfig
-from bothends.worker.crash_isolation import Name
-from bothends.worker.dead_topics import redriven
-from bothends.worker.delivery import DecodeResult, Delivery, problem_failure
-from bothends.worker.schemas import fetch_schemas
-from bothends.worker.sequences import out_of_turn
-from bothends.worker.transaction import Contended, HandlerTransaction, PendingWrites
+from bothends.worker.isolation import Name
 
 __all__ = ["Batch"]
 

@@ -25,12 +25,7 @@ from bothends.core.consuming import HandlerTimeout, SwallowedError, describe_err
 from bothends.core.grouping import grouped
 from bothends.core.states import Outcome
 from bothends.errors import HandlerEndedTransaction, StoreUnavailable, Undecodable
-from bothends.stores.connection import CommitRefused, PipelineGivenUp, TransactionIs
-from bothends.stores.faults import StoreFault, cannot_work, fault_of, fault_within, sqlstate_of
-from bothends.stores.inbox_types import StartMarkerGone
-from bothends.stores.rows import BlockedKey, StoredMessage
-from bothends.telemetry import logs
-from bothends.worker.commands import (
+from bothends.handling.transactions.commands import (
     Commands,
     Control,
     HandlerCall,
@@ -41,12 +36,17 @@ from bothends.worker.commands import (
     Superseded,
     commit_with,
 )
-from bothends.worker.consumer_config import ConsumerConfig
-from bothends.worker.crash_isolation import CrashSuspect
-from bothends.worker.dead_topics import copy_of
-from bothends.worker.delivery import DecodeResult, Delivery
-from bothends.worker.replies import expire, expire_unless_begun, send_replies
-from bothends.worker.sequences import out_of_turn, record_versions
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.dead_topics import copy_of
+from bothends.handling.transactions.delivery import DecodeResult, Delivery
+from bothends.handling.transactions.replies import expire, expire_unless_begun, send_replies
+from bothends.handling.transactions.sequences import out_of_turn, record_versions
+from bothends.stores.connection import CommitRefused, PipelineGivenUp, TransactionIs
+from bothends.stores.faults import StoreFault, cannot_work, fault_of, fault_within, sqlstate_of
+from bothends.stores.inbox_types import StartMarkerGone
+from bothends.stores.rows import BlockedKey, StoredMessage
+from bothends.telemetry import logs
+from bothends.worker.isolation import CrashSuspect
 
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow

@@ -345,7 +345,7 @@ def guarded_class(dialect: str, *, is_async: bool) -> type[Any]:
     """Returns the class of the connections that handlers get (``factory=`` of the store)."""
     if dialect == "sqlite":
         return GuardedSqlite
-    from bothends.worker.psycopg_guards import GuardedAsyncPsycopg, GuardedPsycopg
+    from bothends.stores.postgresql.guard import GuardedAsyncPsycopg, GuardedPsycopg
 
     return GuardedAsyncPsycopg if is_async else GuardedPsycopg
 

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from bothends.codecs.confluent import SCHEMA, SchemaNeeded
 from bothends.errors import Undecodable
+from bothends.handling.transactions.commands import Commands, Control, Pause
+from bothends.handling.transactions.delivery import DecodeResult, Delivery, with_body
 from bothends.message import Record
 from bothends.registry import Registry
-from bothends.worker.commands import Commands, Control, Pause
-from bothends.worker.delivery import DecodeResult, Delivery, with_body
 
 __all__ = ["fetch_schemas", "without_schema"]
 

@@ -15,25 +15,25 @@ from bothends.core.backoff import Backoff
 from bothends.core.consuming import HandlerTimeout, describe_error
 from bothends.core.states import Outcome
 from bothends.errors import RegistryError, StoreUnavailable
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.runner import Runner
+from bothends.handling.running.tracing import trace_outcomes
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Commands, Released
+from bothends.handling.transactions.delivery import Delivery, log_fields, read_envelope, with_body
+from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.schemas import without_schema
 from bothends.service import name_of
 from bothends.stores import schema
 from bothends.stores.faults import StoreFault, fault_within
 from bothends.stores.inbox_types import Lease
 from bothends.telemetry import logs, outages, traces
-from bothends.worker.async_runner import AsyncRunner
-from bothends.worker.batch import Batch
-from bothends.worker.commands import Commands, Released
-from bothends.worker.crash_isolation import Name
-from bothends.worker.delivery import Delivery, log_fields, read_envelope, with_body
 from bothends.worker.events import Delivered, failed_of, failed_together
 from bothends.worker.in_flight import Item
-from bothends.worker.key_retry import KeyRetry
-from bothends.worker.runner import Runner
-from bothends.worker.schemas import without_schema
+from bothends.worker.isolation import Name
 from bothends.worker.shared_state import SharedState
-from bothends.worker.tracing import trace_outcomes
 
-__all__ = ["WorkerThread"]
+__all__ = ["HandlerThread"]
 
 _LOOK_S = 0.2
 _DATABASE_AGAIN = Backoff(0.05, 1.0)
@@ -53,7 +53,7 @@ wait by default."""
 _log = logs.get("worker")
 
 
-class WorkerThread:
+class HandlerThread:
     """Runs the work in flight on thread ``index``, until the worker stops or a handler is stuck. ``first`` and
     ``first_items`` are the work that an abandoned thread has left."""
 
@@ -114,7 +114,7 @@ class WorkerThread:
             return None
         return running[0]
 
-    def replace(self, culprits: Sequence[Delivery]) -> WorkerThread | None:
+    def replace(self, culprits: Sequence[Delivery]) -> HandlerThread | None:
         """Abandons this thread, which is stuck in a handler, and returns a new one that goes on with its work. A message
         that ran alone is charged with a failed run; several run again. Returns None if the handler has ended meanwhile."""
         runner = self.runner
@@ -127,7 +127,7 @@ class WorkerThread:
         threading.Thread(target=runner.abandon, name="bothends-abandon", daemon=True).start()
         error = HandlerTimeout(f"the handler ran longer than timeout_s={self._config.consumer.timeout_s:g}")
         successor = work.successor(culprits, error) if work is not None else None
-        return WorkerThread(self._shared, self.index, first=successor, first_items=self._items)
+        return HandlerThread(self._shared, self.index, first=successor, first_items=self._items)
 
     def _fenced(self) -> bool:
         return self.abandoned or self._shared.halted.is_set() or self._in_flight.lost(self.index)

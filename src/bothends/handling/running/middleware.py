@@ -12,11 +12,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from bothends.errors import ConfigError
+from bothends.handling.transactions.replies import EXPIRED
 from bothends.service import Handler, gives_coroutines, name_of
-from bothends.worker.replies import EXPIRED
 
 if TYPE_CHECKING:
-    from bothends.worker.consumer_config import ConsumerConfig
+    from bothends.handling.transactions.consumer_config import ConsumerConfig
 
 __all__ = ["check_middleware", "surrounded"]
 

@@ -18,10 +18,10 @@ from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.core.effecting import EffectMove, EffectState, next_move
 from bothends.errors import EffectNotAllowed, NotSent, Permanent, Undecodable
 from bothends.events import NotDone
+from bothends.handling.transactions.commands import Pause
 from bothends.stores.contract import EffectSteps
 from bothends.stores.rows import EffectKey, EffectRow
 from bothends.stores.steps import Sql, Steps
-from bothends.worker.commands import Pause
 
 __all__ = ["KEY_MAX", "NAME_MAX", "RESULT_MAX", "Effects", "effect_key"]
 

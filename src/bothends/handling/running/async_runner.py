@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Any
 from bothends.contexts import AsyncBatchContext, AsyncContext
 from bothends.core.consuming import HandlerTimeout
 from bothends.errors import EffectNotAllowed, HandlerEndedTransaction
+from bothends.handling.running.runner_core import RunnerCore, end_if_forked
+from bothends.handling.running.scope import HandlerScope
+from bothends.handling.running.sessions import AsyncSessions, finish
+from bothends.handling.transactions.commands import Command, Commands, HandlerCall, Released
 from bothends.stores.connection import KEEP_ALIVE
 from bothends.stores.steps import Calls, Sql, drive_async, run_async
-from bothends.worker.commands import Command, Commands, HandlerCall, Released
-from bothends.worker.context_scope import HandlerScope
-from bothends.worker.runner_core import RunnerCore, end_if_forked
-from bothends.worker.sessions import AsyncSessions, finish
 
 if TYPE_CHECKING:
-    from bothends.worker.consumer_config import ConsumerConfig
+    from bothends.handling.transactions.consumer_config import ConsumerConfig
 
 __all__ = ["AsyncRunner"]
 

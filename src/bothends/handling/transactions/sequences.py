@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, NamedTuple
 from bothends.core.consuming import fingerprint_of_reason
 from bothends.core.states import KeyState, Outcome
 from bothends.errors import Undecodable
+from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.common.sequences import Entity
 from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.stores.steps import Steps
-from bothends.worker.delivery import Delivery
 
 if TYPE_CHECKING:
-    from bothends.worker.consumer_config import ConsumerConfig
-    from bothends.worker.transaction import PendingWrites
+    from bothends.handling.transactions.consumer_config import ConsumerConfig
+    from bothends.handling.transactions.transaction import PendingWrites
 
 __all__ = ["OutOfTurn", "out_of_turn", "record_versions"]
 

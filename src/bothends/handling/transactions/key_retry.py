@@ -13,14 +13,14 @@ from dataclasses import dataclass, field
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import InboxState, KeyState, Outcome
 from bothends.errors import StoreUnavailable
+from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure, read_stored
+from bothends.handling.transactions.schemas import fetch_schemas
+from bothends.handling.transactions.sequences import out_of_turn
+from bothends.handling.transactions.transaction import Contended, HandlerTransaction, PendingWrites
 from bothends.stores.inbox_types import Entry, Lease
 from bothends.stores.rows import StoredMessage
-from bothends.worker.commands import Commands, Control, Released, Superseded, begin_with
-from bothends.worker.consumer_config import ConsumerConfig
-from bothends.worker.delivery import DecodeResult, Delivery, problem_failure, read_stored
-from bothends.worker.schemas import fetch_schemas
-from bothends.worker.sequences import out_of_turn
-from bothends.worker.transaction import Contended, HandlerTransaction, PendingWrites
 
 __all__ = ["RETRIED_MAX", "KeyRetry"]
 

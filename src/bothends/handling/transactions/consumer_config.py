@@ -10,13 +10,13 @@ import msgspec
 
 from bothends.core.retry import Retry
 from bothends.errors import DuplicateEventId
+from bothends.handling.transactions.pace import Pace
+from bothends.handling.transactions.replies import store_replies
 from bothends.registry import Registry
 from bothends.stores import Store
 from bothends.stores.carried_over import Carried, id_name
 from bothends.telemetry import logs
-from bothends.worker.crash_isolation import CrashSuspects
-from bothends.worker.pace import Pace
-from bothends.worker.replies import store_replies
+from bothends.worker.isolation import CrashSuspects
 
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow

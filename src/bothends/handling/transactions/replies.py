@@ -28,15 +28,15 @@ from bothends.codecs.requests import (
 )
 from bothends.core.states import InboxState, Outcome
 from bothends.events import describe, queue_of
+from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.ids import uuid7
 from bothends.service import Consumer, Handler
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
-from bothends.worker.delivery import DecodeResult, Delivery
 
 if TYPE_CHECKING:
-    from bothends.worker.consumer_config import ConsumerConfig
-    from bothends.worker.transaction import PendingWrites
+    from bothends.handling.transactions.consumer_config import ConsumerConfig
+    from bothends.handling.transactions.transaction import PendingWrites
 
 __all__ = ["EXPIRED", "ReplyRow", "expire", "expire_unless_begun", "send_replies", "store_replies", "waiting_commands"]
 

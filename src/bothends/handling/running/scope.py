@@ -15,19 +15,19 @@ from bothends.codecs.outbox_rows import outbox_row, reply_row
 from bothends.contexts import RUNNING, Causes, not_allowed, second_reply
 from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.errors import ConfigError, EffectNotAllowed, StoreUnavailable
+from bothends.handling.running.once import Effects
+from bothends.handling.running.sessions import close
+from bothends.handling.running.tracing import traced_once
+from bothends.handling.transactions.commands import Pause, Superseded
+from bothends.handling.transactions.replies import ReplyRow, waiting_commands
 from bothends.ids import derived_id
 from bothends.stores.faults import StoreFault, cannot_work, fault_of
 from bothends.stores.steps import Calls, Sql, Steps
 from bothends.telemetry import traces
-from bothends.worker.commands import Pause, Superseded
-from bothends.worker.once import Effects
-from bothends.worker.replies import ReplyRow, waiting_commands
-from bothends.worker.sessions import close
-from bothends.worker.tracing import traced_once
 
 if TYPE_CHECKING:
-    from bothends.worker.delivery import Delivery
-    from bothends.worker.runner_core import RunnerCore
+    from bothends.handling.running.runner_core import RunnerCore
+    from bothends.handling.transactions.delivery import Delivery
 
 __all__ = ["BatchHandlerScope", "EffectsScope", "HandlerScope"]
 

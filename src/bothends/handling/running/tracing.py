@@ -7,9 +7,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from bothends.core.states import Outcome
+from bothends.handling.transactions.commands import HandlerResult, Superseded
+from bothends.handling.transactions.delivery import Delivery, hide_all, problem_failure
 from bothends.stores.steps import Calls
-from bothends.worker.commands import HandlerResult, Superseded
-from bothends.worker.delivery import Delivery, hide_all, problem_failure
 
 if TYPE_CHECKING:
     from bothends.telemetry.spans import Spans

@@ -17,16 +17,16 @@ from bothends.admin.redrive import redrive
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.hashing import content_hash
 from bothends.core.states import InboxState, Outcome
+from bothends.handling.transactions.delivery import Delivery
 from bothends.ids import uuid7
 from bothends.message import Record
 from bothends.stores.inbox_types import Known
 from bothends.stores.rows import KEY_MAX, StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
-from bothends.worker.delivery import Delivery
 
 if TYPE_CHECKING:
-    from bothends.worker.consumer_config import ConsumerConfig
+    from bothends.handling.transactions.consumer_config import ConsumerConfig
 
 __all__ = ["HEADERS", "copy_of", "redriven", "wanted"]
 

@@ -13,17 +13,17 @@ from typing import TYPE_CHECKING, Any
 
 from bothends.contexts import BatchContext, Context
 from bothends.errors import EffectNotAllowed, HandlerEndedTransaction, StoreUnavailable
+from bothends.handling.running.runner_core import RunnerCore, end_if_forked
+from bothends.handling.running.scope import HandlerScope
+from bothends.handling.running.sessions import Sessions, finish
+from bothends.handling.transactions.commands import Command, Commands, HandlerCall, Released
 from bothends.stores.connection import KEEP_ALIVE, Connection
+from bothends.stores.guard import GuardedSqlite
 from bothends.stores.steps import Calls, Sql, drive, run
-from bothends.worker.commands import Command, Commands, HandlerCall, Released
-from bothends.worker.context_scope import HandlerScope
-from bothends.worker.guards import GuardedSqlite
-from bothends.worker.runner_core import RunnerCore, end_if_forked
-from bothends.worker.sessions import Sessions, finish
 
 if TYPE_CHECKING:
-    from bothends.worker.consumer_config import ConsumerConfig
-    from bothends.worker.delivery import Delivery
+    from bothends.handling.transactions.consumer_config import ConsumerConfig
+    from bothends.handling.transactions.delivery import Delivery
 
 __all__ = ["Runner"]
 

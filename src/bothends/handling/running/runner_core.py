@@ -18,11 +18,12 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from bothends.contexts import RUNNING
 from bothends.errors import StoreUnavailable
-from bothends.stores.connection import PipelineGivenUp, TransactionIs, transaction_of
-from bothends.stores.executors import SqliteExecutor
-from bothends.stores.steps import Calls, Sql, Steps, run
-from bothends.telemetry import logs, traces
-from bothends.worker.commands import (
+from bothends.handling.running.middleware import surrounded
+from bothends.handling.running.scope import BatchHandlerScope, EffectsScope, HandlerScope
+from bothends.handling.running.sessions import close, listen
+from bothends.handling.running.tracing import traced_call
+from bothends.handling.running.unawaited import CONNECTION, SESSION, Unawaited
+from bothends.handling.transactions.commands import (
     Begin,
     Command,
     Commands,
@@ -34,17 +35,16 @@ from bothends.worker.commands import (
     Released,
     SendPipeline,
 )
-from bothends.worker.context_scope import BatchHandlerScope, EffectsScope, HandlerScope
-from bothends.worker.crash_isolation import Isolation
-from bothends.worker.delivery import Delivery, hide_all, log_fields
-from bothends.worker.guards import Guard, GuardedSqlite, guard_of, guarded_class
-from bothends.worker.middleware import surrounded
-from bothends.worker.sessions import close, listen
-from bothends.worker.tracing import traced_call
-from bothends.worker.unawaited import CONNECTION, SESSION, Unawaited
+from bothends.handling.transactions.delivery import Delivery, hide_all, log_fields
+from bothends.stores.connection import PipelineGivenUp, TransactionIs, transaction_of
+from bothends.stores.executors import SqliteExecutor
+from bothends.stores.guard import Guard, GuardedSqlite, guard_of, guarded_class
+from bothends.stores.steps import Calls, Sql, Steps, run
+from bothends.telemetry import logs, traces
+from bothends.worker.isolation import Isolation
 
 if TYPE_CHECKING:
-    from bothends.worker.consumer_config import ConsumerConfig
+    from bothends.handling.transactions.consumer_config import ConsumerConfig
 
 __all__ = ["RunnerCore", "end_if_forked"]
 

@@ -19,7 +19,7 @@ from psycopg.errors import DeadlockDetected, LockNotAvailable, SerializationFail
 from psycopg.pq import ConnStatus, TransactionStatus
 
 from bothends.stores.connection import KEEP_ALIVE, PipelineGivenUp
-from bothends.worker.guards import Guard, flushes
+from bothends.stores.guard import Guard, flushes
 
 if TYPE_CHECKING:
     from bothends.stores.postgresql.pipeline import Pipeline

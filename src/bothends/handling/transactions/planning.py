@@ -7,6 +7,8 @@ from datetime import UTC, datetime
 from bothends.codecs.json import encode
 from bothends.core.states import KeyState
 from bothends.events import describe
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import read
 from bothends.jobs import JobRun
 from bothends.message import Record, RecordPosition
 from bothends.stores.common.sequences import JOB
@@ -15,8 +17,6 @@ from bothends.stores.inbox_types import Entry
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
-from bothends.worker.consumer_config import ConsumerConfig
-from bothends.worker.delivery import read
 
 __all__ = ["plan"]
 

@@ -10,8 +10,8 @@ import math
 import time
 from collections.abc import Callable, Container, Iterable, Sequence
 
-from bothends.worker.crash_isolation import Name
-from bothends.worker.delivery import DecodeResult, Delivery
+from bothends.handling.transactions.delivery import DecodeResult, Delivery
+from bothends.worker.isolation import Name
 
 __all__ = ["Pace"]
 

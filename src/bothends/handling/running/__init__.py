@@ -1,0 +1,1 @@
+"""Carries out commands on a connection, and calls handlers there."""

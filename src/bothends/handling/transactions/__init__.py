@@ -1,0 +1,1 @@
+"""Decides what happens to messages, as generators of commands without I/O."""
