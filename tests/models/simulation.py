@@ -22,12 +22,13 @@ from typing import Any
 from greenlet import getcurrent, greenlet
 
 from bothends.explorer.clock import EPOCH_S, Clock, installed, lend_to_sqlite
+from bothends.handling.running import isolation
 from bothends.relay import lease
 from bothends.stores import Store
 from bothends.stores.common import inbox
 from bothends.stores.sqlite import connection as sqlite_connection
 from bothends.stores.steps import Result, Sql
-from bothends.worker import database_clock, handler_thread, in_flight, isolation, maintenance
+from bothends.worker import database_clock, handler_thread, in_flight, maintenance
 from bothends.worker import worker as member
 
 BUSY_S = 5.0

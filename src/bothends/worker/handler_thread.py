@@ -23,6 +23,7 @@ from bothends.handling.transactions.commands import Commands, Released
 from bothends.handling.transactions.delivery import Delivery, log_fields, read_envelope, with_body
 from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.handling.transactions.schemas import without_schema
+from bothends.handling.transactions.suspects import Name
 from bothends.service import name_of
 from bothends.stores import schema
 from bothends.stores.faults import StoreFault, fault_within
@@ -30,7 +31,6 @@ from bothends.stores.inbox_types import Lease
 from bothends.telemetry import logs, outages, traces
 from bothends.worker.events import Delivered, failed_of, failed_together
 from bothends.worker.in_flight import Item
-from bothends.worker.isolation import Name
 from bothends.worker.shared_state import SharedState
 
 __all__ = ["HandlerThread"]

@@ -11,12 +11,12 @@ from typing import Any
 
 from bothends.brokers.contract import Partition
 from bothends.events import TYPE_MAX
+from bothends.handling.running.isolation import Isolation
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.stores.consumers import SEEN_MAX, Seen
 from bothends.worker.database_clock import DatabaseClock
 from bothends.worker.in_flight import InFlight, Item
-from bothends.worker.isolation import Isolation
 
 __all__ = ["OutcomeCounts", "SharedState"]
 

@@ -27,6 +27,7 @@ from bothends.core.capacity import Room
 from bothends.deprecated.retry_mode import asks_to_block
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError, StoreUnavailable
 from bothends.events import queue_of
+from bothends.handling.running.isolation import PROCESS, Isolation
 from bothends.handling.running.middleware import check_middleware
 from bothends.handling.running.sessions import check_factory
 from bothends.handling.transactions.consumer_config import ConsumerConfig
@@ -50,7 +51,6 @@ from bothends.worker.carrying_over import CarryOver
 from bothends.worker.database_clock import DatabaseClock
 from bothends.worker.handler_thread import HandlerThread
 from bothends.worker.in_flight import DispatchKey, InFlight
-from bothends.worker.isolation import PROCESS, Isolation
 from bothends.worker.maintenance import Maintenance
 from bothends.worker.renaming import row_of
 from bothends.worker.shared_state import SharedState

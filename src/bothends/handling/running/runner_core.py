@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from bothends.contexts import RUNNING
 from bothends.errors import StoreUnavailable
+from bothends.handling.running.isolation import Isolation
 from bothends.handling.running.middleware import surrounded
 from bothends.handling.running.scope import BatchHandlerScope, EffectsScope, HandlerScope
 from bothends.handling.running.sessions import close, listen
@@ -41,7 +42,6 @@ from bothends.stores.executors import SqliteExecutor
 from bothends.stores.guard import Guard, GuardedSqlite, guard_of, guarded_class
 from bothends.stores.steps import Calls, Sql, Steps, run
 from bothends.telemetry import logs, traces
-from bothends.worker.isolation import Isolation
 
 if TYPE_CHECKING:
     from bothends.handling.transactions.consumer_config import ConsumerConfig

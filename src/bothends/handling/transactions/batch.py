@@ -21,10 +21,10 @@ from bothends.handling.transactions.dead_topics import redriven
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
 from bothends.handling.transactions.schemas import fetch_schemas
 from bothends.handling.transactions.sequences import out_of_turn
+from bothends.handling.transactions.suspects import Name
 from bothends.handling.transactions.transaction import Contended, HandlerTransaction, PendingWrites
 from bothends.stores.inbox_types import Entry, Known
 from bothends.stores.rows import BlockedKey, OrderingKey
-from bothends.worker.isolation import Name
 
 __all__ = ["Batch"]
 

@@ -12,11 +12,11 @@ from bothends.core.retry import Retry
 from bothends.errors import DuplicateEventId
 from bothends.handling.transactions.pace import Pace
 from bothends.handling.transactions.replies import store_replies
+from bothends.handling.transactions.suspects import CrashSuspects
 from bothends.registry import Registry
 from bothends.stores import Store
 from bothends.stores.carried_over import Carried, id_name
 from bothends.telemetry import logs
-from bothends.worker.isolation import CrashSuspects
 
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Container, Iterable, Sequence
 
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.worker.isolation import Name
+from bothends.handling.transactions.suspects import Name
 
 __all__ = ["Pace"]
 

@@ -41,12 +41,12 @@ from bothends.handling.transactions.dead_topics import copy_of
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.handling.transactions.replies import expire, expire_unless_begun, send_replies
 from bothends.handling.transactions.sequences import out_of_turn, record_versions
+from bothends.handling.transactions.suspects import CrashSuspect
 from bothends.stores.connection import CommitRefused, PipelineGivenUp, TransactionIs
 from bothends.stores.faults import StoreFault, cannot_work, fault_of, fault_within, sqlstate_of
 from bothends.stores.inbox_types import StartMarkerGone
 from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.telemetry import logs
-from bothends.worker.isolation import CrashSuspect
 
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow
