@@ -12,7 +12,7 @@ from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import AsyncBatchContext, BatchContext, Context, Service
 from bothends.explorer import explore, recorded
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from bothends.testing import Harness, Scenario
 from tests.explorer.bookings import Booking
 from tests.explorer.planted.events import ONE, STOCK, TWO, Cancelled, Paid, StockMoved

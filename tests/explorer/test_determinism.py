@@ -17,9 +17,9 @@ import pytest
 
 from bothends import Context, Retry, Service, Transient
 from bothends.explorer import explore
-from bothends.explorer.boundaries import Fault
 from bothends.explorer.databases import ExploredDatabase
 from bothends.explorer.simulations import Simulation
+from bothends.explorer.world.boundaries import Fault
 from tests.explorer.planted import identities, marks, outside
 from tests.explorer.planted.events import ONE, TWO, Paid
 from tests.explorer.test_found import shop

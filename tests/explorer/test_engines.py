@@ -11,7 +11,7 @@ from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import Context, Service
 from bothends.explorer import explore
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted.events import ONE, TWO, Paid
 
 

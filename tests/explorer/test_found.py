@@ -9,10 +9,10 @@ from typing import Any
 
 from bothends import Context, Service
 from bothends.explorer import recorded
-from bothends.explorer.boundaries import Boundary, Fault, Kind
 from bothends.explorer.databases import ExploredDatabase
+from bothends.explorer.databases.sqlite.database import LEASE_S
 from bothends.explorer.simulations import Ending, Simulation
-from bothends.explorer.sqlite_database import LEASE_S
+from bothends.explorer.world.boundaries import Boundary, Fault, Kind
 from tests.explorer.planted.events import ONE, STOCK, Paid
 
 

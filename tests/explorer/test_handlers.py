@@ -17,7 +17,7 @@ from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import AsyncContext, Context, Service
 from bothends.explorer import explore, recorded
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from tests.explorer.bookings import Booking
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid, StockMoved
 

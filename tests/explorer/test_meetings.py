@@ -12,7 +12,7 @@ import pytest
 
 from bothends import AsyncContext, Context, Service
 from bothends.explorer import explore, recorded, simulations
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted import say, script
 from tests.explorer.planted.events import ONE, TWO, Cancelled, Paid
 from tests.waiting import HANG_S

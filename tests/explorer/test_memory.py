@@ -15,7 +15,7 @@ import pytest
 
 from bothends import Service
 from bothends.explorer import recorded
-from bothends.explorer.memory import Memory, modules_of
+from bothends.explorer.world.memory import Memory, modules_of
 from tests.explorer.planted import marks
 from tests.explorer.planted.events import Paid
 

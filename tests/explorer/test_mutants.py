@@ -12,8 +12,8 @@ import pytest
 from bothends import NOT_DONE, Context, NotDone, Permanent, Retry, Service, Transient
 from bothends.explorer import recorded
 from bothends.explorer.databases import ExploredDatabase
-from bothends.explorer.judging import judge
-from bothends.explorer.saved_states import Masks, masks_of
+from bothends.explorer.databases.saved_states import Masks, masks_of
+from bothends.explorer.findings.judging import judge
 from bothends.explorer.searching import singles
 from bothends.explorer.simulations import Ending, Simulation
 from tests.explorer.mutants import MUTANTS, Mutant

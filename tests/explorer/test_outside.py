@@ -15,13 +15,13 @@ import pytest
 
 from bothends import AsyncContext, ConfigError, Context, Service
 from bothends.explorer import answering, explore, recorded
-from bothends.explorer.boundaries import Crash, Fault
-from bothends.explorer.causes import Cause
 from bothends.explorer.databases import ExploredDatabase
-from bothends.explorer.outside import OutsideWorld
-from bothends.explorer.recording import Recording
-from bothends.explorer.saved_states import SavedState, outside_calls
+from bothends.explorer.databases.saved_states import SavedState, outside_calls
+from bothends.explorer.findings.causes import Cause
 from bothends.explorer.simulations import Simulation
+from bothends.explorer.world.boundaries import Crash, Fault
+from bothends.explorer.world.outside import OutsideWorld
+from bothends.explorer.world.recording import Recording
 from bothends.testing.stand_ins import WATCHING, CallFailed, RecordedPort
 from tests.explorer.planted.events import ONE, Paid
 

@@ -16,8 +16,8 @@ import pytest
 
 from bothends import ConfigError
 from bothends.explorer import Report, explore
-from bothends.explorer.causes import Cause
-from bothends.explorer.own_causes import REMEDIES
+from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.own_causes import REMEDIES
 
 
 def printed(cause: Cause) -> list[str]:

@@ -11,8 +11,8 @@ import pytest
 
 from bothends import Context, Service
 from bothends.explorer import explore
-from bothends.explorer.boundaries import Boundary, Fault, Kind
 from bothends.explorer.searching import Candidate, pairs, singles
+from bothends.explorer.world.boundaries import Boundary, Fault, Kind
 from tests.explorer.planted.events import ONE, STOCK, Paid
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bothends.explorer import explore
-from bothends.explorer.reports import Report
+from bothends.explorer.findings.reports import Report
 from tests.explorer.planted import Plant, identities, marks, orders, outside
 
 PLANTS = [*marks.PLANTS, *outside.PLANTS, *identities.PLANTS, *orders.PLANTS]

@@ -15,10 +15,10 @@ from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import AsyncContext, ConfigError, Context, Service
 from bothends.explorer import explore
-from bothends.explorer.boundaries import Fault, Kind
-from bothends.explorer.causes import Cause
 from bothends.explorer.databases import ExploredDatabase
+from bothends.explorer.findings.causes import Cause
 from bothends.explorer.simulations import Simulation
+from bothends.explorer.world.boundaries import Fault, Kind
 from tests.explorer.planted import Plant, identities, marks, orders, outside
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid
 

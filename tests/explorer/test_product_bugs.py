@@ -8,7 +8,7 @@ import pytest
 
 from bothends.brokers.log.broker import LogBroker
 from bothends.explorer import explore
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from bothends.relay import pipeline
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.steps import Sql

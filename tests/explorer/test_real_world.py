@@ -24,7 +24,7 @@ import pytest
 
 from bothends import AsyncContext, Context, Service
 from bothends.explorer import Report, explore, recorded
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted.events import ONE, Paid
 from tests.testing.background import connecting, library_thread
 

@@ -11,7 +11,7 @@ import pytest
 
 from bothends import Permanent, Service, Transient
 from bothends.explorer import explore, recorded
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
 

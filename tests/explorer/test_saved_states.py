@@ -10,15 +10,15 @@ import pytest
 
 from bothends import Context, Retry, Service, Transient
 from bothends.explorer import explore
-from bothends.explorer.boundaries import Fault, Kind
-from bothends.explorer.causes import Cause
-from bothends.explorer.judging import judge
-from bothends.explorer.recording import Recording
-from bothends.explorer.saved_states import MASKED, Difference, SavedState, masks_of
+from bothends.explorer.databases.saved_states import MASKED, Difference, SavedState, masks_of
+from bothends.explorer.databases.sqlite.saved_states import tables
+from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.judging import judge
+from bothends.explorer.findings.stories import describe, relative
 from bothends.explorer.simulations import Ending
-from bothends.explorer.sqlite_saved_states import tables
-from bothends.explorer.statements import kind_of, said, writes
-from bothends.explorer.stories import describe, relative
+from bothends.explorer.world.boundaries import Fault, Kind
+from bothends.explorer.world.recording import Recording
+from bothends.explorer.world.statements import kind_of, said, writes
 from bothends.stores.sqlite.connection import SqliteConnection
 from bothends.stores.steps import run
 from bothends.testing.guard import Where

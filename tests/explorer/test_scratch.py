@@ -18,11 +18,11 @@ import pytest
 
 from bothends import ConfigError, Context, Retry, Service
 from bothends.explorer import explore
-from bothends.explorer.boundaries import Fault, Kind
 from bothends.explorer.databases import ExploredDatabase, own_url
-from bothends.explorer.scratch import PREFIX, Scratch, in_database
-from bothends.explorer.server_clock import lent
+from bothends.explorer.databases.postgresql.scratch import PREFIX, Scratch, in_database
+from bothends.explorer.databases.postgresql.server_clock import lent
 from bothends.explorer.simulations import Simulation
+from bothends.explorer.world.boundaries import Fault, Kind
 from tests.explorer.planted import marks
 from tests.explorer.planted.events import ONE, STOCK, Paid
 from tests.waiting import HANG_S, until
@@ -125,7 +125,7 @@ def test_an_interrupted_exploration_leaves_nothing(postgresql_url: str, server: 
 
 _KILLED = """
 import os, signal, sys
-from bothends.explorer.scratch import Scratch
+from bothends.explorer.databases.postgresql.scratch import Scratch
 scratch = Scratch(sys.argv[1], sys.argv[2])
 scratch.keep_start()
 print("made", flush=True)

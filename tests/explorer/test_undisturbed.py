@@ -14,7 +14,7 @@ import pytest
 
 from bothends import AsyncContext, Context, Permanent, Retry, Service
 from bothends.explorer import explore
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, Cancelled, Paid
 from tests.waiting import HANG_S

@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
-from bothends.explorer.clock import lend_to_sqlite
+from bothends.explorer.world.clock import lend_to_sqlite
 from bothends.stores import Store, open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql

@@ -21,7 +21,7 @@ from typing import Any
 
 from greenlet import getcurrent, greenlet
 
-from bothends.explorer.clock import EPOCH_S, Clock, installed, lend_to_sqlite
+from bothends.explorer.world.clock import EPOCH_S, Clock, installed, lend_to_sqlite
 from bothends.handling.running import isolation
 from bothends.relay import lease
 from bothends.stores import Store

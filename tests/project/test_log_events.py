@@ -38,4 +38,4 @@ def test_log_events_have_constant_names_and_fields() -> None:
 def test_loggers_are_made_in_one_place() -> None:
     """Elsewhere a line would have neither an event's name nor the fields of the message that is handled."""
     makers = {path.relative_to(SOURCE).as_posix() for path in SOURCE.rglob("*.py") if "getLogger" in path.read_text()}
-    assert makers == {"telemetry/logs.py", "explorer/clock.py"}
+    assert makers == {"telemetry/logs.py", "explorer/world/clock.py"}

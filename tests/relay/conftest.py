@@ -24,7 +24,7 @@ from bothends.config.settings import Source
 from bothends.core.backoff import Backoff
 from bothends.core.lanes import lane
 from bothends.core.retry import Retry
-from bothends.explorer.clock import lend_to_sqlite
+from bothends.explorer.world.clock import lend_to_sqlite
 from bothends.message import Record
 from bothends.relay import Relay, RelaySettings
 from bothends.stores import Store, open_store

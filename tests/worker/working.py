@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from bothends.brokers.contract import Broker, Outgoing
-from bothends.explorer.clock import lend_to_sqlite
+from bothends.explorer.world.clock import lend_to_sqlite
 from bothends.handling.running.isolation import Isolation
 from bothends.message import RecordPosition
 from bothends.worker import Worker

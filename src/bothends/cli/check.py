@@ -16,7 +16,7 @@ from bothends.cli.options import AppArgument, AppOption, Json
 
 if TYPE_CHECKING:
     from bothends.explorer.cases import Case
-    from bothends.explorer.reports import Report
+    from bothends.explorer.findings.reports import Report
 
 __all__ = ["check"]
 
@@ -49,8 +49,8 @@ def check(
     from bothends.config.resolving import app_name
     from bothends.explorer.checking import cases_of
     from bothends.explorer.checking import check as explored
-    from bothends.explorer.interrupting import ending_at_once
-    from bothends.explorer.reports import as_text
+    from bothends.explorer.findings.reports import as_text
+    from bothends.explorer.world.interrupting import ending_at_once
 
     name = app_name(app or app_option)
     loaded = load(name)
@@ -75,7 +75,7 @@ class _Nowhere(io.TextIOBase):
 
 def _abandon() -> None:
     """Drops the scratch databases that exist."""
-    scratch = sys.modules.get("bothends.explorer.scratch")
+    scratch = sys.modules.get("bothends.explorer.databases.postgresql.scratch")
     if scratch is not None:
         scratch.abandon_all()
 
@@ -89,7 +89,7 @@ def _chosen(found: Sequence[Case], names: Sequence[str]) -> list[Case]:
 
 
 def _write(name: str, reports: Sequence[Report], junit: Path | None, html: Path | None, json: bool) -> None:
-    from bothends.explorer.documents import as_dict, as_junit
+    from bothends.explorer.findings.documents import as_dict, as_junit
 
     if json:
         output.as_json(as_dict(name, reports))
@@ -103,6 +103,6 @@ def _write(name: str, reports: Sequence[Report], junit: Path | None, html: Path 
     if junit is not None:
         junit.write_text(as_junit(name, reports), "utf-8")
     if html is not None:
-        from bothends.explorer.pages import as_page
+        from bothends.explorer.findings.pages import as_page
 
         html.write_text(as_page(name, reports), "utf-8")

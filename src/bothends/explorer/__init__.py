@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from bothends.explorer.cases import case as case
     from bothends.explorer.exploration import explore as explore
-    from bothends.explorer.reports import Finding as Finding
-    from bothends.explorer.reports import Report as Report
+    from bothends.explorer.findings.reports import Finding as Finding
+    from bothends.explorer.findings.reports import Report as Report
     from bothends.testing.http import answering as answering
     from bothends.testing.stand_ins import recorded as recorded
 
 _MODULE_OF = {
-    "Finding": "explorer.reports", "Report": "explorer.reports", "answering": "testing.http", "case": "explorer.cases",
-    "explore": "explorer.exploration", "recorded": "testing.stand_ins",
+    "Finding": "explorer.findings.reports", "Report": "explorer.findings.reports", "answering": "testing.http",
+    "case": "explorer.cases", "explore": "explorer.exploration", "recorded": "testing.stand_ins",
 }
 
 __all__ = ["Finding", "Report", "answering", "case", "explore", "recorded"]

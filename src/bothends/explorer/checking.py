@@ -12,7 +12,7 @@ from typing import Literal
 from bothends.errors import ConfigError
 from bothends.explorer.cases import Case, cases_in
 from bothends.explorer.exploration import BUDGET, explore
-from bothends.explorer.reports import Report
+from bothends.explorer.findings.reports import Report
 from bothends.service import Service
 
 __all__ = ["check", "cases_of"]

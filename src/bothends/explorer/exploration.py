@@ -10,18 +10,18 @@ from tempfile import TemporaryDirectory
 from typing import Any, Literal
 
 from bothends.errors import ConfigError
-from bothends.explorer.boundaries import Boundary, Fault, Kind, Plan
-from bothends.explorer.causes import Cause, Evidence, cause_of
 from bothends.explorer.databases import ExploredDatabase, own_url
-from bothends.explorer.judging import Verdict, is_reordered, judge
-from bothends.explorer.meetings import Handling, Meeting, kind_of_message, meetings
-from bothends.explorer.own_causes import REMEDIES, own_cause_of, without_faults
-from bothends.explorer.own_code import OwnCode
-from bothends.explorer.reports import Finding, Report
-from bothends.explorer.saved_states import DEAD, Masks, masks_of, said_by
+from bothends.explorer.databases.saved_states import DEAD, Masks, masks_of, said_by
+from bothends.explorer.findings.causes import Cause, Evidence, cause_of
+from bothends.explorer.findings.judging import Verdict, is_reordered, judge
+from bothends.explorer.findings.own_causes import REMEDIES, own_cause_of, without_faults
+from bothends.explorer.findings.reports import Finding, Report
+from bothends.explorer.findings.stories import Line, describe, story_of
+from bothends.explorer.loops.code import OwnCode
 from bothends.explorer.searching import Candidate, pairs, singles
 from bothends.explorer.simulations import Ending, Simulation
-from bothends.explorer.stories import Line, describe, story_of
+from bothends.explorer.world.boundaries import Boundary, Fault, Kind, Plan
+from bothends.explorer.world.meetings import Handling, Meeting, kind_of_message, meetings
 from bothends.service import Consumer, Service
 from bothends.testing.asking import RefusingCaller, asking_through
 from bothends.testing.guard import Action, Where

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import pytest
 
 if TYPE_CHECKING:
-    from bothends.explorer.reports import Report
+    from bothends.explorer.findings.reports import Report
     from bothends.service import Service
 
 __all__ = ["Survives", "survives_every_crash"]

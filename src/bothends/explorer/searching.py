@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence, Set
 from typing import NamedTuple
 
-from bothends.explorer.boundaries import FAULTS, RELAY, Boundary, Fault, Kind
+from bothends.explorer.world.boundaries import FAULTS, RELAY, Boundary, Fault, Kind
 
 __all__ = ["Candidate", "pairs", "singles"]
 

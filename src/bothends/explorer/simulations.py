@@ -18,19 +18,19 @@ from typing import Any
 
 from bothends.errors import ConfigError
 from bothends.explorer import databases
-from bothends.explorer.boundaries import RELAY, WORKER, Crash, Plan
-from bothends.explorer.brokers import ExploredBroker, ExploredLog
-from bothends.explorer.clock import EPOCH_S, Clock, installed
-from bothends.explorer.meetings import Meeting
-from bothends.explorer.memory import Memory, modules_of
-from bothends.explorer.outside import OutsideWorld
-from bothends.explorer.own_code import Calls, OwnCode, OwnRun
-from bothends.explorer.own_loops import Loop
-from bothends.explorer.own_sqlite import OwnSqlite
-from bothends.explorer.recording import Recording, Runaway
-from bothends.explorer.redriving import redrive_dead
-from bothends.explorer.saved_states import SavedState
-from bothends.explorer.workers import ExploredIntake, Relaying, Waits, is_outage
+from bothends.explorer.databases.redriving import redrive_dead
+from bothends.explorer.databases.saved_states import SavedState
+from bothends.explorer.loops.code import Calls, OwnCode, OwnRun
+from bothends.explorer.loops.loop import Loop
+from bothends.explorer.loops.sqlite import OwnSqlite
+from bothends.explorer.world.boundaries import RELAY, WORKER, Crash, Plan
+from bothends.explorer.world.brokers import ExploredBroker, ExploredLog
+from bothends.explorer.world.clock import EPOCH_S, Clock, installed
+from bothends.explorer.world.meetings import Meeting
+from bothends.explorer.world.memory import Memory, modules_of
+from bothends.explorer.world.outside import OutsideWorld
+from bothends.explorer.world.recording import Recording, Runaway
+from bothends.explorer.world.workers import ExploredIntake, Relaying, Waits, is_outage
 from bothends.service import Service
 from bothends.stores import Store
 from bothends.testing.clock import seconds_to_next_retry
@@ -139,7 +139,7 @@ class Simulation:
             if self._own_sqlite is not None:
                 stack.enter_context(self._own_sqlite.installed())
             if self.own is not None and importlib.util.find_spec("confluent_kafka") is not None:
-                from bothends.explorer.own_kafka import standing_in
+                from bothends.explorer.loops.kafka import standing_in
 
                 stack.enter_context(standing_in(self.own, modules, self.guard, lambda: self.own_run))
             yield

@@ -12,7 +12,7 @@ from typing import Any
 import psycopg
 
 from bothends import Service
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 
 __all__ = ["ERRORS", "Plant", "connect", "savepoint", "say", "script"]
 

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from bothends import Context, Service
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted import Plant, say, script
 from tests.explorer.planted.events import ONE, TWO, Paid
 

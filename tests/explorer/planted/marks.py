@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from bothends import Context, Service
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted import Plant, connect, say, script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from bothends import Context, Service
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted import Plant, say, script
 from tests.explorer.planted.events import ONE, STOCK, Cancelled, Paid, Priced
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from bothends import Context, Service
 from bothends.explorer import recorded
-from bothends.explorer.causes import Cause
+from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted import ERRORS, Plant, savepoint, say, script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid, StockMoved
 

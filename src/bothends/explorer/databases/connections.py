@@ -1,0 +1,178 @@
+"""The connections of relay and workers in an exploration: each of their statements passes through the recording.
+
+They replace the layer between step functions and the driver (``stores.connection``). Statements that are sent in one round
+trip (BEGIN with the first statement, the commit check with COMMIT) are two boundaries here, since the server executes them
+one after the other.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine
+from typing import Any, Protocol
+
+from bothends.explorer.world.boundaries import Crash, Fault, Kind
+from bothends.explorer.world.clock import Clock
+from bothends.explorer.world.recording import Recording
+from bothends.explorer.world.statements import kind_of, writes
+from bothends.stores.steps import Result, Sql
+from bothends.testing.guard import OutsideGuard
+
+__all__ = ["Explored", "ExploredAsyncConnection", "ExploredConnection", "Scene"]
+
+
+class Scene(Protocol):
+    """State that the replaced connections share: recording and clock of the current run, and the guard that refuses other
+    connections."""
+
+    recording: Recording
+    clock: Clock
+    guard: OutsideGuard
+
+    def run_async(self, coroutine: Coroutine[Any, Any, Any]) -> Any: ...
+
+
+class Explored(ABC):
+    """The common part of synchronous and asynchronous connections."""
+
+    def __init__(self, inner: Any, scene: Scene) -> None:
+        self.inner, self._scene = inner, scene
+        self.driver: Any = inner.driver
+        self.closed = False
+        """Whether the connection was closed or lost."""
+
+    @abstractmethod
+    def lost(self) -> Exception:
+        """Makes the driver's error for a lost connection."""
+
+    @abstractmethod
+    def saying(self, ours: bool) -> None:
+        """Marks statements within the block as already recorded."""
+
+    def is_idle(self, text: str) -> bool:
+        """Returns whether a statement is not recorded, since it does not matter for the exploration."""
+        return False
+
+    def in_transaction(self) -> bool:
+        recording = self._scene.recording
+        return not (recording.dead or recording.over) and self.usable() and bool(self.inner.in_transaction())
+
+    def usable(self) -> bool:
+        return not self.closed and bool(self.inner.usable())
+
+    def _arrive(self, text: str) -> Fault | None:
+        if self._scene.recording.dead or self._scene.recording.over:
+            raise Crash
+        kind = kind_of(text)
+        durable = kind is Kind.COMMIT or (writes(text) and not self.in_transaction())
+        return self._scene.recording.arrive(kind, text, durable=durable)
+
+
+class ExploredConnection(Explored):
+    def execute(self, statement: Sql, /) -> Result:
+        if self.is_idle(statement.text):
+            return Result([], 0)
+        result: Result = self._through(statement.text, lambda: self.inner.execute(statement))
+        return result
+
+    def begin(self) -> None:
+        self._through("begin", self.inner.begin)
+
+    def begin_with(self, first: Sql, /) -> Result:
+        self.begin()
+        return self.execute(first)
+
+    def commit(self) -> None:
+        self._through("commit", self.inner.commit)
+
+    def commit_with(self, check: Sql, /) -> None:
+        self.execute(check)
+        self.commit()
+
+    def rollback(self) -> None:
+        if self.in_transaction():
+            self._through("rollback", self.inner.rollback)
+
+    def _through(self, text: str, do: Callable[[], Any]) -> Any:
+        if not self.usable():
+            raise self.lost()
+        fault = self._arrive(text)
+        if fault is Fault.FAILS:
+            self.close()
+            raise self.lost()
+        self.saying(True)
+        try:
+            result = do()
+        finally:
+            self.saying(False)
+        if fault is Fault.CRASH_AFTER:
+            self._scene.recording.die()
+        if fault is Fault.HAPPENED:
+            self.close()
+            raise self.lost()
+        return result
+
+    def come_to_rest(self) -> None:
+        self.inner.come_to_rest()
+
+    def cancel(self) -> None:
+        self.inner.cancel()
+
+    @abstractmethod
+    def close(self) -> None:
+        """The database rolls back what was open."""
+
+
+class ExploredAsyncConnection(Explored):
+    async def execute(self, statement: Sql, /) -> Result:
+        if self.is_idle(statement.text):
+            return Result([], 0)
+        result: Result = await self._through(statement.text, lambda: self.inner.execute(statement))
+        return result
+
+    async def begin(self) -> None:
+        await self._through("begin", self.inner.begin)
+
+    async def come_to_rest(self) -> None:
+        await self.inner.come_to_rest()
+
+    async def begin_with(self, first: Sql, /) -> Result:
+        await self.begin()
+        return await self.execute(first)
+
+    async def commit(self) -> None:
+        await self._through("commit", self.inner.commit)
+
+    async def commit_with(self, check: Sql, /) -> None:
+        await self.execute(check)
+        await self.commit()
+
+    async def rollback(self) -> None:
+        if self.in_transaction():
+            await self._through("rollback", self.inner.rollback)
+
+    async def _through(self, text: str, do: Callable[[], Any]) -> Any:
+        if not self.usable():
+            raise self.lost()
+        fault = self._arrive(text)
+        if fault is Fault.FAILS:
+            await self.lose()
+            raise self.lost()
+        self.saying(True)
+        try:
+            result = await do()
+        finally:
+            self.saying(False)
+        if fault is Fault.CRASH_AFTER:
+            self._scene.recording.die()
+        if fault is Fault.HAPPENED:
+            await self.lose()
+            raise self.lost()
+        return result
+
+    @abstractmethod
+    async def lose(self) -> None:
+        """Loses the connection, so that the database rolls back an open transaction."""
+
+    @abstractmethod
+    async def close(self) -> None: ...

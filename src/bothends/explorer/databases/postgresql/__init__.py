@@ -1,0 +1,1 @@
+"""Explores on PostgreSQL, in a scratch database on the service's own server."""

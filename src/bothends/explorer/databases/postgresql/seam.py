@@ -1,0 +1,343 @@
+"""Watches psycopg during an exploration: every connection goes to the scratch database, and every statement of the user's
+code passes through the recording.
+
+Connections are watched at ``connect`` of both classes. Statements are watched in psycopg's internal generators, which all
+its connections, cursors and pools use, synchronous or not. These generators are not part of psycopg's public API:
+``_refuse_unknown`` raises an error if a version of psycopg has others. Statements of bothends have already passed the
+recording in ``databases/connections.py``.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import psycopg
+from psycopg import pq
+from psycopg._connection_base import BaseConnection
+from psycopg._cursor_base import BaseCursor
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+
+from bothends.errors import ConfigError
+from bothends.explorer.databases.connections import Scene
+from bothends.explorer.databases.postgresql.server_clock import SET, lent
+from bothends.explorer.world.boundaries import Crash, Fault, Kind
+from bothends.explorer.world.statements import kind_of, writes
+from bothends.testing.clients import places, replace_connect
+from bothends.testing.guard import Action
+from bothends.testing.replacing import replacing
+
+__all__ = ["ConnectionState", "Seam", "link_of", "lost"]
+
+_SERVER_CURSORS = psycopg.ServerCursor.__mro__[1]
+"""What synchronous and asynchronous server cursors share. Its module differs between versions of psycopg."""
+_CURSORS: tuple[tuple[Any, str], ...] = (
+    (BaseCursor, "_execute_gen"), (BaseCursor, "_executemany_gen_pipeline"), (BaseCursor, "_executemany_gen_no_pipeline"),
+    (BaseCursor, "_stream_send_gen"), (BaseCursor, "_start_copy_gen"), (_SERVER_CURSORS, "_declare_gen"),
+)
+_COMMANDS = (BaseConnection, "_exec_command")
+_SETTINGS = frozenset({"autocommit", "prepare_threshold", "context", "row_factory", "cursor_factory"})
+"""Arguments of ``connect`` for the driver. All others are for the server."""
+_MARK = "bothends_link"
+_FAILING = (
+    "do $$ begin raise exception using errcode = 'XX000', message = 'a statement that fails (made by the crash explorer)'; "
+    "end $$"
+)
+"""Makes a user's statement fail on the server, so that its transaction is in the same state as after a real error."""
+_GRAIN_US = 1_000
+"""Seconds by which the server's clock may be behind. It is only set when the difference matters."""
+_GONE_S = 30.0
+_AS_NEW = (
+    b"close all; set session authorization default; reset all; deallocate all; unlisten *; "
+    b"select pg_advisory_unlock_all(); discard sequences; discard temp"
+)
+"""Does the same as DISCARD ALL, but keeps the plans of functions, which take longest to make."""
+_IDLE = pq.TransactionStatus.IDLE
+
+
+class ConnectionState:
+    """State of one watched connection."""
+
+    __slots__ = ("key", "ours", "users")
+
+    def __init__(self, key: str, *, users: bool) -> None:
+        self.key = key
+        self.users = users
+        """Whether the user's code has opened it."""
+        self.ours = not users
+        """Whether its statements have already passed the recording, or need not."""
+
+
+def link_of(driver: Any) -> ConnectionState:
+    link: ConnectionState = getattr(driver, _MARK)
+    return link
+
+
+def lost() -> psycopg.OperationalError:
+    return psycopg.OperationalError("the connection is lost (made by the crash explorer)")
+
+
+class Seam:
+    """Watches psycopg. ``name`` is the scratch database. Connections to the databases of ``urls`` go there; all others are
+    refused."""
+
+    def __init__(self, scene: Scene, name: str, urls: list[str]) -> None:
+        self._scene, self._name = scene, name
+        self._known: set[str] = set().union(*(places(url) | places(url, dbname=name) for url in urls))
+        self._dead = pq.PGconn.connect_start(b"host=/")
+        self._dead.finish()
+        self._idle: dict[str, list[pq.abc.PGconn]] = {}
+        self._records: list[Any] = []
+        """SQLAlchemy's records of pooled connections."""
+        self._told_us = 0
+        self.anchor: Any = None
+        """The explorer's own connection."""
+        self.users: list[Any] = []
+        """The user's connections that are open."""
+
+    # Connections
+
+    def _target(self, conninfo: str) -> str:
+        params = conninfo_to_dict(conninfo)
+        if not places(conninfo) <= self._known:
+            server = params.get("host") or "this host"
+            self._scene.guard.refuse(
+                Action.CALL, f"a connection to the PostgreSQL database {params.get('dbname')!r} on {server}",
+                "an exploration touches the service's own alone, as a copy: name its URL with database=, or put recorded(...) "
+                "around a stand-in for the other one",
+            )
+        return make_conninfo("", **params | {"dbname": self._name})
+
+    def _key(self, conninfo: str, options: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+        """Returns where a connection leads, and its settings. Raises Crash and ConfigError."""
+        if self._scene.recording.dead:
+            raise Crash
+        settings = {name: value for name, value in options.items() if name in _SETTINGS}
+        server = {name: value for name, value in options.items() if name not in _SETTINGS}
+        target = self._target(make_conninfo(conninfo, **server))
+        return make_conninfo(target, application_name="bothends explorer"), settings
+
+    def _reused(self, cls: Any, key: str, settings: dict[str, Any]) -> Any:
+        """Returns a connection with a cleaned session from an earlier run, or None if there is none."""
+        idle = self._idle.get(key)
+        if not idle or settings.get("context") is not None:
+            return None
+        made = cls(idle.pop())
+        for name, value in settings.items():
+            if name == "prepare_threshold" or (name.endswith("_factory") and value is not None):
+                setattr(made, name, value)
+        return made
+
+    def _opened(self, made: Any, key: str) -> Any:
+        setattr(made, _MARK, ConnectionState(key, users=True))
+        self.users.append(made)
+        return made
+
+    def _connecting(self, plain: Any) -> Any:
+        def connect(cls: Any, conninfo: str = "", **options: Any) -> Any:
+            key, settings = self._key(conninfo, options)
+            made = self._reused(cls, key, settings)
+            if made is None:
+                made = plain(cls, key, **settings)
+            else:
+                made.set_autocommit(settings.get("autocommit", False))
+            return self._opened(made, key)
+
+        return connect
+
+    def _connecting_async(self, plain: Any) -> Any:
+        async def connect(cls: Any, conninfo: str = "", **options: Any) -> Any:
+            key, settings = self._key(conninfo, options)
+            made = self._reused(cls, key, settings)
+            if made is None:
+                made = await plain(cls, key, **settings)
+            else:
+                await made.set_autocommit(settings.get("autocommit", False))
+            return self._opened(made, key)
+
+        return connect
+
+    def adopt(self, driver: Any) -> None:
+        """Marks a connection as opened by the explorer or by bothends, not by the user's code."""
+        link = link_of(driver)
+        link.users, link.ours = False, True
+        self.users.remove(driver)
+
+    def let_go(self, driver: Any) -> None:
+        """Ends a connection in order. If no transaction is open, its session is cleaned, so that a later run can use it."""
+        pgconn, key = driver.pgconn, link_of(driver).key
+        if pgconn.status != pq.ConnStatus.OK:
+            return
+        if pgconn.transaction_status != _IDLE or pgconn.pipeline_status:
+            self.drop([driver])
+            return
+        if pgconn.exec_(_AS_NEW).status != pq.ExecStatus.COMMAND_OK:
+            self.drop([driver])
+            return
+        driver.pgconn = self._dead
+        self._idle.setdefault(key, []).append(pgconn)
+
+    def drop(self, drivers: list[Any]) -> None:
+        """Ends the connections. When this returns, the server has rolled back their transactions."""
+        alive = [d for d in drivers if d.pgconn.status == pq.ConnStatus.OK]
+        pids = [d.pgconn.backend_pid for d in alive]
+        for driver in alive:
+            driver.pgconn.finish()
+        if pids:
+            self._wait_for_the_end_of(pids)
+
+    def _wait_for_the_end_of(self, pids: list[int]) -> None:
+        asked = b"select count(*) from pg_stat_activity where pid = any($1::int[])"
+        until = time.perf_counter() + _GONE_S
+        while self.ask(asked, ["{" + ",".join(map(str, pids)) + "}"]) != "0":
+            if time.perf_counter() > until:  # the server is overloaded
+                raise RuntimeError(f"PostgreSQL does not end the sessions {pids} of a dead process")
+
+    def ask(self, text: bytes, values: list[str]) -> str:
+        """Returns one value, read on the explorer's own connection."""
+        found = self.anchor.pgconn.exec_params(text, [value.encode() for value in values])
+        if found.status != pq.ExecStatus.TUPLES_OK:
+            raise psycopg.errors.error_from_result(found)
+        return (found.get_value(0, 0) or b"").decode()
+
+    def drop_users(self) -> None:
+        """Ends the connections of the user's code, since its process has died. Its pools begin anew."""
+        users, self.users = self.users, []
+        self.drop(users)
+        for record in self._records:
+            record.dbapi_connection = None  # SQLAlchemy connects again at the next use
+        self._records.clear()
+
+    def close(self) -> None:
+        self.drop_users()
+        for idle in self._idle.values():
+            for pgconn in idle:
+                pgconn.finish()
+        self._idle.clear()
+
+    # Time
+
+    def restart_clock(self) -> None:
+        self._told_us = 0
+
+    def _tell_time(self) -> None:
+        now_us = int(self._scene.clock.peek_s() * 1e6)
+        if now_us >= self._told_us + _GRAIN_US and self.anchor is not None:
+            self._told_us = now_us
+            self.ask(SET.encode(), [str(now_us)])
+
+    # Statements
+
+    def _arrive(self, driver: Any, link: ConnectionState, text: str) -> Fault | None:
+        self._tell_time()
+        recording = self._scene.recording
+        if link.ours or not recording.running:
+            return None
+        kind = kind_of(text)
+        alone = driver.autocommit and driver.pgconn.transaction_status == _IDLE
+        return recording.arrive(kind, text, users=True, durable=kind is Kind.COMMIT or (alone and writes(text)))
+
+    def _through(
+        self, driver: Any, text: str, do: Callable[[], Generator[Any, Any, Any]],
+        fail: Callable[[], Generator[Any, Any, Any]] | None,
+    ) -> Generator[Any, Any, Any]:
+        link: ConnectionState | None = getattr(driver, _MARK, None)
+        if link is None:
+            self._scene.guard.refuse(
+                Action.CALL, "a connection to PostgreSQL that was opened before the exploration",
+                "it goes to your database itself; open connections where they are used, in the service's lifespan, or use "
+                "ctx.connection",
+            )
+        fault = self._arrive(driver, link, text)
+        is_commit = kind_of(text) is Kind.COMMIT
+        if fault is Fault.FAILS:
+            if is_commit or fail is None:
+                self.drop([driver])
+                raise lost()
+            yield from fail()
+            return None
+        result = yield from do()
+        if fault is Fault.CRASH_AFTER:
+            self._scene.recording.die()
+        if fault is Fault.HAPPENED:
+            self.drop([driver])
+            raise lost()
+        return result
+
+    @contextmanager
+    def installed(self) -> Iterator[None]:
+        """Watches psycopg until the end of the block, and refuses other drivers. Raises ConfigError for a version of
+        psycopg that cannot be watched."""
+        _refuse_unknown()
+        with replacing() as put:
+            replace_connect({psycopg.Connection: self._connecting, psycopg.AsyncConnection: self._connecting_async}, put)
+            put(*_COMMANDS, _commands(self, BaseConnection._exec_command))
+            execute = BaseCursor._execute_gen
+            for owner, name in _CURSORS:
+                put(owner, name, _statements(self, getattr(owner, name), execute))
+            for module, name in (("asyncpg.connect_utils", "_connect"), ("psycopg2", "_connect")):
+                if module in sys.modules:
+                    put(sys.modules[module], name, self._refusing(module.partition(".")[0]))
+            watching = "sqlalchemy" in sys.modules
+            try:
+                if watching:
+                    from sqlalchemy import Pool, event
+
+                    event.listen(Pool, "connect", self._on_pool)
+                yield
+            finally:
+                if watching:
+                    event.remove(Pool, "connect", self._on_pool)
+
+    def _refusing(self, module: str) -> Callable[..., Any]:
+        def connect(*_: Any, **__: Any) -> Any:
+            self._scene.guard.refuse(
+                Action.CALL, f"a connection by {module}",
+                f"the explorer sees what psycopg says, not what {module} says; in an exploration open connections of your own "
+                f"with psycopg (SQLAlchemy: postgresql+psycopg://, for coroutines as well), or use the handler's",
+            )
+
+        return connect
+
+    def _on_pool(self, _: Any, record: Any) -> None:
+        self._records.append(record)
+
+
+def _refuse_unknown() -> None:
+    missing = [name for owner, name in (_COMMANDS, *_CURSORS) if name not in vars(owner)]
+    if missing:
+        raise ConfigError(
+            f"the crash explorer cannot watch psycopg {psycopg.__version__}, which has no {missing[0]} any more; psycopg "
+            f"3.2 and 3.3 up to 3.3.10 work: install one of these, or explore with --database sqlite:// (database= in Python)"
+        )
+
+
+def _commands(seam: Seam, plain: Any) -> Any:
+    """Replaces the generator with which connections send BEGIN, COMMIT and savepoints."""
+
+    def command(self: Any, command: Any, *arguments: Any, **options: Any) -> Generator[Any, Any, Any]:
+        text = command.decode() if isinstance(command, bytes) else command
+        text = text if isinstance(text, str) else text.as_string(self)
+        return (yield from seam._through(self, text, lambda: plain(self, command, *arguments, **options), None))
+
+    return command
+
+
+def _statements(seam: Seam, plain: Any, execute: Any) -> Any:
+    """Replaces the generators with which cursors send statements."""
+
+    def statement(self: Any, query: Any, *arguments: Any, **options: Any) -> Generator[Any, Any, Any]:
+        text = query.decode() if isinstance(query, bytes) else query
+        if not isinstance(text, str) and hasattr(text, "as_string"):
+            text = text.as_string(self)
+        if not isinstance(text, str):  # a template string: takes the text between its values
+            text, said = "".join(query.strings), query
+        else:
+            said = lent(text)
+        return (yield from seam._through(
+            self._conn, text, lambda: plain(self, said, *arguments, **options), lambda: execute(self, _FAILING)))
+
+    return statement

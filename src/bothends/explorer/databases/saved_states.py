@@ -1,0 +1,215 @@
+"""Saves the final state of a run as tables of text, and compares two of them.
+
+The users' tables, published events, outside calls, dead letters and waiting keys are all such tables. Values that differ
+between two undisturbed runs are masked. So a row with a random id counts, but its id does not.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence, Set
+from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from bothends.codecs.cloudevents import from_record
+from bothends.errors import Undecodable
+from bothends.stores import Store
+from bothends.stores.steps import Sql, Steps
+from bothends.testing.clock import table
+
+if TYPE_CHECKING:
+    from bothends.explorer.world.brokers import ExploredBroker
+    from bothends.testing.stand_ins import OutsideCall
+
+__all__ = ["MASKED", "ROWS_MAX", "Difference", "Masks", "SavedState", "Row", "events_out", "keys_of_once", "letters",
+    "masks_of", "outside_calls", "said_by", "texts"]
+
+ROWS_MAX = 10_000
+"""Largest number of rows of one table that are compared."""
+MASKED = "‹varies›"
+EVENTS, DEAD, WAITING = "events out", "dead letters", "waiting keys"
+KEY, NO_KEY = "idempotency key", "none"
+_VALUE_MAX = 200
+
+Row = tuple[str, ...]
+
+
+@dataclass(slots=True)
+class SavedState:
+    """The rows of each table, with the number of equal rows. ``columns`` has the tables' column names."""
+
+    rows: dict[str, list[Row]] = field(default_factory=dict)
+    columns: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    given_out: set[tuple[str, int]] = field(default_factory=set)
+    """(table, column) of numbers that the database generates."""
+
+    def put(self, name: str, columns: Sequence[str], rows: Iterable[Row]) -> None:
+        self.columns[name] = tuple(columns)
+        self.rows[name] = list(rows)
+
+
+class Difference(NamedTuple):
+    """The missing and the additional rows of one table, compared with the undisturbed run."""
+
+    table: str
+    columns: tuple[str, ...]
+    missing: tuple[Row, ...]
+    surplus: tuple[Row, ...]
+
+
+class Masks(NamedTuple):
+    """The columns, as (table, column), whose values are not compared."""
+
+    columns: frozenset[tuple[str, int]]
+    varying: frozenset[tuple[str, int]]
+    """Those of them whose values are new on each run. The others are counted by the database."""
+
+    def apply(self, saved_state: SavedState, name: str) -> Counter[Row]:
+        masked = sorted(column for table, column in self.columns if table == name)
+        if not masked:
+            return Counter(saved_state.rows.get(name, ()))
+        return Counter(_mask(row, masked) for row in saved_state.rows.get(name, ()))
+
+    def differences(self, undisturbed: SavedState, disturbed: SavedState) -> list[Difference]:
+        found = []
+        for name in sorted(undisturbed.rows.keys() | disturbed.rows.keys()):
+            if undisturbed.rows.get(name) == disturbed.rows.get(name):
+                continue
+            before, after = self.apply(undisturbed, name), self.apply(disturbed, name)
+            if before != after:
+                columns = undisturbed.columns.get(name) or disturbed.columns[name]
+                missing, surplus = sorted((before - after).elements()), sorted((after - before).elements())
+                found.append(Difference(name, columns, tuple(missing), tuple(surplus)))
+        return found
+
+
+def _mask(row: Row, columns: Sequence[int]) -> Row:
+    shown = list(row)
+    for column in columns:
+        if column < len(shown) and shown[column] not in ("None", NO_KEY):
+            shown[column] = MASKED
+    return tuple(shown)
+
+
+def masks_of(first: SavedState, second: SavedState) -> Masks:
+    """Returns the columns that differ between two undisturbed runs, and those that the database counts."""
+    given_out = first.given_out | second.given_out
+    varying: set[tuple[str, int]] = set()
+    for name in first.rows.keys() & second.rows.keys():
+        for column in range(len(first.columns[name])):
+            a, b = _values(first, name, column), _values(second, name, column)
+            if a != b and (name, column) not in given_out:
+                varying.add((name, column))
+    return Masks(frozenset(varying | given_out), frozenset(varying))
+
+
+def _values(saved_state: SavedState, name: str, column: int) -> Counter[str]:
+    return Counter(row[column] for row in saved_state.rows[name] if column < len(row))
+
+
+def _text(value: Any) -> str:
+    if isinstance(value, memoryview):
+        value = bytes(value)
+    return str(value) if isinstance(value, Decimal) else repr(value)
+
+
+def texts(row: Iterable[Any]) -> Row:
+    """Returns a row's values as text, as saved states hold them."""
+    return tuple(map(_text, row))
+
+
+# The content of a saved state
+
+
+def letters(saved_state: SavedState, stores: Sequence[Store]) -> Steps[None]:
+    """Adds open dead letters, and keys that wait for an operator or for a newer worker."""
+    dead: list[Row] = []
+    waiting: list[Row] = []
+    for store in stores:
+        consumers = table(store, "consumers")
+        found = yield Sql(
+            f"select c.name, d.type, d.reason, d.key from {table(store, 'dead_letters')} d join {consumers} c "
+            f"on c.id = d.consumer where d.state = 'open' order by d.id limit {ROWS_MAX}")
+        dead += (texts(row) for row in found.rows)
+        found = yield Sql(
+            f"select c.name, h.key, h.state from {table(store, 'blocked_keys')} h join {consumers} c "
+            f"on c.id = h.consumer limit {ROWS_MAX}")
+        waiting += (texts(row) for row in found.rows)
+    saved_state.put(DEAD, ("consumer", "type", "reason", "key"), dead)
+    saved_state.put(WAITING, ("consumer", "key", "state"), waiting)
+
+
+def events_out(saved_state: SavedState, broker: ExploredBroker, topics: Iterable[str]) -> None:
+    """Adds the published events, with one table per event type and topic. Each id is in it once, with key and fields."""
+    rows: dict[str, list[dict[str, str]]] = {}
+    seen: set[tuple[str, str]] = set()
+    for topic in topics:
+        for record in broker.records(topic):
+            try:
+                message = from_record(record)
+            except Undecodable:
+                continue
+            if (message.source, message.id) not in seen:
+                seen.add((message.source, message.id))
+                fields = {"key": _text(message.key), **_fields(message.body)}
+                rows.setdefault(f"event {message.type} on {topic}", []).append(fields)
+    for name, found in rows.items():
+        columns = list(dict.fromkeys(column for fields in found for column in fields))
+        saved_state.put(name, columns, (tuple(fields.get(c, "") for c in columns) for fields in found))
+
+
+def _fields(body: bytes | None) -> Mapping[str, str]:
+    if body is None:
+        return {"body": "None"}
+    try:
+        value = json.loads(body)
+    except ValueError:
+        return {"body": _text(body[:_VALUE_MAX])}
+    if not isinstance(value, dict):
+        return {"body": json.dumps(value)}
+    return {str(name): json.dumps(part, sort_keys=True) for name, part in value.items()}
+
+
+def said_by(saved_state: SavedState, messages: Sequence[str], one: str) -> tuple[Set[str], Set[str]]:
+    """Returns the texts in the event that reports call ``one`` (``order.paid #2``), and the texts in the others.
+
+    ``messages`` are all of that type, in order of publication. Returns None if the event cannot be found.
+    """
+    event = f"event {one.rpartition(' #')[0]} on "
+    rows = [row for name, found in saved_state.rows.items() if name.startswith(event) for row in found]
+    if len(rows) != len(messages):
+        return frozenset(), frozenset()
+    said = {
+        message: {_text(json.loads(value)) for value in row[1:] if value.startswith('"')}
+        for message, row in zip(messages, rows, strict=True)
+    }
+    return said.pop(one), frozenset().union(*said.values())
+
+
+def keys_of_once(stores: Sequence[Store]) -> Steps[Set[str]]:
+    """Returns the idempotency keys that ``ctx.once`` has generated."""
+    keys: set[str] = set()
+    for store in stores:
+        found = yield Sql(f"select key from {table(store, 'effects')} limit {ROWS_MAX}")
+        keys.update(str(row[0]) for row in found.rows)
+    return keys
+
+
+def outside_calls(saved_state: SavedState, calls: Iterable[OutsideCall], once: Set[str] = frozenset()) -> None:
+    """Adds the outside calls, with one table per port and method.
+
+    Calls with the same key and arguments count once. Calls that only read are left out. ``once`` has keys that are
+    certainly idempotency keys.
+    """
+    rows: dict[str, dict[tuple[Any, ...], dict[str, str]]] = {}
+    for number, call in enumerate(calls):
+        if call.reads:
+            continue
+        honoured = call.key is not None and (not call.doubtful or call.key in once)
+        same: tuple[Any, ...] = (call.key, call.arguments) if honoured else (number,)
+        rows.setdefault(f"call {call.name}", {})[same] = {KEY: call.key or NO_KEY, **dict(call.arguments)}
+    for name, found in rows.items():
+        columns = list(dict.fromkeys(column for given in found.values() for column in given))
+        saved_state.put(name, columns, (tuple(given.get(c, "") for c in columns) for given in found.values()))

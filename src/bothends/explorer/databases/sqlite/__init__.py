@@ -1,0 +1,1 @@
+"""Explores on SQLite, in memory or in a file that is overwritten."""

@@ -1,0 +1,256 @@
+"""SQLite connections of an exploration, whose statements pass through the recording.
+
+Statements of bothends are recorded in its own ``Connection`` (``databases/connections.py``), those of the user's code in the
+driver's class. Below that are the real connection and the real guard.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+import weakref
+from collections.abc import Callable, Coroutine
+from functools import cache
+from typing import Any, TypeVar
+
+from bothends.explorer.databases.connections import Explored, ExploredAsyncConnection, ExploredConnection, Scene
+from bothends.explorer.world.boundaries import Kind
+from bothends.explorer.world.clock import lend_to_sqlite
+from bothends.explorer.world.statements import kind_of, writes
+from bothends.stores import Store
+from bothends.stores.connection import AsyncConnection, Connection
+from bothends.stores.guard import Guard, GuardedSqlite
+from bothends.stores.sqlite.connection import BUSY_TIMEOUT_MS
+
+__all__ = ["ExploredSqliteStore", "broken_sqlite", "probed_sqlite", "without_waiting"]
+
+
+C = TypeVar("C", bound="ExploredSqlite | ExploredAiosqlite")
+
+
+def broken_sqlite(*, lost: bool) -> sqlite3.Error:
+    """Makes the error of a statement that fails. With ``lost``, the database itself is unavailable."""
+    error = sqlite3.OperationalError("disk I/O error (made by the crash explorer)")
+    if lost:
+        error.sqlite_errorcode = sqlite3.SQLITE_IOERR
+        error.sqlite_errorname = "SQLITE_IOERR"
+    return error
+
+
+# The user's statements
+
+
+class _Probed:
+    """State of each watched driver connection."""
+
+    scene: Scene | None = None
+    ours = False
+    """Whether bothends is executing a statement, which has already passed the recording."""
+
+
+def without_waiting(driver: sqlite3.Connection) -> None:
+    """Runs without waiting for locks, since in one thread such a wait would never end. The clock moves by the time that it
+    would have taken."""
+    sqlite3.Connection.execute(driver, "pragma busy_timeout = 0").fetchall()
+
+
+def _locked(error: sqlite3.Error) -> bool:
+    return getattr(error, "sqlite_errorcode", 0) & 0xFF in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
+
+
+def _users(driver: Any, text: str, do: Callable[[], Any]) -> Any:
+    scene: Scene | None = driver.scene
+    if scene is None or driver.ours or not scene.recording.running:
+        return do()
+    kind = kind_of(text)
+    durable = kind is Kind.COMMIT or (
+        writes(text) and not driver.in_transaction and driver.isolation_level is None
+    )
+
+    def fail() -> sqlite3.Error:
+        if kind is Kind.COMMIT:  # after a failed COMMIT no transaction is open
+            sqlite3.Connection.rollback(driver)
+        return broken_sqlite(lost=False)
+
+    try:
+        return scene.recording.through(kind, text, do, fail, users=True, durable=durable)
+    except sqlite3.OperationalError as error:
+        if _locked(error):
+            scene.clock.forward(BUSY_TIMEOUT_MS / 1e3)
+        raise
+
+
+class _Cursor(sqlite3.Cursor):
+    def execute(self, sql: str, *parameters: Any) -> Any:
+        return _users(self.connection, sql, lambda: super(_Cursor, self).execute(sql, *parameters))
+
+    def executemany(self, sql: str, *parameters: Any) -> Any:
+        return _users(self.connection, sql, lambda: super(_Cursor, self).executemany(sql, *parameters))
+
+    def executescript(self, sql: str) -> Any:
+        return _users(self.connection, sql, lambda: super(_Cursor, self).executescript(sql))
+
+
+def _close_cursors(driver: Any) -> None:
+    """Closes cursors that the tracebacks of a dead process still hold. They would keep its transaction and its locks."""
+    with contextlib.suppress(sqlite3.ProgrammingError):  # the connection is already closed
+        for cursor in list(driver.cursors):
+            sqlite3.Cursor.close(cursor)
+
+
+@cache
+def probed_sqlite(base: Any) -> type[Any]:
+    """Returns a subclass of ``base``, a class of ``sqlite3.Connection``, whose statements are recorded."""
+
+    class Probed(_Probed, base):  # type: ignore[misc]
+        def __init__(self, *arguments: Any, **options: Any) -> None:
+            super().__init__(*arguments, **options)
+            self.cursors: weakref.WeakSet[sqlite3.Cursor] = weakref.WeakSet()
+
+        def cursor(self, factory: Any = None) -> Any:
+            made = super().cursor(_Cursor if factory is None else factory)
+            self.cursors.add(made)
+            return made
+
+        def execute(self, sql: str, *parameters: Any) -> Any:
+            return self.cursor().execute(sql, *parameters)
+
+        def executemany(self, sql: str, *parameters: Any) -> Any:
+            return self.cursor().executemany(sql, *parameters)
+
+        def executescript(self, sql: str) -> Any:
+            return self.cursor().executescript(sql)
+
+        def __exit__(self, kind: Any, *reason: Any) -> Any:
+            if self.ours or isinstance(self, Guard):
+                return super().__exit__(kind, *reason)
+            if kind is None:
+                self.commit()
+            else:
+                self.rollback()
+            return False
+
+        def close(self) -> None:
+            _close_cursors(self)
+            if self.scene is None or not (self.scene.recording.dead or self.scene.recording.over):
+                super().close()  # a dead process cannot close connections; the explorer ends them
+
+        def commit(self) -> None:
+            if self.in_transaction:
+                _users(self, "commit", super().commit)
+            else:
+                super().commit()
+
+        def rollback(self) -> None:
+            if self.in_transaction:
+                _users(self, "rollback", super().rollback)
+            else:
+                super().rollback()
+
+    return Probed
+
+
+# Statements of bothends
+
+
+class _Sqlite(Explored):
+    driver: Any
+
+    def lost(self) -> Exception:
+        return broken_sqlite(lost=True)
+
+    def is_idle(self, text: str) -> bool:
+        """Returns whether a statement only flushes to disk. That takes milliseconds, and matters only for a crash of the
+        machine, which is not explored."""
+        return text.startswith("pragma synchronous")
+
+
+class ExploredSqlite(_Sqlite, ExploredConnection):
+    def saying(self, ours: bool) -> None:
+        self.driver.ours = ours
+
+    def close(self) -> None:
+        if self.closed:
+            return
+        self.closed = True
+        driver = self.driver
+        _close_cursors(driver)
+        if isinstance(driver, GuardedSqlite):
+            driver.guarded = driver.tripped = False
+            driver.set_authorizer(None)
+        sqlite3.Connection.rollback(driver)
+
+
+class ExploredAiosqlite(_Sqlite, ExploredAsyncConnection):
+    ended = False
+    """Whether the driver's connection is closed and its thread has ended."""
+
+    def __init__(self, inner: Any, scene: Scene) -> None:
+        super().__init__(inner, scene)
+        self.underneath = inner.driver._conn
+        """The connection below aiosqlite. aiosqlite drops its reference when it is told to close, even if closing fails."""
+
+    def saying(self, ours: bool) -> None:
+        self.underneath.ours = ours
+
+    async def lose(self) -> None:
+        """The driver finds out at its next statement."""
+        self.closed = True
+        await self.inner.rollback()
+
+    async def close(self) -> None:
+        self.closed = True
+        dead = self._scene.recording.dead or self._scene.recording.over
+        if not dead and not self.ended:
+            self.ended = True
+            await self.inner.close()
+
+
+class ExploredSqliteStore:
+    """The store ``inner``, with connections that pass through the recording."""
+
+    def __init__(self, inner: Store, scene: Scene) -> None:
+        self._inner, self._scene = inner, scene
+        self.url, self.schema, self.dialect = inner.url, inner.schema, inner.dialect
+        self._open: list[tuple[str, ExploredSqlite | ExploredAiosqlite]] = []
+
+    def end(self, process: str, run_async: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        """Ends the connections of a dead process, so that the database rolls back."""
+        ended = [one for name, one in self._open if name == process]
+        self._open = [(name, one) for name, one in self._open if name != process]
+        for one in ended:
+            if isinstance(one, ExploredSqlite):
+                one.close()
+                sqlite3.Connection.close(one.driver)
+            elif not one.ended:
+                one.underneath.guarded = False
+                with contextlib.suppress(ValueError):  # aiosqlite has dropped its reference
+                    run_async(one.inner.close())
+                _close_cursors(one.underneath)
+                sqlite3.Connection.close(one.underneath)
+
+    def __getattr__(self, group: str) -> Any:
+        return getattr(self._inner, group)
+
+    def connect(self, *, name: str = "bothends", factory: type[Any] | None = None) -> Connection:
+        base: Any = factory or sqlite3.Connection
+        inner = self._inner.connect(name=name, factory=probed_sqlite(base))
+        self._prepare(inner.driver)
+        return self._kept(ExploredSqlite(inner, self._scene))
+
+    async def connect_async(self, *, name: str = "bothends", factory: type[Any] | None = None) -> AsyncConnection:
+        base: Any = factory or sqlite3.Connection
+        inner = await self._inner.connect_async(name=name, factory=probed_sqlite(base))
+        driver = inner.driver
+        await driver._execute(self._prepare, driver._conn)  # runs in aiosqlite's thread
+        return self._kept(ExploredAiosqlite(inner, self._scene))
+
+    def _kept(self, connection: C) -> C:
+        self._open.append((self._scene.recording.process, connection))
+        return connection
+
+    def _prepare(self, driver: Any) -> None:
+        sqlite3.Connection.execute(driver, "pragma synchronous = off")
+        without_waiting(driver)
+        lend_to_sqlite(driver, self._scene.clock)
+        driver.scene = self._scene

@@ -1,0 +1,272 @@
+"""Finds the likely cause of a difference, and its remedy, from what happened in the run, never from names."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from bothends.explorer.databases.saved_states import KEY, MASKED, NO_KEY, Difference, Masks
+from bothends.explorer.findings.judging import Verdict, processed
+from bothends.explorer.simulations import Ending
+from bothends.explorer.world.boundaries import RELAY, Boundary, Fault, Kind, Plan
+from bothends.service import Consumer
+
+__all__ = ["Cause", "Evidence", "cause_of", "of_outside", "remembers"]
+
+
+class Cause(enum.Enum):
+    """Each cause has an explanation and a remedy."""
+
+    ENDED_TRANSACTION = (
+        "the handler ends the worker's transaction",
+        "remove its commit or rollback: the worker commits after the handler has returned, together with the inbox row; "
+        "raise an error to roll back",
+    )
+    FAILS = (
+        "the handler fails although nothing was disturbed, so nothing else of this case could be tried",
+        "fix the error; if the handler is meant to refuse this message, `raise Permanent(\"not for us\")`",
+    )
+    NOTHING_RAN = (
+        "no handler has run in this case, so nothing could be tried",
+        "return events that a consumer of the service handles",
+    )
+    RACE = (
+        "what the handler has read is out of date when it goes on: another message, handled at the same time, has changed it",
+        "let the database decide: a unique constraint and `on conflict do nothing`, arithmetic in the statement (`set units = "
+        "units - `) instead of a value that was read before, or `for update` at the end of the select",
+    )
+    REAL_CALL = (
+        "the handler calls another system, and nothing stands in for it, so the call was refused",
+        "put answering(...) or recorded(...) around a stand-in for the other system",
+    )
+    REAL_WRITE = (
+        "the handler changes something outside of its database, and nothing stands in for it, so the change was refused",
+        "put recorded(...) around a stand-in for what it changes",
+    )
+    LEFT_RUNNING = (
+        "work goes on after the handler has returned: the message counts as done without it, and a crash loses it",
+        "wait for the thread or task in the handler, or emit an event for work that may come later",
+    )
+    CALL_WITHOUT_KEY = (
+        "an outside call without an idempotency key is made again when the message is run again",
+        "register the handler with effects=True, and make the call first: "
+        "`receipt = ctx.once(\"charge\", lambda key: gateway.charge(order, idempotency_key=key), result=str)`, then "
+        "`db = ctx.begin()` (if the call returns nothing, pass `result=type(None)`); an event is not sent but emitted: "
+        "`ctx.emit(event)`",
+    )
+    CALL_WITH_NEW_KEY = (
+        "an outside call gets another idempotency key on each run, so the other side takes it for another one",
+        "derive the key from the event: `gateway.charge(order, idempotency_key=f\"charge-{ctx.message.id}\")`",
+    )
+    CALL_LOST = (
+        "an outside call is not made although the message counts as done",
+        "let the error of the call out of the handler: the message is retried",
+    )
+    EVENT_TWICE = (
+        "an event is published apart from the transaction, so it is out even where the transaction is rolled back",
+        "emit it, `ctx.emit(event)`: it is written in the handler's transaction and published once that has committed",
+    )
+    NEW_IDENTITY = (
+        "an id, time or random number that changes on each run is used as identity, so the second run does not see "
+        "the first",
+        "derive it from the event (`ctx.message.id`, or a field), or keep the inbox (inbox=True)",
+    )
+    MEMORY = (
+        "what has been done is remembered in the process's memory, which a crash forgets and a rollback does not undo",
+        "keep it in the database, in the handler's transaction: the inbox (inbox=True) does it, or a row with a unique key",
+    )
+    OTHER_TRANSACTION = (
+        "a mark or an effect is committed in a transaction of its own, apart from the rest",
+        "write everything on `ctx.connection` (or ctx.session): one transaction for mark and effects",
+    )
+    NO_MARK = (
+        "nothing durable says that the message is done, so each copy takes effect",
+        "keep the inbox (inbox=True, the default), or write a row with a unique key in the handler's transaction",
+    )
+    STALE = (
+        "an older message that arrives late overwrites what a newer one has written",
+        "compare a version (or the inbox does it: inbox=True drops copies), and ignore what is older",
+    )
+    ORDER = (
+        "the result depends on the order in which messages of different keys arrive, and no order is promised for them",
+        "give them one key, or make the later one find out whether the earlier has come; if every order is right, "
+        "say what must hold with invariant=",
+    )
+    SWALLOWED = (
+        "the handler goes on after an error, and the message counts as done without its effect",
+        "let the error out, or `raise Transient(\"later\") from error`: the message is retried, its transaction rolled back",
+    )
+    ACKNOWLEDGED_FIRST = (
+        "the broker is told that a message is done before its effect is committed",
+        "acknowledge after the commit",
+    )
+    MARKED_FIRST = (
+        "an event is noted as published before the broker has confirmed it",
+        "record it after the confirmation, and publish again where that is not known",
+    )
+    TIMER = (
+        "offsets are committed by a timer, whether or not their messages are done",
+        "give the Consumer `\"enable.auto.commit\": False`, and call `consumer.commit(message)` after the database's commit",
+    )
+    BAD_MESSAGE = (
+        "one bad message stops the loop, and the messages behind it wait",
+        "catch the errors of decoding alone, with `except (ValueError, KeyError, TypeError):`, keep the message in a table for "
+        "a person to look at, and go on",
+    )
+    EVENT_LOST = (
+        "an event is never published, although its change is committed",
+        "add it to the transaction of the change, and let the relay publish it: `service.outbox.add(db, event)`",
+    )
+    INBOX_UNUSED = (
+        "a copy takes effect although the inbox is asked: it comes with another id, or the answer is not used",
+        "pass the id that the sender gave the message, not an offset, and make changes only if inbox.add returns True",
+    )
+    NO_END = ("the disturbed run does not come to an end", "look at the last lines of the story for what repeats")
+    OTHER = (
+        "the disturbed run ends otherwise than the undisturbed one",
+        "compare the two endings; the story shows what was done twice or not at all",
+    )
+
+    @property
+    def meaning(self) -> str:
+        return self.value[0]
+
+    @property
+    def remedy(self) -> str:
+        return self.value[1]
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence:
+    """The facts about a failing run."""
+
+    plan: Plan
+    undisturbed: Ending
+    ending: Ending
+    verdict: Verdict
+    masks: Masks
+    consumers: Mapping[str, Consumer]
+    duplicate_fails: bool = False
+    """Whether the run also fails with a second copy that comes at once."""
+    own: str | None = None
+    """The name of the user's loop or function, if the case has one."""
+
+    @property
+    def struck(self) -> Boundary | None:
+        return self.ending.recording.applied[0] if self.ending.recording.applied else None
+
+    @property
+    def consumer(self) -> str:
+        """Returns the consumer that the finding is about: the one at the fault, else one with a double effect, else one
+        without an effect."""
+        struck = self.struck
+        if struck is not None and struck.consumer:
+            return struck.consumer
+        return next((name for name, _ in self.repeated), "") or next((name for name, _ in self.lacking), self.own or "")
+
+    @property
+    def repeated(self) -> list[tuple[str, str]]:
+        """Returns each (consumer, message) that took effect more often than in the undisturbed run."""
+        before, after = processed(self.undisturbed), processed(self.ending)
+        return [pair for pair, count in after.items() if count > before.get(pair, 0)]
+
+    @property
+    def lacking(self) -> list[tuple[str, str]]:
+        before, after = processed(self.undisturbed), processed(self.ending)
+        return [pair for pair, count in before.items() if count > after.get(pair, 0)]
+
+    @property
+    def keeps_inbox(self) -> bool:
+        consumer = self.consumers.get(self.consumer)
+        return consumer is None or consumer.inbox
+
+
+def cause_of(evidence: Evidence) -> Cause:
+    """Returns the likeliest cause. Causes that were observed directly are checked before those that are only concluded."""
+    verdict = evidence.verdict
+    if verdict.runaway is not None:
+        return Cause.NO_END
+    faults = set(evidence.plan.values())
+    if Fault.MEETS in faults:
+        return Cause.RACE
+    if (found := _swallowed(evidence)) is not None:
+        return found
+    for difference in verdict.differences:
+        if (found := of_outside(evidence, difference)) is not None:
+            return found
+    if Fault.REORDER in faults and len(faults) == 1:
+        return Cause.ORDER
+    if Fault.DELAYED_COPY in faults and not evidence.duplicate_fails:
+        return Cause.STALE
+    if (found := _of_loss(evidence)) is not None:
+        return found
+    return _of_repetition(evidence)
+
+
+def _swallowed(evidence: Evidence) -> Cause | None:
+    """Returns whether a call or statement of the user's code failed, and the same run still finished the message."""
+    struck = evidence.struck
+    if struck is None or evidence.plan.get(struck.number) is not Fault.FAILS or not struck.users:
+        return None
+    for one in evidence.ending.recording.occurrences:
+        if one.after <= struck.number or one.consumer != struck.consumer:
+            continue
+        if one.kind == "undone":  # not swallowed: it left a batch handler, say, whose messages then ran one by one
+            return None
+        if one.kind == "outcome" and one.message in evidence.ending.recording.members(struck.message):
+            return Cause.SWALLOWED if one.text == "processed" else None
+    return None
+
+
+def of_outside(evidence: Evidence, difference: Difference) -> Cause | None:
+    """Finds a cause in outside calls and events that are missing or too many."""
+    excess = len(difference.surplus) - len(difference.missing)
+    if difference.table.startswith("call ") and excess:
+        if excess < 0:
+            return Cause.CALL_LOST
+        place = difference.columns.index(KEY)
+        known = evidence.masks.apply(evidence.undisturbed.saved_state, difference.table)
+        keys = {row[place] for row in difference.surplus if row[place] == MASKED or row not in known}
+        if not keys and any(row[place] != NO_KEY and MASKED in row for row in difference.surplus):
+            return Cause.NEW_IDENTITY  # the key is the same, but other arguments differ
+        return Cause.CALL_WITH_NEW_KEY if keys and NO_KEY not in keys else Cause.CALL_WITHOUT_KEY
+    if difference.table.startswith("event ") and excess > 0 and not evidence.repeated:
+        return Cause.EVENT_TWICE
+    return None
+
+
+def _of_loss(evidence: Evidence) -> Cause | None:
+    """Finds a cause for a message that never took effect, or whose effect is missing."""
+    struck = evidence.struck
+    if evidence.lacking and not evidence.repeated:
+        if struck is not None and struck.process == RELAY:
+            return Cause.MARKED_FIRST
+        return Cause.ACKNOWLEDGED_FIRST
+    return None
+
+
+def _of_repetition(evidence: Evidence) -> Cause:
+    if any(_has_masked_identity(evidence.masks, d) for d in evidence.verdict.differences):
+        return Cause.NEW_IDENTITY
+    if any(b.users and b.kind is Kind.COMMIT and b.consumer != evidence.own for b in evidence.ending.recording.boundaries):
+        return Cause.OTHER_TRANSACTION
+    if remembers(evidence):
+        return Cause.MEMORY
+    if evidence.repeated and not evidence.keeps_inbox:
+        return Cause.NO_MARK
+    before, after = processed(evidence.undisturbed), processed(evidence.ending)
+    return Cause.ORDER if list(before) != list(after) else Cause.OTHER
+
+
+def remembers(evidence: Evidence) -> bool:
+    """Returns whether the consumer's handlers change the process's memory, even in the undisturbed run."""
+    return any(
+        one.kind == "remembers" and one.consumer == evidence.consumer for one in evidence.undisturbed.recording.occurrences
+    )
+
+
+def _has_masked_identity(masks: Masks, difference: Difference) -> bool:
+    """Returns whether there are too many rows in a table with values that differ on each run, such as random ids."""
+    varies = any(table == difference.table for table, _ in masks.varying)
+    return varies and len(difference.surplus) > len(difference.missing)

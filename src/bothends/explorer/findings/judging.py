@@ -1,0 +1,129 @@
+"""Decides whether a disturbed run ended like the undisturbed one, and which differences count."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence, Set
+from dataclasses import dataclass
+
+from bothends.explorer.databases.saved_states import DEAD, WAITING, Difference, Masks, SavedState
+from bothends.explorer.simulations import Ending
+from bothends.explorer.world.boundaries import Boundary, Fault, Kind, Plan
+
+__all__ = ["Verdict", "is_reordered", "judge", "processed"]
+
+UNKNOWN = repr("outcome_unknown")
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The differences and violations of one run. ``ok`` if there are none."""
+
+    differences: tuple[Difference, ...] = ()
+    violation: str | None = None
+    runaway: str | None = None
+
+    @property
+    def ok(self) -> bool:
+        return not self.differences and self.violation is None and self.runaway is None
+
+    @property
+    def left_undone(self) -> Verdict:
+        """Returns the differences that another order of messages does not explain."""
+        return Verdict(tuple(d for d in self.differences if d.table in (DEAD, WAITING)), self.violation, self.runaway)
+
+    def overwritten_by(self, late: Set[str], others: Set[str]) -> Verdict:
+        """Returns the differences of ``left_undone``, and those in which the last message has overwritten the effect of
+        another.
+
+        ``late`` and ``others`` are the texts in the last message and in the others.
+        """
+        undone = self.left_undone
+        written = tuple(d for d in self.differences if d not in undone.differences and _is_overwritten(d, late, others))
+        return Verdict(undone.differences + written, undone.violation, undone.runaway)
+
+    @property
+    def shape(self) -> tuple[str, ...]:
+        """Returns the features that equal verdicts have in common."""
+        return (
+            *(d.table for d in self.differences), *(("invariant",) if self.violation else ()),
+            *(("no end",) if self.runaway else ()),
+        )
+
+
+def _is_overwritten(difference: Difference, late: Set[str], others: Set[str]) -> bool:
+    """Returns whether a column has only the late message's text, where it had another message's."""
+    if difference.table.startswith(("event ", "call ")) or len(difference.missing) != len(difference.surplus):
+        return False
+    for before, after in zip(zip(*difference.missing, strict=False), zip(*difference.surplus, strict=False), strict=False):
+        gone, new = set(before) - set(after), set(after) - set(before)
+        if gone and new and new <= late - others and gone <= others - late:
+            return True
+    return False
+
+
+def judge(undisturbed: Ending, ending: Ending, masks: Masks, plan: Plan, *, has_invariant: bool) -> Verdict:
+    """Compares a run's ending with the undisturbed one.
+
+    If there is an invariant, it alone decides about a reordering. A message that waits for an operator by its consumer's
+    policy is not lost, but must not take effect twice.
+    """
+    if ending.runaway is not None:
+        return Verdict(runaway=ending.runaway)
+    if Fault.UNREADABLE in plan.values():  # the loop may keep it anywhere, but must not drop other messages with it
+        found = masks.differences(undisturbed.saved_state, ending.saved_state)
+        return Verdict(tuple(d for d in found if len(d.missing) > len(d.surplus)))
+    if has_invariant and (Fault.REORDER in plan.values() or is_reordered(undisturbed, ending)):
+        return Verdict(violation=ending.violation)
+    differences = masks.differences(undisturbed.saved_state, ending.saved_state)
+    if waits_for_operator(undisturbed.saved_state, ending.saved_state):
+        return Verdict(tuple(_surplus_only(differences)))
+    return Verdict(tuple(differences), ending.violation)
+
+
+def is_reordered(undisturbed: Ending, ending: Ending) -> bool:
+    """Returns whether a consumer's messages took effect in another order. A retried message, for example, comes after
+    others."""
+    return _orders(undisturbed) != _orders(ending)
+
+
+def _orders(ending: Ending) -> Mapping[str, list[str]]:
+    found: dict[str, list[str]] = {}
+    for consumer, message in processed(ending):
+        found.setdefault(consumer, []).append(message)
+    return found
+
+
+def waits_for_operator(undisturbed: SavedState, saved_state: SavedState) -> bool:
+    """Returns whether an operator must find out the outcome of an outside call, as ``if_unknown="hold"`` says."""
+    return _count(saved_state, UNKNOWN) > _count(undisturbed, UNKNOWN)
+
+
+def _count(saved_state: SavedState, reason: str) -> int:
+    return sum(row[2] == reason for row in saved_state.rows.get(DEAD, ()))
+
+
+def _surplus_only(differences: Sequence[Difference]) -> list[Difference]:
+    return [
+        d for d in differences if d.surplus and not d.missing and d.table not in (DEAD, WAITING)
+    ]
+
+
+def processed(ending: Ending) -> Mapping[tuple[str, str], int]:
+    """Counts how often each (consumer, message) took effect, which is the number of committed handler runs."""
+    recording = ending.recording
+    counts: Counter[tuple[str, str]] = Counter()
+    ran: list[tuple[str, str]] = []
+    for item in recording.in_order():
+        if not isinstance(item, Boundary):
+            if item.kind == "ran":
+                ran.append((item.consumer, item.message))
+            elif item.kind in ("dies", "waits", "undone"):
+                ran.clear()
+        elif item.kind is Kind.ROLLBACK and not item.users:
+            ran.clear()
+        elif item.kind is Kind.COMMIT and not item.users:
+            if recording.plan.get(item.number) not in (Fault.CRASH_BEFORE, Fault.FAILS):
+                counts.update(ran)
+            ran.clear()
+    return counts

@@ -1,0 +1,128 @@
+"""The findings of an exploration, and their text for a terminal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.stories import Line, relative
+from bothends.explorer.world.boundaries import Boundary, Fault
+from bothends.testing.guard import Where
+
+__all__ = ["Finding", "Report", "as_text", "summary"]
+
+_MARKS = {"step": " ", "fault": "✗", "again": "↻", "outcome": "="}
+_TEXT_WIDTH = 76
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One way in which the handlers are not safe, with its shortest ``story``.
+
+    ``cause`` is the likely reason, ``consumer`` the one whose handler ran, ``faults`` what went wrong on purpose.
+    """
+
+    cause: Cause
+    consumer: str
+    faults: tuple[tuple[Fault, Boundary], ...]
+    """Empty if the undisturbed run itself is wrong."""
+    where: Where | None
+    """The line of the user's code at the boundary, or the last one before it."""
+    story: tuple[Line, ...]
+    ending: tuple[str, ...]
+    """The differences at the end, one per line."""
+    runs: int = 1
+    """How many runs failed in this way."""
+    advice: str = ""
+    """Advice for this finding, if it is more specific than the cause's remedy."""
+
+    @property
+    def title(self) -> str:
+        """The consumer and the cause, in one line."""
+        whose = f"{self.consumer}: " if self.consumer else ""
+        return f"{whose}{self.cause.meaning}"
+
+    @property
+    def remedy(self) -> str:
+        """What to change."""
+        return self.advice or self.cause.remedy
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The result of an exploration. It is true in a condition if there are no ``findings``; ``str(report)`` tells them.
+
+    ``name`` is that of the case, ``runs`` counts all runs, ``failed`` those that ended wrong. ``depth`` and ``seed`` repeat the
+    exploration. ``notes`` say what could not be judged.
+    """
+
+    name: str
+    boundaries: int
+    """Number of boundaries in the undisturbed run."""
+    runs: int
+    failed: int
+    findings: tuple[Finding, ...]
+    depth: int
+    seed: int
+    complete: bool
+    """Whether the budget was enough for every fault (at depth 2: every pair)."""
+    notes: tuple[str, ...] = ()
+
+    @property
+    def ok(self) -> bool:
+        """Whether there are no findings."""
+        return not self.findings
+
+    def __bool__(self) -> bool:
+        return self.ok
+
+    def __str__(self) -> str:
+        return as_text(self)
+
+
+def as_text(report: Report) -> str:
+    return "\n".join(_lines(report))
+
+
+def summary(report: Report) -> str:
+    """Returns one line: ``shop: 0 findings (54 boundaries, 98 runs)``."""
+    count = len(report.findings)
+    found = f"{count} finding{'' if count == 1 else 's'}"
+    how = f"{report.boundaries} boundaries, {report.runs} runs, depth {report.depth}, seed {report.seed}"
+    cut = "" if report.complete else "; the budget was used up before everything was tried"
+    return f"{report.name}: {found} ({how}){cut}"
+
+
+def _lines(report: Report) -> Iterator[str]:
+    yield summary(report)
+    for note in report.notes:
+        yield f"  note: {note}"
+    for number, finding in enumerate(report.findings, 1):
+        yield ""
+        yield from _finding(finding, number, len(report.findings))
+
+
+def _finding(finding: Finding, number: int, count: int) -> Iterator[str]:
+    yield f"finding {number} of {count}: {finding.title}"
+    if finding.where is not None:
+        yield f"  at {relative(finding.where)}, in {finding.where.function}"
+    yield ""
+    width = max((len(line.actor) for line in finding.story), default=0)
+    actor = None
+    for line in finding.story:
+        yield _line(line, width, shown=line.actor != actor)
+        actor = line.actor
+    yield ""
+    for ended in finding.ending:
+        yield f"  in the end: {ended}"
+    yield f"  likely cause: {finding.cause.meaning}"
+    yield f"  remedy: {finding.remedy}"
+    if finding.runs > 1:
+        yield f"  ({finding.runs} runs end like this; this is the shortest)"
+
+
+def _line(line: Line, width: int, *, shown: bool) -> str:
+    actor = line.actor if shown else ""
+    text = f"  {actor:<{width}}  {_MARKS[line.kind]} {line.text}"
+    return f"{text:<{width + _TEXT_WIDTH}}  {relative(line.where)}" if line.where and line.kind != "fault" else text

@@ -1,0 +1,183 @@
+"""Tells a failing run as a timeline: the actions of each process, the fault, and its consequences."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from bothends.explorer.databases.saved_states import Difference, Row
+from bothends.explorer.world.boundaries import RELAY, Boundary, Fault, Kind, Plan
+from bothends.explorer.world.recording import Occurrence, Recording
+from bothends.explorer.world.statements import said
+from bothends.testing.guard import Where
+
+__all__ = ["LINES_MAX", "Line", "describe", "relative", "story_of"]
+
+LINES_MAX = 60
+_ROWS_MAX = 5
+_NEIGHBOURS_MAX = 3
+"""Largest number of messages of one consumer that are shown completely."""
+_BROKER = "broker"
+
+
+@dataclass(frozen=True, slots=True)
+class Line:
+    """One line of a story."""
+
+    actor: str
+    """``relay``, a consumer, or ``broker``."""
+    text: str
+    where: Where | None = None
+    kind: str = "step"
+    """``step``, ``fault``, ``again`` (after a fault, what was done before), ``outcome``."""
+
+
+_STRIKES = {
+    Fault.CRASH_BEFORE: "the process dies here, before this is done",
+    Fault.CRASH_AFTER: "the process dies here, after this is done",
+    Fault.FAILS: "this fails, and did not happen",
+    Fault.HAPPENED: "this happens, but its answer is lost: an error is raised",
+    Fault.LOST_ACK: "the acknowledgement is lost: the broker delivers again",
+    Fault.DUPLICATE: "a second copy of it comes",
+    Fault.DELAYED_COPY: "a second copy of it is on its way, and comes late",
+    Fault.UNREADABLE: "its body is neither JSON nor text",
+    Fault.TIMER: "the timer commits the offset now, and then the process dies",
+    Fault.MEETS: "before it goes on, another worker handles another message to its end",
+    Fault.REORDER: "it is held back, and messages of other keys come first",
+}
+
+
+def story_of(recording: Recording, plan: Plan) -> list[Line]:
+    """Returns the timeline of a detailed run. Steps that do not concern the messages at the faults are left out."""
+    about = _about(recording)
+    about |= {
+        (b.consumer, b.message) for b in recording.boundaries
+        if any((b.consumer, m) in about for m in recording.members(b.message))
+    }
+    lines: list[Line] = []
+    done: set[tuple[str, str]] = set()
+    for item in recording.in_order():
+        if isinstance(item, Boundary):
+            told = list(_of_boundary(item, plan, about, done))
+            # A consumer's first ``inbox.add`` takes two attempts, which are one step for the reader.
+            is_second = bool(told and lines) and told[0].text == lines[-1].text == "writes the inbox row" and item.users
+            lines += told[1:] if is_second else told
+        else:
+            lines += _of_occurrence(item, about)
+    if len(lines) > LINES_MAX:
+        first, last = lines[: LINES_MAX // 2], lines[-(LINES_MAX // 2):]
+        lines = [*first, Line("", f"... {len(lines) - LINES_MAX} lines ..."), *last]
+    return lines
+
+
+def _about(recording: Recording) -> set[tuple[str, str]]:
+    """Returns the (consumer, message) pairs of the story: those at a fault, and those with more than one effect."""
+    about = {(b.consumer, message) for b in recording.applied if b.message for message in recording.members(b.message)}
+    about |= {(one.consumer, one.message) for one in recording.occurrences if one.kind == "raises"}
+    seen: set[tuple[str, str]] = set()
+    for occurrence in recording.occurrences:
+        if occurrence.kind == "outcome":
+            pair = (occurrence.consumer, occurrence.message)
+            if pair in seen:
+                about.add(pair)
+            seen.add(pair)
+    neighbours = {pair for pair in seen if pair[0] in {consumer for consumer, _ in about}}
+    return (about | neighbours if len(neighbours) <= _NEIGHBOURS_MAX else about) or seen
+
+
+def _of_boundary(
+    boundary: Boundary, plan: Plan, about: set[tuple[str, str]], done: set[tuple[str, str]]
+) -> Iterator[Line]:
+    fault = plan.get(boundary.number)
+    actor = boundary.consumer or boundary.process
+    text = _text(boundary)
+    if text is not None and (fault is not None or _is_told(boundary, about)):
+        step = (actor, text)
+        repeated = boundary.users and step in done
+        done.add(step)
+        yield Line(actor, text, boundary.where, "again" if repeated else "step")
+    if fault is not None:
+        yield Line(actor, _STRIKES[fault], boundary.where, "fault")
+
+
+def _is_told(boundary: Boundary, about: set[tuple[str, str]]) -> bool:
+    if boundary.kind is Kind.PUBLISH and not boundary.users:
+        return any(message in boundary.text for _, message in about)
+    if boundary.process == RELAY or (boundary.consumer, boundary.message) not in about:
+        return False
+    if boundary.kind in (Kind.DELIVER, Kind.RECEIVE, Kind.COMMIT, Kind.ACK, Kind.CALL, Kind.BEGIN):
+        return True
+    if boundary.users:
+        return _text(boundary) not in ("keeps its books", "registers the consumer", "asks the inbox")
+    return said(boundary.text, users=False) in _TOLD
+
+
+_TOLD = frozenset({
+    "writes the inbox row", "parks the message", "writes a dead letter", "notes that the outside call begins",
+    "keeps the result of the outside call", "notes how the outside call ended",
+})
+
+
+def _text(boundary: Boundary) -> str | None:
+    kind = boundary.kind
+    if kind is Kind.PUBLISH:
+        return f"publishes {boundary.text}"
+    if kind is Kind.STORE:
+        return f"stores the offset of {boundary.text}, for the timer to commit"
+    if kind in (Kind.DELIVER, Kind.RECEIVE, Kind.POLL):
+        return f"gets {boundary.text}"
+    if kind is Kind.ACK:
+        return f"acknowledges {boundary.text}"
+    if kind is Kind.CALL:
+        return f"calls {boundary.text}"
+    return said(boundary.text, users=boundary.users)
+
+
+def _of_occurrence(occurrence: Occurrence, about: set[tuple[str, str]]) -> Iterator[Line]:
+    if occurrence.kind == "starts":
+        yield Line(occurrence.process, "starts again, with nothing in memory", None, "step")
+        if occurrence.process != RELAY:
+            yield Line(_BROKER, "delivers again what was not acknowledged")
+    elif occurrence.kind == "outcome" and (occurrence.consumer, occurrence.message) in about:
+        yield Line(occurrence.consumer, f"{occurrence.message}: {occurrence.text}", None, "outcome")
+    elif occurrence.kind == "raises":
+        yield Line(occurrence.consumer, f"raises {occurrence.text}", None, "outcome")
+    elif occurrence.kind == "forgets":
+        yield Line(occurrence.process, f"what was in memory is lost: {occurrence.text}")
+    elif occurrence.kind == "waits":
+        yield Line(occurrence.consumer or occurrence.process, occurrence.text)
+
+
+# Endings
+
+
+def describe(difference: Difference) -> list[str]:
+    """Describes a difference in lines: ``stock: units 8, but 6 here``."""
+    missing, surplus = difference.missing, difference.surplus
+    if len(missing) == len(surplus) == 1:
+        changed = [
+            f"{name} is {new} instead of {old}"
+            for name, old, new in zip(difference.columns, missing[0], surplus[0], strict=False) if old != new
+        ]
+        same = [f"{n}={v}" for n, v, w in zip(difference.columns, missing[0], surplus[0], strict=False) if v == w]
+        where = f" ({', '.join(same[:3])})" if same else ""
+        return [f"{difference.table}{where}: {', '.join(changed)}"]
+    lines = [f"{difference.table}: missing {_row(difference.columns, row)}" for row in missing[:_ROWS_MAX]]
+    lines += [f"{difference.table}: one too many {_row(difference.columns, row)}" for row in surplus[:_ROWS_MAX]]
+    left = len(missing) + len(surplus) - len(lines)
+    return [*lines, f"{difference.table}: ... and {left} more rows"] if left > 0 else lines
+
+
+def _row(columns: Sequence[str], row: Row) -> str:
+    return "(" + ", ".join(f"{name}={value}" for name, value in zip(columns, row, strict=False)) + ")"
+
+
+def relative(where: Where) -> str:
+    """Returns ``shop.py:34`` relative to the working directory, if it is below it."""
+    path = Path(where.file)
+    try:
+        path = path.relative_to(Path.cwd())
+    except ValueError:
+        path = Path(path.name)
+    return f"{path}:{where.line}"

@@ -1,0 +1,87 @@
+"""Leads a loop's own SQLite connections to a scratch file, and ends them when its process ends."""
+
+from __future__ import annotations
+
+import importlib.util
+import os
+import sqlite3
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+from bothends.config.resolving import resolve
+from bothends.errors import ConfigError
+from bothends.explorer.databases.connections import Scene
+from bothends.service import Service
+from bothends.stores.sqlite.connection import location
+from bothends.testing.guard import sqlite_file
+from bothends.testing.replacing import replacing
+
+__all__ = ["OwnSqlite"]
+
+
+class OwnSqlite:
+    """Makes connections to the files of ``services`` go to ``url`` instead. Raises ConfigError if such a file is open."""
+
+    def __init__(self, services: Sequence[Service], url: str, scene: Scene, open_before: Sequence[str]) -> None:
+        urls = [own for service in services if (own := resolve(service).database_url) and own.startswith("sqlite")]
+        self._files = {_path(location(own)) for own in urls}
+        self._url, self._scene = url, scene
+        self._records: list[Any] = []
+        """SQLAlchemy's records of pooled connections."""
+        self._threaded: list[Any] = []
+        """Connections of aiosqlite, each of which has a thread."""
+        if held := sorted(self._files.intersection(open_before)):
+            raise ConfigError(
+                f"{held[0]} is open already, so the check would change it; connect in your function, not at import "
+                f"(after using an engine at import, call engine.dispose())")
+
+    @contextmanager
+    def installed(self) -> Iterator[None]:
+        plain: Any = sqlite3.connect
+
+        def connect(database: Any, *arguments: Any, **options: Any) -> Any:
+            if _path(os.fsdecode(database)) in self._files:
+                database, options["uri"] = location(self._url), True
+            if len(arguments) < 4:
+                options["check_same_thread"] = False  # after a crash, the explorer's thread rolls it back
+            made = plain(database, *arguments, **options)
+            sqlite3.Connection.execute(made, "pragma synchronous = off")
+            return made
+
+        with replacing() as put, ExitStack() as stack:
+            put(sqlite3, "connect", connect)
+            put(sqlite3.dbapi2, "connect", connect)
+            if importlib.util.find_spec("aiosqlite") is not None:
+                import aiosqlite
+
+                put(aiosqlite, "connect", self._keeping(aiosqlite.connect))
+            if "sqlalchemy" in sys.modules:
+                from sqlalchemy import Pool, event
+
+                event.listen(Pool, "connect", self._on_pool)
+                stack.callback(event.remove, Pool, "connect", self._on_pool)
+            yield
+
+    def _keeping(self, plain: Any) -> Any:
+        def connect(*arguments: Any, **options: Any) -> Any:
+            self._threaded.append(plain(*arguments, **options))
+            return self._threaded[-1]
+
+        return connect
+
+    def _on_pool(self, _: Any, record: Any) -> None:
+        if self._scene.recording.running:  # else the connection is a worker's, or the explorer's
+            self._records.append(record)
+
+    def drop(self) -> None:
+        """Empties pools and ends threads. The connections must have been rolled back."""
+        while self._records:
+            self._records.pop().dbapi_connection = None  # SQLAlchemy connects again at the next use
+        while self._threaded:
+            self._scene.run_async(self._threaded.pop().close())
+
+
+def _path(database: str) -> str:
+    return os.path.realpath(sqlite_file(database))

@@ -1,0 +1,316 @@
+"""Restores the memory of the user's code, as if its process had died and started again.
+
+After import, it records the globals of the user's modules, the attributes of their classes and objects, their containers,
+and the variables in the handlers' closures. Iterators cannot be restored, so the next process gets new ones
+(``iterators.py``). Of library objects, only plain collections are restored (a cache, a queue); drivers, engines and clients
+are left alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import queue
+import random
+import sys
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, MutableSequence, MutableSet
+from pathlib import Path
+from types import (
+    BuiltinMethodType,
+    CellType,
+    FunctionType,
+    GeneratorType,
+    MemberDescriptorType,
+    MethodType,
+    ModuleType,
+    SimpleNamespace,
+)
+from typing import Any
+
+from bothends.explorer.world.iterators import Anew, Iterators, present
+from bothends.explorer.world.reached import Reached
+from bothends.service import Service
+from bothends.testing.guard import is_users
+from bothends.testing.stand_ins import RecordedPort
+
+__all__ = ["OBJECTS_MAX", "Memory", "modules_of"]
+
+OBJECTS_MAX = 100_000
+"""Largest number of recorded objects. Those further away from the modules are not restored."""
+_PLAIN = (SimpleNamespace, queue.Queue, asyncio.Queue, threading.local)
+"""Classes of the standard library whose objects hold the user's data."""
+_OUTSIDE = object()
+"""Marks a global that a stand-in assigns."""
+
+
+def modules_of(services: Iterable[Service], named: Iterable[str] = ()) -> list[ModuleType]:
+    """Returns the user's modules: those of the handlers, those in ``named``, and others that were imported from the same
+    folders. Libraries are left out."""
+    names = [*named, *(n for s in services for n in s.include)]
+    names += [h.function.__module__ for s in services for c in s.consumers.values() if not c.built_in
+              for h in c.handlers.values()]
+    first = [sys.modules[name] for name in dict.fromkeys(names) if name in sys.modules]
+    folders = {str(Path(file).parent) for module in first if (file := getattr(module, "__file__", None))}
+    found = dict.fromkeys(first)
+    for module in list(sys.modules.values()):
+        file = getattr(module, "__file__", None)
+        if file and module not in found and str(Path(file).parent) in folders and is_users(file):
+            found[module] = None
+    return list(found)
+
+
+class _Note:
+    """One object, and its content when it was recorded."""
+
+    __slots__ = ("held", "name", "owner", "put")
+
+    def __init__(self, name: str, owner: Any, held: Any, put: Callable[[Any, Any], None]) -> None:
+        self.name, self.owner, self.held, self.put = name, owner, held, put
+
+
+class Memory:
+    """Records the memory of the user's modules at once. ``forget`` restores it; ``changed`` lists the differences."""
+
+    def __init__(self, modules: Iterable[ModuleType], services: Iterable[Service], functions: Iterable[Any] = ()) -> None:
+        self._notes: list[_Note] = []
+        self._caches: list[Any] = []
+        self.ports: list[RecordedPort] = []
+        """Ports of ``recorded`` that were found. They belong to the outside world, and survive a crash."""
+        self.lasting: list[str] = []
+        """Generators that cannot be put back."""
+        self._seen: set[int] = set()
+        self._keep: list[Any] = []
+        self._iterators = Iterators()
+        self._roots = {module.__name__ for module in modules}
+        waiting: deque[tuple[str, Any]] = deque()
+        for module in modules:
+            waiting.append((module.__name__, module))
+        waiting.extend(("the checked function", function) for function in functions)
+        for service in services:
+            waiting.extend((service.name, part) for part in (service.lifespan, *service.middleware) if part is not None)
+            for consumer in service.consumers.values():
+                for handler in () if consumer.built_in else consumer.handlers.values():
+                    waiting.append((handler.function.__qualname__, handler.function))
+        while waiting and len(self._seen) < OBJECTS_MAX:
+            name, value = waiting.popleft()
+            if id(value) not in self._seen:
+                self._seen.add(id(value))
+                self._keep.append(value)
+                waiting.extend(self._note(name, value))
+
+        self._outside = self._split()
+        self.forget()  # replaces the iterators by copies, since only these may read from the originals
+
+    def _split(self) -> list[_Note]:
+        """Moves the data of stand-ins out of the process's notes, and returns notes of it."""
+        held = {id(held) for port in self.ports if (held := port.held()) is not None}
+        reached = Reached([port._port for port in self.ports], self._roots)
+        outside = [note for note in self._notes if id(note.owner) in reached.ids - held]
+        self._notes = [note for note in self._notes if id(note.owner) not in reached.ids | held]
+        for note in self._notes:
+            if isinstance(note.owner, ModuleType):
+                names = vars(note.owner)
+                theirs = {name: note.held[name] for name in reached.assigned.get(id(names), ()) if name in note.held}
+                if theirs:
+                    outside.append(_Note(note.name, names, theirs, _put_some))
+                    note.held.update(dict.fromkeys(theirs, _OUTSIDE))
+        return outside
+
+    def begin(self) -> None:
+        """Starts a new run, in which the stand-ins begin anew as well."""
+        self.forget()
+        for note in self._outside:
+            note.put(note.owner, note.held)
+
+    def forget(self) -> None:
+        """Restores the memory after import, since the process has died. The data of stand-ins stays."""
+        self._iterators.renew()
+        for note in self._notes:
+            note.put(note.owner, note.held)
+        for cache in self._caches:
+            cache.cache_clear()
+
+    def changed(self) -> list[str]:
+        """Returns the names of globals, attributes and containers that have changed since import."""
+        return [note.name for note in self._notes if _differs(note)]
+
+    # Taking notes
+
+    def _note(self, name: str, value: Any) -> Iterator[tuple[str, Any]]:
+        if isinstance(value, RecordedPort):
+            self.ports.append(value)
+        elif isinstance(value, ModuleType):
+            if value.__name__ in self._roots:
+                yield from self._names(name, value, _put_names)
+        elif isinstance(value, type):
+            if value.__module__ in self._roots:
+                yield from self._names(value.__qualname__, value, _put_attributes)
+        elif isinstance(value, FunctionType):
+            yield from self._function(value)
+        elif isinstance(value, MethodType):
+            yield name, value.__self__
+            yield name, value.__func__
+        elif isinstance(value, BuiltinMethodType):
+            yield name, value.__self__
+        elif isinstance(value, functools.partial):
+            yield name, value.func
+            yield from ((name, part) for part in (*value.args, *value.keywords.values()))
+        elif isinstance(value, random.Random):
+            self._notes.append(_Note(name, value, value.getstate(), random.Random.setstate))
+        elif hasattr(value, "cache_clear") and hasattr(value, "__wrapped__"):
+            self._caches.append(value)
+            yield name, value.__wrapped__
+        elif isinstance(value, tuple | frozenset):
+            yield from ((name, part) for part in value)
+        elif isinstance(value, GeneratorType):
+            if self._iterators.goes_on(value):
+                self.lasting.append(name)
+        elif type(value).__module__ in self._roots or isinstance(value, _PLAIN):
+            yield from self._object(name, value)
+        elif isinstance(value, MutableMapping | MutableSequence | MutableSet | deque) and not hasattr(value, "close"):
+            yield from self._collection(name, value)
+
+    def _hold(self, name: str, owner: Any, held: Mapping[Any, Any], put: Callable[[Any, Any], None]) -> None:
+        self._notes.append(_Note(name, owner, {key: self._iterators.held(part) for key, part in held.items()}, put))
+
+    def _names(self, name: str, owner: Any, put: Callable[[Any, Any], None]) -> Iterator[tuple[str, Any]]:
+        held = {
+            key: part for key, part in vars(owner).items()
+            if not key.startswith("__") and not isinstance(part, property | staticmethod | classmethod)
+        }
+        self._hold(name, owner, held, put)
+        yield from ((f"{name}.{key}", part) for key, part in held.items())
+
+    def _collection(self, name: str, value: Any) -> Iterator[tuple[str, Any]]:
+        """Records a collection of the user's or of a library, by the methods that all collections have."""
+        if isinstance(value, MutableMapping):
+            self._hold(name, value, value, _put_items)
+            yield from ((name, part) for part in value.values())
+        else:
+            self._hold(name, value, dict(enumerate(value)), _put_members)
+            if not isinstance(value, bytearray):
+                yield from ((name, part) for part in value)
+
+    def _function(self, value: FunctionType) -> Iterator[tuple[str, Any]]:
+        for cell, cell_name in zip(value.__closure__ or (), value.__code__.co_freevars, strict=False):
+            yield from self._cell(f"{value.__qualname__}: {cell_name}", cell)
+        name = f"{value.__qualname__}: a default"
+        if value.__defaults__:
+            self._hold(name, value, {"__defaults__": value.__defaults__}, _put_attributes)
+        for part in (*(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values()):
+            yield name, part
+        if value.__kwdefaults__:
+            yield name, value.__kwdefaults__
+        wrapped = getattr(value, "__wrapped__", None)
+        if wrapped is not None:
+            yield value.__qualname__, wrapped
+
+    def _cell(self, name: str, cell: CellType) -> Iterator[tuple[str, Any]]:
+        if id(cell) in self._seen:
+            return
+        self._seen.add(id(cell))
+        try:
+            held = cell.cell_contents
+        except ValueError:  # not filled yet
+            return
+        self._hold(name, cell, {"cell_contents": held}, _put_attributes)
+        yield name, held
+
+    def _object(self, name: str, value: Any) -> Iterator[tuple[str, Any]]:
+        yield name, type(value)
+        attributes = getattr(value, "__dict__", None)
+        if isinstance(attributes, dict):
+            self._hold(name, attributes, attributes, _put_items)
+            yield from ((f"{name}.{key}", part) for key, part in attributes.items())
+        slots = {
+            slot: getattr(value, slot) for kind in type(value).__mro__ for slot in _slots(kind) if hasattr(value, slot)
+        }
+        if slots:
+            self._hold(name, value, slots, _put_attributes)
+            yield from ((f"{name}.{key}", part) for key, part in slots.items())
+
+
+def _slots(kind: type[Any]) -> Iterable[str]:
+    """Returns the names of attributes that an object of this class keeps outside of its ``__dict__``."""
+    return [name for name, part in vars(kind).items() if isinstance(part, MemberDescriptorType)]
+
+
+def _now(owner: Any) -> Mapping[Any, Any]:
+    """Returns the current content of an owner, for the names in its note."""
+    if isinstance(owner, MutableMapping):
+        return owner
+    if isinstance(owner, ModuleType | type):
+        return vars(owner)
+    if isinstance(owner, MutableSet):
+        return dict(enumerate(sorted(owner, key=id)))
+    return dict(enumerate(owner))
+
+
+def _differs(note: _Note) -> bool:
+    owner, held = note.owner, note.held
+    if isinstance(owner, random.Random):
+        return bool(owner.getstate() != held)
+    if note.put is _put_attributes:
+        return any(not _same(_attribute(owner, name), value) for name, value in held.items())
+    now = _now(owner)
+    if isinstance(owner, MutableSet):
+        held = dict(enumerate(sorted(held.values(), key=id)))
+    if isinstance(owner, ModuleType):
+        return any(not _same(now.get(name), value) for name, value in held.items())
+    return now.keys() != held.keys() or any(not _same(now[name], value) for name, value in held.items())
+
+
+def _same(now: Any, held: Any) -> bool:
+    if held is _OUTSIDE:
+        return True
+    if isinstance(held, Anew):
+        return not held.has_moved()
+    return now is held or (isinstance(now, int | float | str | bytes) and bool(now == held))
+
+
+# Putting back
+
+
+def _put_names(module: ModuleType, held: dict[str, Any]) -> None:
+    names = vars(module)
+    names.update({name: present(value) for name, value in held.items() if value is not _OUTSIDE})
+    for name in [name for name in names if name not in held and not name.startswith("__")]:
+        del names[name]
+
+
+def _put_some(names: dict[str, Any], held: dict[str, Any]) -> None:
+    names.update({name: present(value) for name, value in held.items()})
+
+
+def _attribute(owner: Any, name: str) -> Any:
+    """Returns an attribute as it is stored, without calling descriptors."""
+    if isinstance(owner, type):
+        return vars(owner).get(name)
+    try:
+        return getattr(owner, name, None)
+    except ValueError:  # a variable of the closure that was deleted
+        return None
+
+
+def _put_attributes(owner: Any, held: dict[str, Any]) -> None:
+    for name, value in held.items():
+        value = present(value)
+        if _attribute(owner, name) is not value:
+            setattr(owner, name, value)
+
+
+def _put_items(owner: Any, held: dict[Any, Any]) -> None:
+    if owner.keys() != held.keys() or any(owner[key] is not present(value) for key, value in held.items()):
+        owner.clear()
+        owner.update({key: present(value) for key, value in held.items()})
+
+
+def _put_members(owner: Any, held: dict[int, Any]) -> None:
+    owner.clear()
+    if isinstance(owner, MutableSet):
+        for value in held.values():
+            owner.add(present(value))
+    else:
+        owner.extend(map(present, held.values()))

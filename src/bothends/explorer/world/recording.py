@@ -1,0 +1,207 @@
+"""Records one run, boundary by boundary. Every action that can be disturbed passes through it, and the plan decides which
+of them fail."""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from types import FrameType
+from typing import TypeVar
+
+from bothends.explorer.world.boundaries import RELAY, Boundary, Crash, Fault, Kind, Plan
+from bothends.testing.guard import Where
+
+__all__ = ["BOUNDARIES_MAX", "GivenUp", "Occurrence", "Recording", "Runaway"]
+
+T = TypeVar("T")
+
+BOUNDARIES_MAX = 20_000
+"""Largest number of boundaries in one run. A case with a few events has some hundreds."""
+_FRAMES_MAX = 200
+
+
+class Runaway(BaseException):
+    """Raised for a run that does not end."""
+
+
+@dataclass(frozen=True, slots=True)
+class Occurrence:
+    """An event between boundaries, such as a crash, a start or an outcome. ``after`` is the number of boundaries before it."""
+
+    after: int
+    process: str
+    kind: str
+    """``fault``, ``dies``, ``starts``, ``ran``, ``outcome``, ``remembers``, ``forgets``, ``waits``, ``undone``,
+    ``raises``."""
+    text: str
+    consumer: str = ""
+    message: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class GivenUp:
+    """A message that became a dead letter."""
+
+    reason: str
+    error: str
+    where: Where | None
+    """The line of the user's code that raised."""
+    refused: bool
+    """Whether the handler raised ``Permanent`` or ``Transient`` itself."""
+
+
+class Recording:
+    """The boundaries of one run. ``plan`` holds the faults by number of boundary.
+
+    With ``detailed``, each boundary that the user's code causes has its line. ``is_users`` returns whether a file belongs
+    to the user.
+    """
+
+    def __init__(
+        self, plan: Plan, *, detailed: bool = False, is_users: Callable[[str], bool] = lambda _: False
+    ) -> None:
+        self.plan = plan
+        self.boundaries: list[Boundary] = []
+        self.occurrences: list[Occurrence] = []
+        self.applied: list[Boundary] = []
+        """The boundaries at which a fault has happened."""
+        self.process = RELAY
+        self.consumer = self.message = ""
+        self.handler: Where | None = None
+        """The line at which the running handler is defined."""
+        self.running = False
+        """Whether a handler runs. Statements then come from the user's code."""
+        self.dead = self.over = False
+        self.given_up: dict[tuple[str, str], GivenUp] = {}
+        """Dead letters by (consumer, message)."""
+        self.raised_at: Where | None = None
+        """The line at which a loop or a function of the user's last raised an error."""
+        self._detailed, self._is_users = detailed, is_users
+        self.keys: dict[str, tuple[str, bytes | None]] = {}
+        """Topic and key of each message that was delivered."""
+        self.meet: Callable[[], None] = lambda: None
+        """Handles the other message of a meeting."""
+        self.is_moot = False
+        """Whether the other message has to wait for this one, so that the two cannot run at the same time."""
+        self._is_meeting = False
+        self._names: dict[tuple[str, str], str] = {}
+        self._members: dict[str, tuple[str, ...]] = {}
+
+    def resume(self, before: Recording) -> None:
+        """Continues from the state of ``before``, whose boundaries and names this run shares."""
+        self.boundaries, self.occurrences = list(before.boundaries), list(before.occurrences)
+        self._names, self._members = dict(before._names), dict(before._members)
+
+    # Names
+
+    def name(self, source: str, id: str, type: str) -> str:
+        """Returns a message's name, such as ``order.paid #1``. All copies have the same name."""
+        found = self._names.get((source, id))
+        if found is None:
+            found = self._names[(source, id)] = f"{type} #{len(self._names) + 1}"
+        return found
+
+    def together(self, names: Sequence[str]) -> str:
+        """Returns one name for messages that are handled together."""
+        name = " + ".join(names)
+        self._members[name] = tuple(names)
+        return name
+
+    def members(self, name: str) -> tuple[str, ...]:
+        """Returns the names of the messages that ``name`` stands for."""
+        return self._members.get(name, (name,))
+
+    # Boundaries
+
+    def through(
+        self, kind: Kind, text: str, do: Callable[[], T], fail: Callable[[], BaseException], *, users: bool = False,
+        durable: bool = False,
+    ) -> T:
+        """Calls ``do()``, unless the plan has a fault here. ``fail()`` makes the error for a fault that makes the action
+        fail."""
+        fault = self.arrive(kind, text, users=users, durable=durable)
+        if fault is None:
+            return do()
+        if fault is Fault.FAILS:
+            raise fail()
+        result = do()
+        if fault is Fault.CRASH_AFTER:
+            self.die()
+        if fault is Fault.HAPPENED:
+            raise fail()
+        if fault is Fault.DUPLICATE:
+            do()
+        return result
+
+    def arrive(self, kind: Kind, text: str, *, users: bool = False, durable: bool = False) -> Fault | None:
+        """Records that a boundary is reached. Returns the fault that the caller must carry out, or None. Raises Crash."""
+        if self.dead or self.over:
+            raise Crash
+        if self._is_meeting:
+            self._is_meeting = False
+            self.meet()
+        number = len(self.boundaries)
+        if number >= BOUNDARIES_MAX:
+            raise Runaway(f"a run of this case passes more than {BOUNDARIES_MAX} boundaries; give it fewer events")
+        where = self._where() if self._detailed and users else None
+        boundary = Boundary(
+            number, kind, self.process, text, self.consumer, self.message, users, durable, where
+        )
+        self.boundaries.append(boundary)
+        fault = self.plan.get(number)
+        if fault is not None:
+            self.applied.append(boundary)
+            self.note("fault", fault.value)
+            if fault is Fault.CRASH_BEFORE:
+                self.die()
+            if fault is Fault.MEETS:
+                self._is_meeting = True
+                return None
+        return fault
+
+    def die(self) -> None:
+        """Marks the process as dead, so that none of its code passes a boundary any more."""
+        self.dead = True
+        self.note("dies", "dies")
+        raise Crash
+
+    def revive(self) -> None:
+        """Marks the process as alive, after the explorer has cleaned up the dead one."""
+        self.dead = self.running = False
+        self.consumer = self.message = ""
+        self.handler = None
+
+    def note(self, kind: str, text: str) -> None:
+        self.occurrences.append(Occurrence(len(self.boundaries), self.process, kind, text, self.consumer, self.message))
+
+    def in_order(self) -> Iterator[Boundary | Occurrence]:
+        """Returns boundaries and occurrences in the order in which they happened."""
+        next_one = 0
+        for boundary in self.boundaries:
+            while next_one < len(self.occurrences) and self.occurrences[next_one].after <= boundary.number:
+                yield self.occurrences[next_one]
+                next_one += 1
+            yield boundary
+        yield from self.occurrences[next_one:]
+
+    def line_of(self, error: BaseException) -> Where | None:
+        """Returns the innermost line of the user's code in the traceback of ``error``."""
+        found = None
+        for frame, line in traceback.walk_tb(error.__traceback__):
+            if self._is_users(frame.f_code.co_filename):
+                found = Where(frame.f_code.co_filename, line, frame.f_code.co_name)
+        return found
+
+    def _where(self) -> Where | None:
+        """Returns the innermost line of the user's code on the stack, or else the running handler."""
+        frame: FrameType | None = sys._getframe(2)
+        for _ in range(_FRAMES_MAX):
+            if frame is None:
+                break
+            code = frame.f_code
+            if self._is_users(code.co_filename):
+                return Where(code.co_filename, frame.f_lineno, code.co_name)
+            frame = frame.f_back
+        return self.handler

@@ -1,0 +1,398 @@
+"""The two simulated processes: the real relay and the real worker engine, which do one step at a time.
+
+A worker's threads are replaced by steps one after the other. A batch runs to its end, again on a new connection if the
+database was unavailable, and is then acknowledged. A simulated crash leaves the same state as a real one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+import threading
+from collections import deque
+from collections.abc import Callable, Coroutine, Sequence
+from datetime import datetime
+from typing import Any, TypeVar
+
+from bothends.brokers.contract import StartAt, Subscription
+from bothends.core.retry import Retry
+from bothends.core.states import Outcome
+from bothends.errors import Permanent, StoreUnavailable, Transient
+from bothends.explorer.world.boundaries import Crash, Fault, Kind
+from bothends.explorer.world.brokers import ExploredBroker, name_of
+from bothends.explorer.world.clock import Clock
+from bothends.explorer.world.recording import GivenUp, Recording, Runaway
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.runner import Runner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Commands, Control, HandlerCall, HandlerResult, Released
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import Delivery, read
+from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.message import Record
+from bothends.relay import Relay, RelaySettings
+from bothends.service import Consumer
+from bothends.stores import Store
+from bothends.stores.connection import Connection
+from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.steps import Steps, run
+from bothends.testing.guard import OutsideGuard, Where
+
+__all__ = ["ExploredIntake", "Relaying", "Waits", "is_outage"]
+
+T = TypeVar("T")
+
+TAKE_MAX = 500
+LEASES_MAX = 64
+TOGETHER_MAX = 3
+"""Messages in one batch of a batch handler: enough for one before and one after the disturbed message."""
+DRIVES_MAX = 20
+"""Largest number of times that a batch runs again because the database was unavailable."""
+_PAUSE_S = 0.05
+DELIVERING_S, ACKNOWLEDGING_S = 0.73, 0.81
+"""Seconds by which the clock moves. Together they are more than a second, so that two runs of a handler see different times.
+No sum of them equals a backoff."""
+
+
+class Waits(BaseException):
+    """The second of two simultaneous messages waits for a lock of the first one, so the two cannot run at the same time."""
+
+
+def _is_contention(error: BaseException | None) -> bool:
+    return error is not None and fault_of(error) is StoreFault.CONTENTION
+
+
+def is_outage(error: BaseException) -> bool:
+    return isinstance(error, StoreUnavailable) or fault_of(error) is StoreFault.UNAVAILABLE
+
+
+class _NoWakeUp:
+    """Replaces a relay's WakeUp: no notification ever comes, and waiting moves the virtual clock."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+
+    def wait(self, timeout_s: float) -> bool:
+        self._clock.forward(timeout_s)
+        return False
+
+    def was_notified(self) -> bool:
+        return False
+
+
+class _UntilIdle(threading.Event):
+    """An event that counts as set as soon as no work is due. Waiting for it moves the virtual clock. Raises Runaway if work
+    never ends."""
+
+    LOOKS_MAX = 400
+
+    def __init__(self, idle: Callable[[], bool], clock: Clock) -> None:
+        super().__init__()
+        self._idle, self._clock, self._looks = idle, clock, 0
+
+    def is_set(self) -> bool:
+        self._looks += 1
+        if self._looks > self.LOOKS_MAX:
+            raise Runaway("the outbox does not get empty: is a topic refused, or does an event come back for ever?")
+        return self._idle()
+
+    def wait(self, timeout: float | None = None) -> bool:
+        self._clock.forward(timeout or 0.0)
+        return self.is_set()
+
+
+class Relaying(Relay):
+    """Runs the real relay in the explorer's thread, until no event waits."""
+
+    def __init__(self, store: Store, broker: ExploredBroker, publish: Retry, clock: Clock) -> None:
+        super().__init__(store, broker, name="explored", settings=RelaySettings(publish=publish, adopt=True))
+        self._clock = clock
+
+    def relay(self, idle: Callable[[], bool]) -> None:
+        """Publishes until ``idle()`` returns True. Raises Crash."""
+        wake_up: Any = _NoWakeUp(self._clock)
+        self._terms(_UntilIdle(idle, self._clock), 60.0, wake_up)
+
+    def _check_tables(self, connection: Connection) -> None:
+        """Does nothing: the explorer has made the tables itself, and each statement would be one more place to crash."""
+
+
+class ExploredIntake:
+    """One consumer in one simulated worker process."""
+
+    def __init__(
+        self, consumer: Consumer, store: Store, broker: ExploredBroker, recording: Recording, clock: Clock, life: int, *,
+        lease_s: float, resources: Any, run_async: Callable[[Coroutine[Any, Any, Any]], Any],
+        guard: OutsideGuard, changed: Callable[[], Sequence[str]],
+    ) -> None:
+        self.consumer, self.store, self._broker, self._recording, self._clock = consumer, store, broker, recording, clock
+        self._run_async, self._guard = run_async, guard
+        self._changed = changed
+        """Returns the names of data that handlers have left in the process's memory."""
+        self._remembered = set(changed())
+        self._maintenance: Connection | None = None
+        start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start
+        registered = self.ask(store.inbox.register(
+            name=consumer.name, service=consumer.service.name, owner=consumer.owner or "", start_at=start,
+            topics=consumer.topics,
+        ))
+        self.plan = ConsumerConfig(
+            consumer=consumer, number=registered.id, group=registered.group, store=store, worker=f"explored:{life}:{life}",
+            lease_s=lease_s, now=clock.now, random=lambda: 0.0,
+        )
+        self.ask(store.inbox.wake_schema(self.plan.number))
+        self.plan.suspects.load(self.ask(store.inbox.open_runs(self.plan.number, self.plan.worker)))
+        self.runner: Runner | AsyncRunner = (AsyncRunner if consumer.is_async else Runner)(self.plan, resources=resources)
+        self._most = min(TOGETHER_MAX, consumer.batch_max) if consumer.has_batch_handlers else 1
+        self.waiting: deque[Record] = deque()
+        """Records that were taken from the broker and not handled yet."""
+        self.late: list[Record] = []
+        """Late copies and held-back records, which are handled after all others."""
+        self.held: set[tuple[str, bytes | None]] = set()
+        """(topic, key) of held-back records. Later records of the same key must not overtake them."""
+        self._is_beside = False
+        self._raised: dict[str, tuple[Where | None, bool]] = {}
+        """The last error of each message: its line, and whether the handler raised it on purpose."""
+        self._subscription: Subscription = broker.subscribe(
+            consumer.name, consumer.topics, start=StartAt(consumer.start), member="explored",
+            assigned=lambda partitions: None, revoked=lambda partitions, lost: None, at_most_once=consumer.at_most_once,
+        )
+        self._subscription.poll(0, 0.0)
+
+    def ask(self, steps: Steps[T]) -> T:
+        """Runs the worker's maintenance statements on a connection of their own. Tries again if the database is
+        unavailable."""
+        pending: Any = steps
+        if self._maintenance is None or not self._maintenance.usable():
+            self._maintenance = self.store.connect(name=f"bothends {self.consumer.name} maintenance")
+        return run(pending, self._maintenance)  # type: ignore[no-any-return]
+
+    # Delivering
+
+    def deliver_one(self) -> bool:
+        """Handles the next record, or the next few for a batch handler. Returns whether there was one. Raises Crash."""
+        self._take()
+        moved = False
+        deliveries: list[tuple[Delivery, str]] = []
+        for _ in range(self._most):
+            record = self._next()
+            if record is None:
+                break
+            moved = True
+            label = self._receive(record)
+            if label is not None:
+                deliveries.append((read(self.consumer, record), label))
+        if deliveries:
+            self._handle(deliveries)
+        return moved
+
+    def _handle(self, deliveries: Sequence[tuple[Delivery, str]]) -> None:
+        self._recording.message = self._recording.together([label for _, label in deliveries])
+        self._drive(Batch(self.plan, [delivery for delivery, _ in deliveries]))
+        self._settle_all(deliveries)
+
+    def deliver_beside(self, message: str) -> None:
+        """Handles ``message`` completely on a connection of its own, while this worker is in the middle of another one.
+
+        Raises Waits if it has to wait for that one, or has not been delivered yet.
+        """
+        self._take()
+        record = next((r for r in (*self.waiting, *self.late) if name_of(self._recording, r) == message), None)
+        if record is None:
+            raise Waits
+        (self.waiting if record in self.waiting else self.late).remove(record)
+        beside = copy.copy(self)
+        beside.runner = type(self.runner)(self.plan, resources=self.runner.resources)
+        beside._is_beside = True
+        with asyncio.Runner() as runner:
+            beside._run_async = runner.run
+            try:
+                label = beside._receive(record)
+                assert label is not None
+                beside._handle([(read(self.consumer, record), label)])
+            finally:
+                if isinstance(beside.runner, AsyncRunner):
+                    runner.run(beside.runner.close())
+                else:
+                    beside.runner.close()
+
+    def _receive(self, record: Record) -> str | None:
+        """Returns the record's name, or None if the record is held back."""
+        recording = self._recording
+        recording.consumer = self.consumer.name
+        label = recording.message = name_of(recording, record)
+        fault = recording.arrive(Kind.DELIVER, label)
+        key = recording.keys[label] = (record.origin.topic, record.key)
+        if fault is Fault.REORDER:
+            self.held.add(key)
+            self.late.append(record)
+            return None
+        if fault is Fault.DELAYED_COPY:
+            self.late.append(record)
+        elif fault is Fault.DUPLICATE:
+            self.waiting.appendleft(record)
+        self._clock.forward(DELIVERING_S)
+        return label
+
+    def release(self) -> bool:
+        """Delivers held-back records and late copies, in order, after all others are done. Returns whether there were any."""
+        if not self.late:
+            return False
+        late, self.late = self.late, []
+        self.held.clear()
+        self.waiting.extend(late)
+        self._recording.note("waits", "what was held back comes now")
+        return True
+
+    def _take(self) -> None:
+        self.waiting.extend(self._subscription.poll(TAKE_MAX, 0.0))
+
+    def _next(self) -> Record | None:
+        """Takes the first record whose key is not held back. Records of held-back keys before it are held back too."""
+        for record in list(self.waiting):
+            if (record.origin.topic, record.key) in self.held and record.key is not None:
+                self.waiting.remove(record)
+                self.late.append(record)
+            else:
+                self.waiting.remove(record)
+                return record
+        return None
+
+    def _settle_all(self, deliveries: Sequence[tuple[Delivery, str]]) -> None:
+        again: set[tuple[str, int]] = set()
+        for delivery, label in deliveries:
+            self._tell(delivery, label)
+            place = delivery.record.origin[:2]
+            if place not in again and not self._settle(delivery, label):
+                again.add(place)  # and the records after it
+
+    def _settle(self, delivery: Delivery, label: str) -> bool:
+        """Acknowledges a message, unless the plan has a fault here. Returns False if the broker will deliver it again."""
+        origin = delivery.record.origin
+        fault = self._recording.arrive(Kind.ACK, label, durable=True)
+        if fault is Fault.LOST_ACK:
+            self._again_from(delivery.record)
+            return False
+        self._subscription.ack([origin])
+        self._clock.forward(ACKNOWLEDGING_S)
+        self._subscription.poll(0, 0.0)  # stores the position
+        if fault is Fault.CRASH_AFTER:
+            self._recording.die()
+        return True
+
+    def _again_from(self, record: Record) -> None:
+        """Makes the broker deliver this record and the later ones of its partition again."""
+        topic, number, offset = record.origin
+        for waiting in list(self.waiting):
+            if waiting.origin[:2] == (topic, number) and waiting.origin.offset > offset:
+                self.waiting.remove(waiting)
+        self._subscription.rewind(record.origin)
+
+    # Retries
+
+    def retry(self) -> bool:
+        """Retries each key that is due. Returns whether there was any. Raises Crash."""
+        self._recording.consumer, self._recording.message = self.consumer.name, ""
+        leases = self.ask(self.store.inbox.lease_due(
+            self.plan.number, self.plan.worker, lease_s=self.plan.lease_s, most=LEASES_MAX))
+        for lease in leases:
+            retry = KeyRetry(self.plan, lease)
+            self._drive(retry)
+            for delivery in retry.done:
+                self._tell(delivery, self._label(delivery))
+        return bool(leases)
+
+    # Running
+
+    def _label(self, delivery: Delivery) -> str:
+        return self._recording.name(*delivery.name, delivery.message.type if delivery.message else "")
+
+    def _tell(self, delivery: Delivery, label: str) -> None:
+        outcome = delivery.outcome.value if delivery.outcome is not None else "released"
+        failure = delivery.failure
+        self._recording.message = label
+        self._recording.note("outcome", outcome if failure is None else f"{outcome}: {failure.error}")
+        if delivery.outcome is Outcome.DEAD and failure is not None:
+            where, refused = self._raised.get(label, (None, False))
+            self._recording.given_up[self.consumer.name, label] = GivenUp(failure.reason, failure.error, where, refused)
+
+    def _drive(self, work: Batch | KeyRetry) -> None:
+        """Runs work to its end, on new connections if the database was unavailable."""
+        for _ in range(DRIVES_MAX):
+            runner = self.runner
+            try:
+                if isinstance(runner, AsyncRunner):
+                    with runner.sharing():
+                        self._run_async(runner.drive(self._watched(work.commands())))
+                else:
+                    runner.drive(self._watched(work.commands()))
+                return
+            except Released:
+                return
+            except Exception as error:
+                if not is_outage(error):
+                    raise
+                self._recording.note("waits", "the database was away; the work is done again")
+                self._clock.forward(_PAUSE_S)
+        raise Runaway(f"{self.consumer.name}: a batch does not get through")
+
+    def _watched(self, commands: Commands[None]) -> Commands[None]:
+        """Passes on ``commands``, and tells the recording which message is being handled while its handler runs."""
+        recording = self._recording
+        answer: Any = None
+        error: BaseException | None = None
+        try:
+            while True:
+                command = commands.throw(error) if error is not None else commands.send(answer)
+                labels: list[str] = []
+                if command is Control.ROLLBACK:
+                    recording.note("undone", "what ran since the last commit")
+                if isinstance(command, HandlerCall):
+                    labels = [self._label(delivery) for delivery in command.deliveries]
+                    handler = command.deliveries[0].handler
+                    assert handler is not None
+                    code = handler.function.__code__ if hasattr(handler.function, "__code__") else None
+                    recording.handler = Where(code.co_filename, code.co_firstlineno, code.co_name) if code else None
+                    recording.message, recording.running = recording.together(labels), True
+                    self._guard.begin()
+                try:
+                    answer, error = (yield command), None
+                except BaseException as raised:
+                    answer, error = None, raised
+                if isinstance(command, HandlerCall):
+                    self._guard.end()
+                if self._is_beside and _is_contention(error or getattr(answer, "error", None)):
+                    raise Waits
+                if isinstance(command, HandlerCall):
+                    recording.running, recording.handler = False, None
+                    self._after(answer, labels)
+        except StopIteration:
+            return
+
+    def clean_up(self) -> None:
+        """Cleans up after the death of the process: drops connections that SQLAlchemy still holds. Does nothing on the
+        database."""
+        with contextlib.suppress(Exception, Crash):
+            if isinstance(self.runner, AsyncRunner):
+                self._run_async(self.runner.perform(Control.ROLLBACK))
+            else:
+                self.runner.perform(Control.ROLLBACK)
+
+    def _after(self, called: HandlerResult | None, labels: Sequence[str]) -> None:
+        """Records the end of a handler's run: its outcome, and changes that it has left in memory."""
+        if called is not None and isinstance(called.error, KeyboardInterrupt):
+            raise called.error  # the error was not meant for the handler
+        together = self._recording.message
+        if called is not None and called.error is not None:
+            refused = isinstance(called.error, (Permanent, Transient, *self.consumer.retry.permanent))
+            self._raised |= dict.fromkeys(labels, (self._recording.line_of(called.error), refused))
+        elif called is not None:
+            for label in labels:
+                self._recording.message = label
+                self._recording.note("ran", "ran")
+        self._recording.message = together
+        for name in self._changed():
+            if name not in self._remembered:
+                self._remembered.add(name)
+                self._recording.note("remembers", name)
