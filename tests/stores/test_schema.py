@@ -17,7 +17,8 @@ import pytest
 from bothends import ConfigError, DuplicateEventId, Service
 from bothends.errors import StoreUnavailable
 from bothends.stores import Store, open_store, schema
-from bothends.stores.schema import apply, grants, migrations, quoted_schema, script, status
+from bothends.stores.dialect import quoted_schema
+from bothends.stores.schema import apply, grants, migrations, script, status
 from bothends.stores.steps import Sql
 from tests.stores.handles import path_of
 from tests.waiting import HANG_S

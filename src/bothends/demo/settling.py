@@ -12,7 +12,7 @@ from bothends.brokers.contract import Lag
 from bothends.demo import names
 from bothends.demo.deployment import Deployment
 from bothends.stores.connection import Connection
-from bothends.stores.schema import quoted_schema
+from bothends.stores.dialect import quoted_schema
 from bothends.stores.steps import Sql, run
 
 __all__ = ["Waiting", "behind", "look"]

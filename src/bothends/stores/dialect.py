@@ -11,10 +11,13 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, ClassVar
 
+from bothends.errors import ConfigError
 from bothends.stores.steps import Result, Sql, Steps
 
-__all__ = ["AdminSteps", "Dialect", "SqlTexts"]
+__all__ = ["AdminSteps", "Dialect", "SqlTexts", "quoted_schema"]
 
+_SCHEMA = re.compile(r"[^\W\d][\w $-]*")
+_SCHEMA_MAX = 63
 _TOKEN = re.compile(r"\{s\}\.(?P<table>\w+)|\{(?P<name>[a-z]+)(?::(?P<rest>[^}]*))?\}")
 
 
@@ -175,3 +178,14 @@ def _written(texts: SqlTexts, text: str) -> str:
         return texts.fragments[match["name"]].replace("{}", match["rest"] or "")
 
     return _TOKEN.sub(fill, text)
+
+
+def quoted_schema(schema: str) -> str:
+    """Returns ``schema`` as an identifier in SQL text. Raises ConfigError if it is none (at most 63 bytes; letters, digits,
+    ``_``, ``$``, ``-`` and spaces; not beginning with a digit)."""
+    if not _SCHEMA.fullmatch(schema) or len(schema.encode()) > _SCHEMA_MAX:
+        raise ConfigError(
+            f"schema={schema!r}: give a name of at most {_SCHEMA_MAX} bytes that begins with a letter or '_' "
+            "and goes on with letters, digits, '_', '$', '-' or spaces"
+        )
+    return f'"{schema}"'

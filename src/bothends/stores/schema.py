@@ -10,7 +10,6 @@ waits only briefly, lets the queue pass, and tries again.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from contextlib import closing
 from time import sleep
@@ -19,6 +18,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from bothends.config.urls import mask
 from bothends.errors import BothendsError, ConfigError, StoreUnavailable
 from bothends.stores.connection import Connection
+from bothends.stores.dialect import quoted_schema
 from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
 from bothends.stores.migration_files import Migration, carry_over, migrations, statements
 from bothends.stores.shape import Shape, shape_of
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from bothends.stores import Store
 
 __all__ = [
-    "Migration", "Plan", "SchemaStatus", "apply", "grants", "migrate", "migrations", "misfit", "need", "plan", "quoted_schema",
-    "script", "shape", "status",
+    "Migration", "Plan", "SchemaStatus", "apply", "grants", "migrate", "migrations", "misfit", "need", "plan", "script",
+    "shape", "status",
 ]
 
 LOCK_S, TRIES = 2.0, 10
@@ -45,8 +45,6 @@ _IN_USE = ("0A000", "2BP01")
 _WORKERS_RUN, _SLOT_TOO_SMALL = "BE003", "BE004"
 """The errors with which a migration refuses to begin."""
 _log = logs.get("schema")
-_SCHEMA = re.compile(r"[^\W\d][\w $-]*")
-_SCHEMA_MAX = 63
 
 
 class SchemaStatus(NamedTuple):
@@ -75,17 +73,6 @@ class Plan(NamedTuple):
 
 class _RelaysRun(ConfigError):
     """Relays hold leases on tables that they could not use after the migration."""
-
-
-def quoted_schema(schema: str) -> str:
-    """Returns ``schema`` as an identifier in SQL text. Raises ConfigError if it is none (at most 63 bytes; letters, digits,
-    ``_``, ``$``, ``-`` and spaces; not beginning with a digit)."""
-    if not _SCHEMA.fullmatch(schema) or len(schema.encode()) > _SCHEMA_MAX:
-        raise ConfigError(
-            f"schema={schema!r}: give a name of at most {_SCHEMA_MAX} bytes that begins with a letter or '_' "
-            "and goes on with letters, digits, '_', '$', '-' or spaces"
-        )
-    return f'"{schema}"'
 
 
 # Looking

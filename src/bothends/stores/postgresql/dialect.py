@@ -6,10 +6,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar
 
 from bothends.errors import ConfigError
-from bothends.stores.dialect import AdminSteps, Dialect
+from bothends.stores.dialect import AdminSteps, Dialect, quoted_schema
 from bothends.stores.postgresql.risks import objects
 from bothends.stores.postgresql.wal.slots import SlotSteps
-from bothends.stores.schema import quoted_schema
 from bothends.stores.steps import Result, Sql, Steps
 
 __all__ = ["POSTGRESQL", "PostgresqlAdmin", "booleans", "byteas", "put_right", "texts"]

@@ -10,7 +10,7 @@ from msgspec.structs import asdict, astuple
 from bothends.codecs.cloudevents import pack_attributes, pack_headers
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.stores.common.outbox import KEEP, columns, duplicate
-from bothends.stores.schema import quoted_schema
+from bothends.stores.dialect import quoted_schema
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["PostgresqlOutbox", "lock_keys", "statements"]

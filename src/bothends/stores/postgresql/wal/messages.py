@@ -16,8 +16,8 @@ from bothends.codecs.cloudevents import pack_attributes, pack_headers
 from bothends.codecs.outbox_rows import LIMITS, OutboxRow
 from bothends.errors import InvalidEvent
 from bothends.events import VERSION_MAX
+from bothends.stores.dialect import quoted_schema
 from bothends.stores.postgresql.outbox import lock_keys, statements
-from bothends.stores.schema import quoted_schema
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["EVENTS_MAX", "Content", "PostgresqlMessages", "check", "pack", "prefix", "unpack"]

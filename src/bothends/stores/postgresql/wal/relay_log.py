@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 
 from bothends.core.relaying import EVERY_LANE, Cursor, Hold, signed
 from bothends.stores.common.held import FIELDS
+from bothends.stores.dialect import quoted_schema
 from bothends.stores.postgresql.wal.messages import prefix
 from bothends.stores.postgresql.wal.slots import SlotSteps, lsn_text
-from bothends.stores.schema import quoted_schema
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["LogReader", "LogSteps", "Stored"]

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from bothends.core.sources import Facts, Slot
 from bothends.errors import ConfigError
-from bothends.stores.schema import quoted_schema
+from bothends.stores.dialect import quoted_schema
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["FAILOVER_MIN", "SlotSteps", "lsn_text", "publication_of"]
