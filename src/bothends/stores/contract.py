@@ -41,6 +41,7 @@ from bothends.stores.common.leases import LeaseSteps
 from bothends.stores.common.markers import MarkerSteps
 from bothends.stores.common.parking import ParkingSteps
 from bothends.stores.common.sequences import SequenceSteps
+from bothends.stores.common.sessions import SessionSteps
 from bothends.stores.dialect import AdminSteps, Dialect
 from bothends.stores.groups import GroupRows
 
@@ -54,7 +55,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "AdminSteps", "EffectSteps", "HeldSteps", "InboxSteps", "LeaseSteps", "MarkerSteps", "OutboxSteps", "ParkingSteps",
-    "RelaySteps", "RowSteps", "Store",
+    "RelaySteps", "RowSteps", "SessionSteps", "Store",
 ]
 
 
@@ -159,6 +160,7 @@ class Store(ABC):
         self.effects = EffectSteps(admin)
         self.sequences = SequenceSteps(admin)
         self.markers = MarkerSteps(admin)
+        self.sessions = SessionSteps()
         self.groups = GroupRows(admin)
 
     @property

@@ -12,7 +12,7 @@ from bothends.errors import Blame, BothendsError
 from bothends.stores.rows import OrderingKey
 
 __all__ = [
-    "HEADS_BYTES_MAX", "WAITING_MAX", "Admitted", "Consumed", "Entry", "Known", "Lease", "OpenRun", "Parked",
+    "HEADS_BYTES_MAX", "LAPSES_MAX", "WAITING_MAX", "Admitted", "Consumed", "Entry", "Known", "Lease", "OpenRun", "Parked",
     "RegisteredConsumer", "StartMarkerGone",
 ]
 
@@ -20,6 +20,8 @@ WAITING_MAX = 16
 """Most keys that ``Admitted.waiting`` lists."""
 HEADS_BYTES_MAX = 8 * 1024 * 1024
 """Bytes of bodies that are read at once from parked messages; the last message may go beyond."""
+LAPSES_MAX = 2
+"""Crashes that are charged to no message before a suspect is exclusive for its whole run."""
 
 
 class RegisteredConsumer(NamedTuple):
@@ -78,6 +80,8 @@ class OpenRun(NamedTuple):
     crashes: int
     alive: bool
     """True if the worker's database connection is still open: it has not died, or the database has not noticed yet."""
+    lapses: int = 0
+    """Crashes that were charged to no message, because this suspect no longer ran alone."""
 
 
 class Lease(NamedTuple):

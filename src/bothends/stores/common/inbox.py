@@ -150,6 +150,15 @@ class InboxSteps(ParkingSteps):
         this connection. Deletes the markers in ``replaces``. Returns the marker's number. It must survive the death of the
         process, not that of the machine. ``alone`` and ``crashes`` come back in ``open_runs``."""
 
+    def mark_lapses(self, run: int, lapses: int, *, alone: bool) -> Steps[bool]:
+        """Alone. Changes what a suspect's start marker says: whether it runs ``alone``, and how many crashes were charged to no
+        message if the process dies now. Returns False if the marker is deleted or voided, or if it cannot be changed without
+        waiting for a handler's transaction. May be repeated."""
+        changed = yield self._texts.sql(
+            "update {s}.runs set lapses = :lapses, alone = :alone where id = :run and not voided returning id",
+            run=run, lapses=lapses, alone=alone)
+        return bool(changed.rows)
+
     def unmark_start(self, runs: Sequence[int]) -> Steps[None]:
         """Alone. Deletes start markers. May be repeated."""
         yield self._texts.change("delete from {s}.runs where id {any:runs}", runs=self._texts.values(runs))
@@ -175,13 +184,13 @@ class InboxSteps(ParkingSteps):
             "and i.state <> 'k')))",
             consumer=consumer, worker=worker, week_s=7 * 86_400.0)
         result = yield self._texts.sql(
-            f"select r.id, r.worker, r.messages, r.alone, r.crashes, {self._connected} from {{s}}.runs r "
+            f"select r.id, r.worker, r.messages, r.alone, r.crashes, r.lapses, {self._connected} from {{s}}.runs r "
             f"where r.consumer = :consumer and r.worker <> :worker and not r.voided order by r.id limit {_OPEN_RUNS_MAX}",
             consumer=consumer, worker=worker)
         found = []
-        for id, name, messages, alone, crashes, connected in result.rows:
+        for id, name, messages, alone, crashes, lapses, connected in result.rows:
             here = lives(name)  # of another host only the connection is known, which may stay open longer than the process
-            found.append(OpenRun(id, name, messages, bool(alone), crashes, bool(connected if here is None else here)))
+            found.append(OpenRun(id, name, messages, bool(alone), crashes, bool(connected if here is None else here), lapses))
         return found
 
     # The handler transaction

@@ -15,6 +15,7 @@ from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
 from bothends.stores.postgresql.inbox import PostgresqlInbox
 from bothends.stores.postgresql.outbox import PostgresqlOutbox
 from bothends.stores.postgresql.risks import risks
+from bothends.stores.postgresql.sessions import PostgresqlSessions
 from bothends.stores.steps import run
 
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ class PostgresqlStore(Store):
         super().__init__(url, schema, admin)
         self.outbox = PostgresqlOutbox(schema)
         self.inbox = PostgresqlInbox(admin)
+        self.sessions = PostgresqlSessions(admin)
 
     @cached_property
     def messages(self) -> OutboxSteps:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.parking import KEY, LETTER, MESSAGE, PARKED, key_values, message_values
@@ -21,6 +21,8 @@ from bothends.stores.steps import Sql, Steps
 
 __all__ = ["SqliteInbox"]
 
+T = TypeVar("T")
+
 _CHUNK = 500
 _SEEN_EVERY_S = 10.0
 """Seconds between two signs of life of a worker that has nothing else to write, since each one costs a flush to disk."""
@@ -32,6 +34,19 @@ def _params(message: StoredMessage) -> dict[str, Any]:
 
 def _named(columns: str) -> str:
     return ", ".join(f":{name}" for name in columns.split(", "))
+
+
+def _unless_locked(steps: Steps[T]) -> Steps[T | None]:
+    """Runs ``steps``, or returns None at once if another connection has the write lock."""
+    yield Sql("pragma busy_timeout = 0", rows=False)
+    try:
+        return (yield from steps)
+    except Exception as error:
+        if fault_of(error) is not StoreFault.CONTENTION:
+            raise
+        return None
+    finally:
+        yield Sql(f"pragma busy_timeout = {BUSY_TIMEOUT_MS}", rows=False)
 
 
 class SqliteInbox(InboxSteps):
@@ -62,14 +77,10 @@ class SqliteInbox(InboxSteps):
     def _sign(self, change: Sql) -> Steps[None]:
         """Writes a sign of life without waiting for the write lock: an idle worker must not fail because another process
         writes. It tries again soon."""
-        yield Sql("pragma busy_timeout = 0", rows=False)
-        try:
-            yield change
-        except Exception as error:
-            if fault_of(error) is not StoreFault.CONTENTION:
-                raise
-        finally:
-            yield Sql(f"pragma busy_timeout = {BUSY_TIMEOUT_MS}", rows=False)
+        yield from _unless_locked(super()._sign(change))
+
+    def mark_lapses(self, run: int, lapses: int, *, alone: bool) -> Steps[bool]:
+        return bool((yield from _unless_locked(super().mark_lapses(run, lapses, alone=alone))))
 
     def mark_start(
         self, consumer: int, worker: str, messages: str, *, alone: bool = False, crashes: int = 0, replaces: Sequence[int] = (),

@@ -1,0 +1,2 @@
+drop table {s}.sessions;
+alter table {s}.runs drop column lapses;

@@ -1,0 +1,1 @@
+alter table bothends_runs drop column lapses;

@@ -1,0 +1,100 @@
+"""Keeps the heartbeats of handlers' connections on PostgreSQL, and ends sessions with ``pg_terminate_backend``.
+
+A session is named ``<pid>@<start>``, since the server uses a pid again. Behind a pooler that server process may serve a
+stranger next, so the session gets a random ``application_name`` instead, which the pooler moves along with the client.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, cast
+
+from bothends.core.liveness import Heartbeat
+from bothends.stores.common.sessions import HEARTBEATS_MAX, Session, SessionSteps
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.faults import sqlstate_of
+from bothends.stores.postgresql.dialect import texts
+from bothends.stores.steps import Sql, Steps
+
+if TYPE_CHECKING:
+    import psycopg
+
+__all__ = ["PostgresqlSessions"]
+
+_NOT_ALLOWED = "42501"
+_NAME = "a.pid || '@' || to_char(a.backend_start at time zone 'UTC', 'YYYYMMDDHH24MISSUS')"
+"""The name of the session ``a`` of pg_stat_activity. Null if this role may not see its start."""
+_MAY_END = """(
+    (pg_has_role(a.usesysid, 'usage') or pg_has_role('pg_signal_backend', 'usage'))
+    and (not exists (select from pg_roles where oid = a.usesysid and rolsuper)
+         or exists (select from pg_roles where rolname = current_user and rolsuper)))"""
+_IN_TRANSACTION = "(a.state not in ('idle', 'disabled') or a.backend_xid is not null)"
+_COMMITTING = """(
+    a.wait_event is not distinct from 'SyncRep'
+    or a.state = 'active' and a.query ilike 'commit%' and a.wait_event_type is distinct from 'Client')"""
+_SESSIONS = f"""
+    select d.name, a.pid, a.backend_start is null as hidden, {_MAY_END} as may_end, {_IN_TRANSACTION} as in_transaction,
+           {_COMMITTING} as committing
+    from due d join pg_stat_activity a on a.datname = current_database() and (
+        d.name in ({_NAME}, a.application_name) or a.backend_start is null and d.name like a.pid || '@%')"""
+"""The server processes that the names in ``due`` stand for, or may stand for if they are hidden from this role."""
+_END = f"""
+    with due as (select cast(:name as text) as name), found as materialized ({_SESSIONS}),
+    stays as (select name from found where hidden or not may_end or not :allowed),
+    deleted as (delete from {{s}}.sessions where name = :name and not exists (select from stays))
+    select count(*) filter (where TERMINATE) from found where not exists (select from stays)"""
+_EXPIRE = f"""
+    with due as materialized (
+        select name from {{s}}.sessions where (name, beat) in (select * from unnest(:names::text[], :beats::text[]::bigint[]))
+        for update skip locked),
+    found as materialized ({_SESSIONS}),
+    stays as (select name from found where hidden or committing or in_transaction and not (may_end and :allowed)),
+    deleted as (delete from {{s}}.sessions where name in (select name from due except select name from stays) returning name),
+    frozen as materialized (select pid from found join deleted using (name) where in_transaction)
+    select count(*) filter (where TERMINATE) from frozen"""
+# A heartbeat begins at random, so that one that was deleted and started again does not look as if it had stood still.
+_RENEW = """
+    with quick as materialized (select set_config('synchronous_commit', 'off', true))
+    insert into {s}.sessions as s (name, beat, lease_s)
+    select name, (random() * 1e15)::bigint, :lease_s::float8 from quick, unnest(:names::text[]) name order by name
+    on conflict (name) do update set beat = s.beat + 1, lease_s = excluded.lease_s"""
+
+
+class PostgresqlSessions(SessionSteps):
+    def __init__(self, texts: SqlTexts) -> None:
+        self._texts = texts
+
+    def open(self, driver: object, lease_s: float) -> Steps[Session | None]:
+        announced = cast("psycopg.BaseConnection[Any]", driver).info.backend_pid  # a pooler makes one up
+        [(pid, name)] = (yield Sql(f"select a.pid, {_NAME} from pg_stat_activity a where a.pid = pg_backend_pid()")).rows
+        if pid != announced or name is None:
+            name = f"bothends session {secrets.token_hex(12)}"
+            yield Sql(f"set application_name = '{name}'", rows=False)
+        yield from self.renew([Session(name)], lease_s)
+        return Session(name)
+
+    def end(self, session: Session) -> Steps[None]:
+        yield from self._terminating(_END, name=session)
+
+    def renew(self, sessions: Sequence[Session], lease_s: float) -> Steps[None]:
+        if sessions:
+            _ = yield self._texts.sql(_RENEW, names=texts(set(sessions)), lease_s=float(lease_s))
+
+    def heartbeats(self) -> Steps[list[Heartbeat]]:
+        found = yield self._texts.sql(f"select name, beat, lease_s from {{s}}.sessions order by name limit {HEARTBEATS_MAX}")
+        return [Heartbeat(*row) for row in found.rows]
+
+    def expire(self, heartbeats: Sequence[Heartbeat]) -> Steps[int]:
+        return (yield from self._terminating(
+            _EXPIRE, names=texts(one.session for one in heartbeats), beats=texts(str(one.beat) for one in heartbeats)))
+
+    def _terminating(self, text: str, **params: str) -> Steps[int]:
+        """Runs a statement that ends sessions. A role that may not call the function cannot even name it: it only cleans up."""
+        try:
+            found = yield self._texts.sql(text.replace("TERMINATE", "pg_terminate_backend(pid)"), allowed=True, **params)
+        except Exception as error:
+            if sqlstate_of(error) != _NOT_ALLOWED:
+                raise
+            found = yield self._texts.sql(text.replace("TERMINATE", "false"), allowed=False, **params)
+        return int(found.rows[0][0])

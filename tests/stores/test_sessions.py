@@ -1,0 +1,199 @@
+"""Heartbeats of handlers' connections, and who may end which session, on a real PostgreSQL."""
+
+import asyncio
+import uuid
+from contextlib import ExitStack, closing, contextmanager
+from urllib.parse import urlsplit
+
+import psycopg
+import pytest
+
+from bothends.core.liveness import SessionWatch
+from bothends.stores import open_store
+from bothends.stores.schema import grants
+from bothends.stores.steps import Sql, run, run_async
+from tests.waiting import until
+
+LEASE_S = 4.0
+
+
+class Desk:
+    """Opens connections to one database, and looks at them as a superuser."""
+
+    def __init__(self, url, stack):
+        self.url, self.stack = url, stack
+        self.steps = open_store(url).sessions
+        self.db = stack.enter_context(psycopg.connect(url, autocommit=True))
+        self.db.execute("delete from bothends.sessions")
+        self.other = self.connect()
+
+    def role(self, *member_of):
+        name = f"r{uuid.uuid4().hex}"
+        self.db.execute(f"create role {name} login; {grants('bothends', name, 'run')}")
+        self.stack.callback(self.db.execute, f"drop owned by {name}; drop role {name}")
+        for group in member_of:
+            self.db.execute(f"grant {group} to {name}")
+        return name
+
+    def url_of(self, role):
+        parts = urlsplit(self.url)
+        return parts._replace(netloc=f"{role}@{parts.hostname}:{parts.port}").geturl() if role else self.url
+
+    def connect(self, role=None, url=None):
+        return self.stack.enter_context(closing(open_store(url or self.url_of(role)).connect()))
+
+    def opened(self, role=None, url=None, *, begin=True):
+        """Returns a handler's connection, its session, and its server process."""
+        connection = self.connect(role, url)
+        session = run(self.steps.open(connection.driver, LEASE_S), connection)
+        if begin:
+            connection.begin()
+            connection.execute(Sql("lock table bothends.inbox in row exclusive mode"))
+        return connection, session, connection.execute(Sql("select pg_backend_pid()")).rows[0][0]
+
+    def beats(self):
+        return run(self.steps.heartbeats(), self.other)
+
+    def names(self):
+        return {one.session for one in self.beats()}
+
+    def expire(self, by=None):
+        return run(self.steps.expire(self.beats()), by or self.other)
+
+    def activity(self, pid):
+        return self.db.execute("select wait_event from pg_stat_activity where pid = %s", [pid]).fetchone()
+
+    def ends(self, pid):
+        until(lambda: self.activity(pid) is None)
+
+    @contextmanager
+    def nobody_may_terminate(self):
+        self.db.execute("revoke execute on function pg_terminate_backend from public")
+        try:
+            yield
+        finally:
+            self.db.execute("grant execute on function pg_terminate_backend to public")
+
+
+@pytest.fixture
+def desk(pg15_url):
+    with ExitStack() as stack:
+        yield Desk(pg15_url, stack)
+
+
+def lives(connection):
+    return connection.execute(Sql("select 1")).rows == [(1,)]
+
+
+def send(connection, text):
+    """Sends a statement, and reads nothing."""
+    connection.driver.pgconn.send_query(text.encode())
+    connection.driver.pgconn.flush()
+
+
+def test_a_session_is_ended_from_a_connection_with_other_settings(desk):
+    _, session, pid = desk.opened()
+    bystander, stays, _ = desk.opened()
+    for setting in ("timezone = 'Asia/Kathmandu'", "datestyle = 'German'", "extra_float_digits = -10"):
+        desk.other.execute(Sql(f"set {setting}"))
+    run(desk.steps.end(session), desk.other)
+    desk.ends(pid)
+    run(desk.steps.end(session), desk.other)
+    assert (desk.names(), lives(bystander)) == ({stays}, True)
+
+
+def test_an_asynchronous_connection_has_a_session_too(desk):
+    async def opened_and_ended():
+        connection = await open_store(desk.url).connect_async()
+        try:
+            pid = connection.driver.info.backend_pid
+            run(desk.steps.end(await run_async(desk.steps.open(connection.driver, LEASE_S), connection)), desk.other)
+            desk.ends(pid)
+        finally:
+            await connection.close()
+
+    asyncio.run(opened_and_ended())
+
+
+def test_a_later_session_with_the_same_pid_is_left_alone(desk):
+    stranger, session, pid = desk.opened()
+    earlier = f"{pid}@20200101000000000000"
+    desk.db.execute("update bothends.sessions set name = %s where name = %s", [earlier, session])
+    assert desk.expire() == 0
+    run(desk.steps.end(earlier), desk.other)
+    assert (desk.names(), lives(stranger)) == (set(), True)
+
+
+def test_a_renewal_saves_a_session_also_after_its_heartbeat_was_deleted(desk):
+    connection, session, _ = desk.opened(begin=False)
+    first = desk.beats()
+    assert (desk.expire(), desk.names(), lives(connection)) == (0, set(), True), "an idle session is only forgotten"
+    connection.begin()
+    run(desk.steps.renew([session, session], LEASE_S), desk.other)
+    (second,) = desk.beats()
+    run(desk.steps.renew([session], 9), desk.other)
+    assert run(desk.steps.expire([*first, second]), desk.other) == 0
+    assert (desk.beats(), lives(connection)) == ([(session, second.beat + 1, 9.0)], True)
+
+
+def test_a_heartbeat_that_is_being_renewed_is_not_waited_for(desk):
+    desk.opened()
+    with desk.db.transaction():
+        desk.db.execute("update bothends.sessions set beat = beat + 1")
+        assert desk.expire() == 0
+
+
+@pytest.mark.parametrize(("statement", "waits"), [
+    ("select 1", "ClientRead"), ("select pg_sleep(600)", "PgSleep"),
+    ("select repeat('x', 100000) from generate_series(1, 100000)", "ClientWrite")])
+def test_a_frozen_transaction_is_ended_when_its_lease_is_over(desk, statement, waits):
+    connection, _, pid = desk.opened()
+    send(connection, statement)
+    until(lambda: desk.activity(pid) == (waits,))
+    watch = SessionWatch(LEASE_S)
+    assert [run(desk.steps.end_frozen(watch, lambda at=at: at), desk.other) for at in range(6)] == [0, 0, 0, 0, 1, 0]
+    desk.ends(pid)
+    assert desk.names() == set()
+
+
+def test_a_commit_is_left_to_end_by_itself(desk):
+    connection, session, pid = desk.opened()
+    for text in (
+        "create temp table late (n int)",
+        "create function pg_temp.waits() returns trigger language plpgsql as "
+        "'begin perform pg_advisory_xact_lock(1); return null; end'",
+        "create constraint trigger waits after insert on late initially deferred for each row execute function pg_temp.waits()",
+        "insert into late values (1)",
+    ):
+        connection.execute(Sql(text))
+    with desk.db.transaction():
+        desk.db.execute("select pg_advisory_xact_lock(1)")
+        send(connection, "commit")
+        until(lambda: desk.other.execute(Sql(f"select from pg_locks where pid = {pid} and not granted")).rows)
+        assert (desk.expire(), desk.names()) == (0, {session})
+    until(lambda: desk.activity(pid) == ("ClientRead",))
+    assert (desk.expire(), desk.names()) == (0, set())
+
+
+@pytest.mark.parametrize(("member_of", "superuser", "ended"), [
+    ((), False, 0), (("pg_read_all_stats",), False, 0), (("pg_signal_backend",), False, 0),
+    (("pg_read_all_stats", "pg_signal_backend"), False, 1), (("pg_read_all_stats", "pg_signal_backend"), True, 0)])
+def test_a_role_that_may_not_end_a_session_leaves_it_to_one_that_may(desk, member_of, superuser, ended):
+    role = None if superuser else desk.role()
+    _, session, pid = desk.opened(role)
+    watcher = desk.connect(desk.role(*member_of))
+    assert desk.expire(watcher) == ended
+    run(desk.steps.end(session), watcher)
+    assert desk.expire(desk.connect(role)) == 1 - ended
+    desk.ends(pid)
+
+
+def test_a_role_that_may_not_call_the_function_only_cleans_up(desk):
+    role = desk.role()
+    connection, session, _ = desk.opened(role)
+    run(desk.steps.renew(["1@2"], LEASE_S), desk.other)
+    watcher = desk.connect(role)
+    with desk.nobody_may_terminate():
+        assert desk.expire(watcher) == 0
+        run(desk.steps.end(session), watcher)
+    assert (desk.names(), lives(connection)) == ({session}, True)
