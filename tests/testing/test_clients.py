@@ -12,7 +12,7 @@ import confluent_kafka
 import psycopg
 import pytest
 
-from bothends.testing.clients import replace_connect
+from bothends.testing.clients import replace_connect, watched
 from bothends.testing.guard import OutsideGuard, OutsideRefused
 
 
@@ -48,7 +48,7 @@ def test_guards_end_in_any_order(nowhere: str, monkeypatch: pytest.MonkeyPatch) 
     """A ``Scenario`` ends when it is collected, and another one, or an exploration, may have begun meanwhile."""
     plain = confluent_kafka.Producer, psycopg.connect, socket.socket.send, threading.Thread.start
     monkeypatch.setitem(globals(), "made", Counting({"bootstrap.servers": nowhere, "log_level": 0}))
-    first, second = OutsideGuard().ready(), (guard := OutsideGuard()).ready()
+    first, second = watched(OutsideGuard()), watched(guard := OutsideGuard())
     first.__enter__()
     second.__enter__()
     first.__exit__(None, None, None)

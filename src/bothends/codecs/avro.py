@@ -16,13 +16,11 @@ import fastavro
 import msgspec
 from fastavro.schema import fingerprint, to_parsing_canonical_form
 
-from bothends.codecs.confluent import FINGERPRINT
 from bothends.codecs.schemas import json_schema
 from bothends.core.compatibility import Schema, alternatives
 from bothends.core.consuming import describe_error
 from bothends.errors import ConfigError, Undecodable
 from bothends.events import EventType
-from bothends.message import Headers
 
 __all__ = ["Avro", "fingerprint_of"]
 
@@ -40,7 +38,7 @@ class Avro:
             self._schema = _parsed(self.text.encode())
         except Undecodable as error:
             raise ConfigError(f"{event.cls.__qualname__}: {error}; change that field, or use codec='json-schema'") from error
-        self.headers: Headers = [(FINGERPRINT, fingerprint_of(self.text.encode()))]
+        self.fingerprint: bytes | None = fingerprint_of(self.text.encode())
 
     def from_json(self, body: bytes) -> bytes:
         out = io.BytesIO()

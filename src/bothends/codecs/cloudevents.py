@@ -19,8 +19,8 @@ from bothends.errors import Undecodable
 from bothends.message import Headers, Message, Record
 
 __all__ = [
-    "ATTRIBUTES", "ATTRIBUTE_MAX", "from_record", "is_text", "pack_attributes", "pack_headers", "unpack_attributes",
-    "unpack_headers",
+    "ATTRIBUTES", "ATTRIBUTE_MAX", "carrier_of", "from_record", "is_text", "pack_attributes", "pack_headers",
+    "unpack_attributes", "unpack_headers",
 ]
 
 STRUCTURED = "application/cloudevents"
@@ -192,3 +192,12 @@ def _data(data: msgspec.Raw | None, data_base64: msgspec.Raw | None, found: dict
     if raw.startswith(b'"') and not (media_type.endswith(("/json", "+json"))):
         return msgspec.json.decode(raw, type=str).encode()
     return raw
+
+
+def carrier_of(message: Message | None) -> dict[str, str]:
+    """Returns ``traceparent`` and ``tracestate``: of the envelope, or else the plain headers that other libraries write."""
+    if message is None:
+        return {}
+    if message.traceparent is not None:
+        return {"traceparent": message.traceparent, "tracestate": message.extensions.get("tracestate", "")}
+    return {name: value.decode(errors="replace") for name, value in message.headers if name in ("traceparent", "tracestate")}

@@ -48,7 +48,8 @@ class Format(Protocol):
     text: str
     contract: Schema
     content_type: str
-    headers: Headers
+    fingerprint: bytes | None
+    """The value of the header ``FINGERPRINT``, if the format has one."""
 
     def from_json(self, body: bytes) -> bytes: ...
     def to_json(self, payload: bytes, written_with: bytes) -> bytes: ...
@@ -59,7 +60,7 @@ class _JsonSchema:
     their usual mode, BACKWARD."""
 
     kind, content_type = "JSON", "application/x-confluent-json"
-    headers: Headers = ()
+    fingerprint: bytes | None = None
 
     def __init__(self, event: EventType) -> None:
         self.contract = json_schema(event.cls)
@@ -124,7 +125,8 @@ def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Heade
         fields = ", ".join(field for field in before | after if before.get(field, ...) != after.get(field, ...))
         raise InvalidEvent(f"{name}.{fields}: would not arrive as it is; give it a {format.kind} type that holds this value")
     subject = f"{format.kind} {subject_of(event, topic)}".encode()
-    return NO_ID + payload, format.content_type, [*format.headers, (SCHEMA, schema), (SUBJECT, subject)]
+    known_by = [] if format.fingerprint is None else [(FINGERPRINT, format.fingerprint)]
+    return NO_ID + payload, format.content_type, [*known_by, (SCHEMA, schema), (SUBJECT, subject)]
 
 
 def as_json(body: bytes, headers: Headers, event: EventType) -> bytes:

@@ -14,7 +14,6 @@ from bothends.codecs.schemas import json_schema
 from bothends.core.compatibility import Schema, alternatives
 from bothends.errors import ConfigError, Undecodable
 from bothends.events import EventType
-from bothends.message import Headers
 
 __all__ = ["Protobuf"]
 
@@ -23,7 +22,7 @@ _WELL_KNOWN = "google/protobuf/"
 
 class Protobuf:
     kind, content_type = "PROTOBUF", "application/x-confluent-protobuf"
-    headers: Headers = ()
+    fingerprint: bytes | None = None
 
     def __init__(self, event: EventType) -> None:
         self._message = event.codec

@@ -33,6 +33,7 @@ from bothends.explorer.world.recording import Recording, Runaway
 from bothends.explorer.world.workers import ExploredIntake, Relaying, Waits, is_outage
 from bothends.service import Service
 from bothends.stores import Store
+from bothends.testing.clients import watched
 from bothends.testing.clock import seconds_to_next_retry
 from bothends.testing.databases import memory_url
 from bothends.testing.guard import OutsideGuard, Where
@@ -111,7 +112,7 @@ class Simulation:
             self._own_sqlite = OwnSqlite(self.services, url, self, self.open_before)
         self.guard = OutsideGuard([url], psycopg=not databases.is_postgresql(url), handling=self._handling)
         simulated = installed(self.clock, self._chance, found, self.guard.is_own_thread)
-        with simulated, _quiet(), self.guard.ready(), self.guard.up(), databases.opened(
+        with simulated, _quiet(), watched(self.guard), self.guard.up(), databases.opened(
             self.services, url, self, token
         ) as database, self._standing_in(found):
             self._database = database

@@ -12,11 +12,11 @@ from opentelemetry.context import Context
 from opentelemetry.trace import Link, NonRecordingSpan, Span, SpanContext, SpanKind, StatusCode
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
+from bothends.codecs.cloudevents import carrier_of
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.consuming import Failure, describe_error, plain, traceback_of
 from bothends.message import Message
 from bothends.telemetry import logs
-from bothends.telemetry.traces import carrier_of
 
 __all__ = ["Span", "Spans", "spans_of"]
 

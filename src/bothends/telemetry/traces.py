@@ -6,11 +6,13 @@ import re
 import sys
 from typing import TYPE_CHECKING
 
+from bothends.codecs.cloudevents import carrier_of
+
 if TYPE_CHECKING:
     from bothends.message import Message
     from bothends.telemetry.spans import Spans
 
-__all__ = ["active", "carrier_of", "log_fields", "trace_id"]
+__all__ = ["active", "log_fields", "trace_id"]
 
 _TRACEPARENT = re.compile(r"[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}")
 _known: tuple[object, Spans | None] = (None, None)
@@ -33,15 +35,6 @@ def active() -> Spans | None:
 
         _known = provider, spans_of(provider)
     return _known[1]
-
-
-def carrier_of(message: Message | None) -> dict[str, str]:
-    """Returns ``traceparent`` and ``tracestate``: of the envelope, or else the plain headers that other libraries write."""
-    if message is None:
-        return {}
-    if message.traceparent is not None:
-        return {"traceparent": message.traceparent, "tracestate": message.extensions.get("tracestate", "")}
-    return {name: value.decode(errors="replace") for name, value in message.headers if name in ("traceparent", "tracestate")}
 
 
 def trace_id(traceparent: str | None) -> str | None:

@@ -12,14 +12,11 @@ import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Set
 from contextlib import contextmanager
 from types import MethodType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from bothends.system import wakeup
-from bothends.testing.guard import Action, is_users
+from bothends.testing.guard import Action, OutsideGuard, is_users
 from bothends.testing.replacing import Put, replacing
-
-if TYPE_CHECKING:
-    from bothends.testing.guard import OutsideGuard
 
 __all__ = ["opened_client", "places", "replace_connect", "watched"]
 
@@ -27,9 +24,10 @@ _SENDING = ("send", "sendall", "sendmsg")
 _RECORDED = "use ctx.connection or ctx.session; for another database put recorded(...) around a stand-in"
 _EMIT = "publish with ctx.emit(event), which is written in the handler's transaction, or use recorded(...) around a stand-in"
 
+
 @contextmanager
 def watched(guard: OutsideGuard) -> Iterator[None]:
-    """Makes clients ask ``guard`` before they connect or send, until the end of the block."""
+    """Makes clients ask ``guard`` before they connect or send, until the end of the block. It refuses nothing until ``up``."""
     with replacing() as put:
         put(wakeup, "_send", lambda path: None)  # tests must not wake real relays
         _watch_threads(guard, put)

@@ -132,19 +132,11 @@ class OutsideGuard:
         """The thread of each running handler, and the threads and tasks that it has started. Handlers can be nested."""
 
     @contextmanager
-    def ready(self) -> Iterator[None]:
-        """Installs the guard until the end of the block. It refuses nothing until ``up``."""
-        from bothends.testing.clients import watched
-
+    def up(self) -> Iterator[None]:
+        """Refuses actions outside of this process until the end of the block. ``clients.watched`` must surround it."""
         if not GUARDS.hooked:
             GUARDS.hooked = True
             sys.addaudithook(_heard)
-        with watched(self):
-            yield
-
-    @contextmanager
-    def up(self) -> Iterator[None]:
-        """Refuses actions outside of this process until the end of the block."""
         self._threads.add(threading.current_thread())
         before, GUARDS.now = GUARDS.now, self
         try:

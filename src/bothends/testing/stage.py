@@ -17,6 +17,7 @@ from bothends.handling.transactions.commands import Commands
 from bothends.service import Service, check_receivers
 from bothends.telemetry import logs
 from bothends.testing.asking import RefusingCaller, asking_through
+from bothends.testing.clients import watched
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import StageDatabase, memory_name
 from bothends.testing.dead_letters import Dead, dead_of
@@ -110,7 +111,7 @@ class Stage:
             self._close()
 
     def _watch(self) -> None:
-        self._kept.enter_context(self._guard.ready())
+        self._kept.enter_context(watched(self._guard))
         self._kept.enter_context(http_answered(self._stand_ins))
 
     @contextmanager
