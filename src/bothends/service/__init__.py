@@ -1,15 +1,16 @@
-"""Service and Consumer: the objects with which an application declares what it sends and handles. They do no I/O."""
+"""Service and Consumer: the objects with which an application declares what it sends and handles. They do no I/O.
+
+Each names the other in its public attributes, so they share this file.
+"""
 
 from __future__ import annotations
 
-import functools
-import inspect
 import re
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, get_origin, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
 from bothends.asking.caller import Caller, DatabaseCaller
 from bothends.asking.replies import declare_replies
@@ -20,13 +21,14 @@ from bothends.core.redaction import Redactor, Rule
 from bothends.core.retention import retry_horizon_s
 from bothends.core.retry import Retry
 from bothends.deprecated import successor, upcasters, warn
-from bothends.deprecated.blocking import runs_coroutines
 from bothends.errors import ConfigError
-from bothends.events import EventType, check_consumer_name, describe, is_topic, queue_of
+from bothends.events import check_consumer_name
 from bothends.foreign import ForeignJson
 from bothends.inbox import Inbox
 from bothends.jobs import JobRun
 from bothends.outbox import Outbox
+from bothends.service.handlers import BatchHandlerDecorator, Handler, HandlerDecorator, gives_coroutines, name_of
+from bothends.service.rules import check_command, check_queues, check_ranges, check_sequence
 from bothends.telemetry import logs
 from bothends.versions import chain, check_upcasters
 
@@ -34,11 +36,7 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncSession
     from sqlalchemy.orm import Session
 
-    from bothends.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context
     from bothends.core.schedule import Schedule
-
-    B = TypeVar("B", bound="BatchContext[Any] | AsyncBatchContext[Any]")
-    C = TypeVar("C", bound="Context[Any] | AsyncContext[Any]")
 
 __all__ = [
     "PUBLISH_RETRY", "BatchHandlerDecorator", "Consumer", "Handler", "HandlerDecorator", "Service", "gives_coroutines",
@@ -53,113 +51,6 @@ PUBLISH_RETRY = Retry(attempts=10, then="hold")
 
 _SERVICE_NAME = re.compile(r"[a-z][a-z0-9-]{0,62}")
 _log = logs.get("service")
-
-
-@dataclass(frozen=True, slots=True)
-class Handler:
-    """One handler of a consumer, with the event type that it handles."""
-
-    event: EventType
-    function: Callable[..., Any]
-    is_async: bool
-    takes_context: bool
-    effects: bool
-    batch: bool = False
-    """Whether the function takes a list of events."""
-    pipeline: bool = False
-    """Whether its writes may be sent after it has returned."""
-
-    @property
-    def name(self) -> str:
-        return f"{self.function.__module__}.{name_of(self.function)}"
-
-
-def name_of(function: Callable[..., Any]) -> str:
-    """Returns the name of a function, or of a callable object's class."""
-    name: str = getattr(function, "__qualname__", type(function).__qualname__)
-    return name
-
-
-def gives_coroutines(function: Any, *, declared: bool = False) -> bool:
-    """Returns whether calling ``function`` gives a coroutine.
-
-    Sees through decorators with ``functools.wraps``, partials and objects with ``__call__``. A decorator that runs the
-    coroutine itself gives none, unless the function is ``declared`` to be asynchronous.
-    """
-    if inspect.iscoroutinefunction(function):
-        return True
-    hidden = function.func if isinstance(function, functools.partial) else getattr(function, "__wrapped__", None)
-    if hidden is not None:
-        return gives_coroutines(hidden, declared=declared) and (declared or not runs_coroutines(function))
-    return not inspect.isroutine(function) and inspect.iscoroutinefunction(type(function).__call__)
-
-
-_CONTEXTS = {"Context": False, "AsyncContext": False, "BatchContext": True, "AsyncBatchContext": True}
-
-
-def _named(annotation: object) -> str:
-    """Returns the class that an annotation names, also if annotations are strings."""
-    named = annotation if isinstance(annotation, str) else getattr(get_origin(annotation) or annotation, "__name__", "")
-    return named.partition("[")[0].rpartition(".")[2]
-
-
-class HandlerDecorator(Generic[E]):
-    """The decorator that ``consumer.handle(Event)`` returns. It returns the function unchanged, so a unit test can call it."""
-
-    def __init__(self, consumer: Consumer, event: type[E], effects: bool, batch: bool = False, pipeline: bool = False) -> None:
-        self._consumer, self._event, self._effects, self._batch, self._pipeline = consumer, event, effects, batch, pipeline
-
-    if TYPE_CHECKING:
-
-        @overload
-        def __call__(self, fn: Callable[[E, C], R], /) -> Callable[[E, C], R]: ...
-        @overload
-        def __call__(self, fn: Callable[[E], R], /) -> Callable[[E], R]: ...
-
-    def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]:
-        parameters = [
-            p for p in inspect.signature(fn).parameters.values()
-            if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)
-        ]
-        required = [p for p in parameters if p.default is p.empty]
-        called = name_of(fn)
-        if not 1 <= len(parameters) or len(required) > 2:
-            event = "events" if self._batch else "event"
-            raise ConfigError(f"{called}: a handler takes ({event}) or ({event}, ctx)")
-        if _named(parameters[0].annotation) in _CONTEXTS:
-            raise ConfigError(f"{called}: the event comes first; write def {called.rpartition('.')[2]}(event, ctx)")
-        context = _named(parameters[1].annotation) if len(parameters) > 1 else ""
-        if _CONTEXTS.get(context, self._batch) != self._batch:
-            needed = context.replace("Batch", "") if not self._batch else context.replace("Context", "BatchContext")
-            raise ConfigError(f"{called}: with batch={self._batch} its ctx is a {needed}, not a {context}")
-        if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
-            raise ConfigError(
-                f"{called} contains a yield, so a call would run none of its code; remove the yield, and use ctx.emit "
-                f"for events"
-            )
-        # With a synchronous ctx, a decorator may wrap a coroutine function and run it, so only the decorated function counts.
-        is_async = inspect.iscoroutinefunction(fn) if context in ("Context", "BatchContext") else gives_coroutines(
-            fn, declared=context in _CONTEXTS)
-        handler = Handler(
-            event=describe(self._event), function=fn, is_async=is_async,
-            takes_context=len(parameters) > 1, effects=self._effects, batch=self._batch, pipeline=self._pipeline,
-        )
-        if self._effects and not handler.takes_context:
-            raise ConfigError(f"{called}: effects=True needs (event, ctx): it calls ctx.begin() itself")
-        self._consumer._register(handler)
-        return fn
-
-
-class BatchHandlerDecorator(HandlerDecorator[E]):
-    """The decorator that ``consumer.handle(Event, batch=True)`` returns."""
-
-    if TYPE_CHECKING:
-
-        @overload  # type: ignore[override]
-        def __call__(self, fn: Callable[[list[E], B], R], /) -> Callable[[list[E], B], R]: ...
-        @overload
-        def __call__(self, fn: Callable[[list[E]], R], /) -> Callable[[list[E]], R]: ...
-        def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]: ...
 
 
 @dataclass(eq=False)
@@ -299,10 +190,10 @@ class Consumer:
         if handler.effects and self.at_most_once:
             raise ConfigError(f"consumer {self.name}: at_most_once and effects=True exclude each other")
         if handler.event.command:
-            _check_command(self, handler)
+            check_command(self, handler, self.service.name)
             self.commands.append(handler.event.type)
         if handler.event.sequence is not None:
-            _check_sequence(self, handler)
+            check_sequence(self, handler)
             self.sequenced = True
         self.handlers[handler.event.type] = handler
 
@@ -454,8 +345,8 @@ class Service:
             dead_letter_topic=dead_letter_topic, gap=gap, gap_patience=gap_patience,
             reply_to=(reply_to,) if isinstance(reply_to, str) else tuple(reply_to),
         )
-        _check_ranges(consumer)
-        _check_queues(consumer, ordered=ordered)
+        check_ranges(consumer)
+        check_queues(consumer, self.consumers.values(), ordered=ordered)
         self.consumers[name] = consumer
         self.inbox.alias(name, *aliases)
         return consumer
@@ -551,60 +442,3 @@ def check_receivers(services: Sequence[Service]) -> None:
                 raise ConfigError(
                     f"{first.name} and {others[0]} both handle the command {command!r}, so it would be carried out twice; keep "
                     f"one handler, and let it emit an event for the other")
-
-
-def _check_command(consumer: Consumer, handler: Handler) -> None:
-    named = f"consumer {consumer.name} cannot handle the command {handler.event.type!r}"
-    if handler.event.receiver not in (None, consumer.service.name):
-        raise ConfigError(f"{named}, whose receiver is {handler.event.receiver}; let that service emit an event for this one")
-    if handler.batch or not consumer.inbox or consumer.at_most_once:
-        raise ConfigError(f"{named}: each needs one run and a stored reply; remove batch=True, inbox=False and at_most_once")
-
-
-def _check_sequence(consumer: Consumer, handler: Handler) -> None:
-    """Raises ConfigError if the consumer could not keep the versions of this handler's entities in order."""
-    name, event = consumer.name, handler.event
-    if consumer.gap not in ("wait", "pass", "dead") or not timedelta(0) < consumer.gap_patience <= timedelta(days=7):
-        raise ConfigError(f"consumer {name}: gap is 'wait', 'pass' or 'dead', and gap_patience above 0 and at most 7 days")
-    if handler.effects and consumer.gap == "pass" and any(queue_of(topic) for topic in consumer.declared_topics or ()):
-        raise ConfigError(f"consumer {name}: with gap='pass' on a queue, the outside call for an old version could end after "
-                          f"that for a newer one; use gap='wait', or emit an event and make the call in its handler")
-    for other in (one.event for one in consumer.handlers.values() if one.event.sequence is not None):
-        shared = consumer.declared_topics is not None or other.topic == event.topic
-        if shared and isinstance(other.key, str) and isinstance(event.key, str) and other.key != event.key:
-            raise ConfigError(f"consumer {name}: versions are counted per topic and key, so {other.key} 7 and {event.key} 7 "
-                              f"would be one entity; make a consumer for each, or give key= a function if they are one")
-
-
-def _check_ranges(consumer: Consumer) -> None:
-    name, topic, start, threads = consumer.short_name, consumer.dead_letter_topic, consumer.start, consumer.concurrency
-    if topic is not None and not is_topic(topic):
-        raise ConfigError(f"consumer {name}: dead_letter_topic={topic!r} is no topic's name")
-    if isinstance(start, datetime) and start.tzinfo is None:
-        raise ConfigError(f"consumer {name}: start={start!r} has no time zone")
-    if not 1 <= consumer.batch_max <= 10_000 or not 0 < consumer.timeout_s <= 86_400 or (threads is not None and threads < 1):
-        raise ConfigError(f"consumer {name}: batch_max 1..10000, timeout_s up to 86400, concurrency at least 1")
-
-
-def _check_queues(consumer: Consumer, *, ordered: bool) -> None:
-    """Raises ConfigError for what a queue cannot do, and for ``ordered=False`` without one."""
-    topics, name = consumer.declared_topics or (), consumer.name
-    queues = [topic for topic in topics if queue_of(topic) is not None]
-    if not queues:
-        if not ordered:
-            raise ConfigError(f"consumer {name}: ordered=False is for queues (topic='queue:NAME'); topics keep order")
-        return
-    if len(queues) < len(topics):
-        raise ConfigError(f"consumer {name} reads queues and topics: make a consumer for each kind")
-    for other in consumer.service.consumers.values():
-        if shared := set(queues) & set(other.declared_topics or ()):
-            raise ConfigError(f"consumers {other.name} and {name} read {shared.pop()!r}: each would get a part of its "
-                              f"messages; give one consumer all handlers, or bind a second queue")
-    if ordered:
-        raise ConfigError(f"consumer {name}: workers that share {queues[0]!r} keep no order, not even of one key; if its "
-                          f"handlers need none, say ordered=False")
-    if consumer.start != "earliest" or consumer.at_most_once:
-        raise ConfigError(f"consumer {name}: a queue has no positions, so start= and at_most_once= are for topics")
-    if consumer.format is not None and (consumer.format.key is not None or consumer.format.id is ForeignJson.POSITION):
-        raise ConfigError(f"consumer {name}: a queue has neither order nor positions: its format takes no key=, and its id= "
-                          f"is a field or ForeignJson.BODY_HASH")

@@ -1,0 +1,139 @@
+"""Makes a handler of the user's function: reads its signature, and refuses one that a worker could not call."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, get_origin, overload
+
+from bothends.deprecated.blocking import runs_coroutines
+from bothends.errors import ConfigError
+from bothends.events import EventType, describe
+
+if TYPE_CHECKING:
+    from bothends.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context
+
+    B = TypeVar("B", bound="BatchContext[Any] | AsyncBatchContext[Any]")
+    C = TypeVar("C", bound="Context[Any] | AsyncContext[Any]")
+
+__all__ = ["BatchHandlerDecorator", "Handler", "HandlerDecorator", "gives_coroutines", "name_of"]
+
+E = TypeVar("E")
+R = TypeVar("R")
+
+
+@dataclass(frozen=True, slots=True)
+class Handler:
+    """One handler of a consumer, with the event type that it handles."""
+
+    event: EventType
+    function: Callable[..., Any]
+    is_async: bool
+    takes_context: bool
+    effects: bool
+    batch: bool = False
+    """Whether the function takes a list of events."""
+    pipeline: bool = False
+    """Whether its writes may be sent after it has returned."""
+
+    @property
+    def name(self) -> str:
+        return f"{self.function.__module__}.{name_of(self.function)}"
+
+
+def name_of(function: Callable[..., Any]) -> str:
+    """Returns the name of a function, or of a callable object's class."""
+    name: str = getattr(function, "__qualname__", type(function).__qualname__)
+    return name
+
+
+def gives_coroutines(function: Any, *, declared: bool = False) -> bool:
+    """Returns whether calling ``function`` gives a coroutine.
+
+    Sees through decorators with ``functools.wraps``, partials and objects with ``__call__``. A decorator that runs the
+    coroutine itself gives none, unless the function is ``declared`` to be asynchronous.
+    """
+    if inspect.iscoroutinefunction(function):
+        return True
+    hidden = function.func if isinstance(function, functools.partial) else getattr(function, "__wrapped__", None)
+    if hidden is not None:
+        return gives_coroutines(hidden, declared=declared) and (declared or not runs_coroutines(function))
+    return not inspect.isroutine(function) and inspect.iscoroutinefunction(type(function).__call__)
+
+
+_CONTEXTS = {"Context": False, "AsyncContext": False, "BatchContext": True, "AsyncBatchContext": True}
+
+
+def _named(annotation: object) -> str:
+    """Returns the class that an annotation names, also if annotations are strings."""
+    named = annotation if isinstance(annotation, str) else getattr(get_origin(annotation) or annotation, "__name__", "")
+    return named.partition("[")[0].rpartition(".")[2]
+
+
+class _Registers(Protocol):
+    """The consumer to which a decorator gives its handler."""
+
+    def _register(self, handler: Handler) -> None: ...
+
+
+class HandlerDecorator(Generic[E]):
+    """The decorator that ``consumer.handle(Event)`` returns. It returns the function unchanged, so a unit test can call it."""
+
+    def __init__(
+        self, consumer: _Registers, event: type[E], effects: bool, batch: bool = False, pipeline: bool = False,
+    ) -> None:
+        self._consumer, self._event, self._effects, self._batch, self._pipeline = consumer, event, effects, batch, pipeline
+
+    if TYPE_CHECKING:
+
+        @overload
+        def __call__(self, fn: Callable[[E, C], R], /) -> Callable[[E, C], R]: ...
+        @overload
+        def __call__(self, fn: Callable[[E], R], /) -> Callable[[E], R]: ...
+
+    def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]:
+        parameters = [
+            p for p in inspect.signature(fn).parameters.values()
+            if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)
+        ]
+        required = [p for p in parameters if p.default is p.empty]
+        called = name_of(fn)
+        if not 1 <= len(parameters) or len(required) > 2:
+            event = "events" if self._batch else "event"
+            raise ConfigError(f"{called}: a handler takes ({event}) or ({event}, ctx)")
+        if _named(parameters[0].annotation) in _CONTEXTS:
+            raise ConfigError(f"{called}: the event comes first; write def {called.rpartition('.')[2]}(event, ctx)")
+        context = _named(parameters[1].annotation) if len(parameters) > 1 else ""
+        if _CONTEXTS.get(context, self._batch) != self._batch:
+            needed = context.replace("Batch", "") if not self._batch else context.replace("Context", "BatchContext")
+            raise ConfigError(f"{called}: with batch={self._batch} its ctx is a {needed}, not a {context}")
+        if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
+            raise ConfigError(
+                f"{called} contains a yield, so a call would run none of its code; remove the yield, and use ctx.emit "
+                f"for events"
+            )
+        # With a synchronous ctx, a decorator may wrap a coroutine function and run it, so only the decorated function counts.
+        is_async = inspect.iscoroutinefunction(fn) if context in ("Context", "BatchContext") else gives_coroutines(
+            fn, declared=context in _CONTEXTS)
+        handler = Handler(
+            event=describe(self._event), function=fn, is_async=is_async,
+            takes_context=len(parameters) > 1, effects=self._effects, batch=self._batch, pipeline=self._pipeline,
+        )
+        if self._effects and not handler.takes_context:
+            raise ConfigError(f"{called}: effects=True needs (event, ctx): it calls ctx.begin() itself")
+        self._consumer._register(handler)
+        return fn
+
+
+class BatchHandlerDecorator(HandlerDecorator[E]):
+    """The decorator that ``consumer.handle(Event, batch=True)`` returns."""
+
+    if TYPE_CHECKING:
+
+        @overload  # type: ignore[override]
+        def __call__(self, fn: Callable[[list[E], B], R], /) -> Callable[[list[E], B], R]: ...
+        @overload
+        def __call__(self, fn: Callable[[list[E]], R], /) -> Callable[[list[E]], R]: ...
+        def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]: ...

@@ -1,0 +1,94 @@
+"""Refuses a consumer whose options are out of range, or do not go with each other or with its handlers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime, timedelta
+from typing import Literal, Protocol
+
+from bothends.errors import ConfigError
+from bothends.events import is_topic, queue_of
+from bothends.foreign import ForeignJson
+from bothends.service.handlers import Handler
+
+__all__ = ["check_command", "check_queues", "check_ranges", "check_sequence"]
+
+
+class Declared(Protocol):
+    """The attributes of a ``Consumer`` that the rules read."""
+
+    short_name: str
+    declared_topics: tuple[str, ...] | None
+    start: Literal["earliest", "latest"] | datetime
+    timeout_s: float
+    format: ForeignJson | None
+    concurrency: int | None
+    batch_max: int
+    at_most_once: bool
+    inbox: bool
+    dead_letter_topic: str | None
+    gap: Literal["wait", "pass", "dead"]
+    gap_patience: timedelta
+    handlers: dict[str, Handler]
+
+    @property
+    def name(self) -> str: ...
+
+
+def check_command(consumer: Declared, handler: Handler, service: str) -> None:
+    """Raises ConfigError if the consumer, of the service with this name, could not carry out this handler's command."""
+    named = f"consumer {consumer.name} cannot handle the command {handler.event.type!r}"
+    if handler.event.receiver not in (None, service):
+        raise ConfigError(f"{named}, whose receiver is {handler.event.receiver}; let that service emit an event for this one")
+    if handler.batch or not consumer.inbox or consumer.at_most_once:
+        raise ConfigError(f"{named}: each needs one run and a stored reply; remove batch=True, inbox=False and at_most_once")
+
+
+def check_sequence(consumer: Declared, handler: Handler) -> None:
+    """Raises ConfigError if the consumer could not keep the versions of this handler's entities in order."""
+    name, event = consumer.name, handler.event
+    if consumer.gap not in ("wait", "pass", "dead") or not timedelta(0) < consumer.gap_patience <= timedelta(days=7):
+        raise ConfigError(f"consumer {name}: gap is 'wait', 'pass' or 'dead', and gap_patience above 0 and at most 7 days")
+    if handler.effects and consumer.gap == "pass" and any(queue_of(topic) for topic in consumer.declared_topics or ()):
+        raise ConfigError(f"consumer {name}: with gap='pass' on a queue, the outside call for an old version could end after "
+                          f"that for a newer one; use gap='wait', or emit an event and make the call in its handler")
+    for other in (one.event for one in consumer.handlers.values() if one.event.sequence is not None):
+        shared = consumer.declared_topics is not None or other.topic == event.topic
+        if shared and isinstance(other.key, str) and isinstance(event.key, str) and other.key != event.key:
+            raise ConfigError(f"consumer {name}: versions are counted per topic and key, so {other.key} 7 and {event.key} 7 "
+                              f"would be one entity; make a consumer for each, or give key= a function if they are one")
+
+
+def check_ranges(consumer: Declared) -> None:
+    """Raises ConfigError for a limit out of range, a ``start`` without a time zone, and a wrong ``dead_letter_topic``."""
+    name, topic, start, threads = consumer.short_name, consumer.dead_letter_topic, consumer.start, consumer.concurrency
+    if topic is not None and not is_topic(topic):
+        raise ConfigError(f"consumer {name}: dead_letter_topic={topic!r} is no topic's name")
+    if isinstance(start, datetime) and start.tzinfo is None:
+        raise ConfigError(f"consumer {name}: start={start!r} has no time zone")
+    if not 1 <= consumer.batch_max <= 10_000 or not 0 < consumer.timeout_s <= 86_400 or (threads is not None and threads < 1):
+        raise ConfigError(f"consumer {name}: batch_max 1..10000, timeout_s up to 86400, concurrency at least 1")
+
+
+def check_queues(consumer: Declared, others: Iterable[Declared], *, ordered: bool) -> None:
+    """Raises ConfigError for what a queue cannot do, and for ``ordered=False`` without one."""
+    topics, name = consumer.declared_topics or (), consumer.name
+    queues = [topic for topic in topics if queue_of(topic) is not None]
+    if not queues:
+        if not ordered:
+            raise ConfigError(f"consumer {name}: ordered=False is for queues (topic='queue:NAME'); topics keep order")
+        return
+    if len(queues) < len(topics):
+        raise ConfigError(f"consumer {name} reads queues and topics: make a consumer for each kind")
+    for other in others:
+        if shared := set(queues) & set(other.declared_topics or ()):
+            raise ConfigError(f"consumers {other.name} and {name} read {shared.pop()!r}: each would get a part of its "
+                              f"messages; give one consumer all handlers, or bind a second queue")
+    if ordered:
+        raise ConfigError(f"consumer {name}: workers that share {queues[0]!r} keep no order, not even of one key; if its "
+                          f"handlers need none, say ordered=False")
+    if consumer.start != "earliest" or consumer.at_most_once:
+        raise ConfigError(f"consumer {name}: a queue has no positions, so start= and at_most_once= are for topics")
+    if consumer.format is not None and (consumer.format.key is not None or consumer.format.id is ForeignJson.POSITION):
+        raise ConfigError(f"consumer {name}: a queue has neither order nor positions: its format takes no key=, and its id= "
+                          f"is a field or ForeignJson.BODY_HASH")
