@@ -214,7 +214,7 @@ def test_members_read_on_while_somebody_writes(
     member._beat_at = member._store_at = math.inf
     reader.read(20)
     member._beat_at = member._store_at = 0.0
-    assert returned(reader.poll) == [], "a sign of life that cannot be written is no error"
+    assert returned(reader.poll) == [], "a heartbeat that cannot be written is no error"
     holder.execute("rollback")
     assert reader.poll() == []
     assert len({r.origin for r in reader.records}) == 20
@@ -365,7 +365,7 @@ def has_members(broker: EmbeddedBroker, lease_s: float) -> bool:
 def test_leases(
     broker: EmbeddedBroker, holder: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch, age_s: float, alive: bool
 ) -> None:
-    """A sign of life in the future is one from before a restart of the machine."""
+    """A heartbeat in the future is one from before a restart of the machine."""
     reader = Reader(broker, "g", "t", member="one")
     reader.ready(2)
     holder.execute("update bothends_group_members set seen = ?", [1000.0 - age_s])

@@ -86,7 +86,7 @@ def replacement(broker: Broker, store: Store, topic: str) -> Reader:
     reader = Reader(broker, topic, topic)
     with closing(store.connect_groups()) as connection:
         def lease_ends() -> None:
-            """Again and again, since a last sign of life may still be on its way to the database."""
+            """Again and again, since a last heartbeat may still be on its way to the database."""
             connection.execute(store.groups._sql(
                 "update {s}.group_members set seen = {seconds} - :age_s where name = 'other'", age_s=LONG_S + 1
             )._replace(rows=False))

@@ -72,7 +72,7 @@ class Deployment:
         self.groups = {consumer: f"{self.run}-{consumer}" for consumer in names.CONSUMERS}
         self._broker: Broker | None = None
         self._stores: dict[str, Store] = {}
-        self._sign: Any = None
+        self._presence: Any = None
         self._is_ready = False
 
     @property
@@ -142,10 +142,10 @@ class Deployment:
         self._is_ready = True
 
     def prepare_databases(self) -> None:
-        if self.database is not None and self._sign is None:
-            from bothends.demo.leftovers import sign_of_life
+        if self.database is not None and self._presence is None:
+            from bothends.demo.leftovers import show_presence
 
-            self._sign = sign_of_life(self.database, self.run)
+            self._presence = show_presence(self.database, self.run)
         for service in names.SERVICES:
             tables.apply(self.store(service))
             if self.relay_source == "message":
@@ -228,9 +228,9 @@ class Deployment:
         if self._broker is not None:
             self._broker.close()
             self._broker = None
-        if self._sign is not None:
-            self._sign.close()
-            self._sign = None
+        if self._presence is not None:
+            self._presence.close()
+            self._presence = None
 
     def lock_files(self, what: str) -> list[Path]:
         """Returns the SQLite files whose write lock makes the broker or the database unavailable. Empty if it is a server."""

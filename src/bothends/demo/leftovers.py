@@ -13,19 +13,19 @@ from bothends.stores import open_store
 from bothends.stores.postgresql.wal.slots import SlotSteps
 from bothends.stores.steps import Sql, run
 
-__all__ = ["sign_of_life", "sweep"]
+__all__ = ["show_presence", "sweep"]
 
 _SCHEMA = f"^demo_[0-9a-f]{{8}}_({'|'.join(names.SERVICES)})$"
 _RUN = len("demo-") + 8
 _SCHEMAS_MAX = 1000
 
 
-def sign_of_life(url: str, run_name: str) -> Any:
+def show_presence(url: str, run_name: str) -> Any:
     """Opens a connection that is named after the run. While it is open, other runs must not drop this run's slots."""
-    return open_store(url).connect(name=_sign(run_name))
+    return open_store(url).connect(name=_application_name(run_name))
 
 
-def _sign(run_name: str) -> str:
+def _application_name(run_name: str) -> str:
     return f"bothends {run_name}"
 
 
@@ -52,11 +52,11 @@ def _left(connection: Any) -> list[str]:
     idle = {slot for slot, in found.rows}
     if not idle:
         return []
-    signs = {sign for sign, in connection.execute(Sql(
+    present = {name for name, in connection.execute(Sql(
         "select application_name from pg_stat_activity where datname = current_database()")).rows}
     schemas = connection.execute(Sql(
         f"select nspname::text from pg_namespace where nspname ~ :ours order by 1 limit {_SCHEMAS_MAX}", {"ours": _SCHEMA}))
-    ended = [schema for schema, in schemas.rows if _sign(schema[:_RUN].replace("_", "-")) not in signs]
+    ended = [schema for schema, in schemas.rows if _application_name(schema[:_RUN].replace("_", "-")) not in present]
     theirs = [
         run(SlotSteps(schema, messages=messages).name(), connection) for schema in ended for messages in (False, True)]
     return [slot for slot in theirs if slot in idle]

@@ -3,7 +3,7 @@ from which position.
 
 Each step function changes rows by one guarded statement, and no transaction spans two of them. So a member that freezes
 between two statements holds no lock that others wait for. If rows have changed since they were read, the statement changes
-nothing, and the member decides again at its next sign of life.
+nothing, and the member decides again at its next heartbeat.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class LogPosition(NamedTuple):
 
 
 class GroupShare(NamedTuple):
-    """Lists the partitions of a member, as of its last sign of life."""
+    """Lists the partitions of a member, as of its last heartbeat."""
 
     mine: list[LogPosition]
     surplus: list[tuple[str, int]]

@@ -238,7 +238,7 @@ def test_a_view_that_is_in_the_way_is_named(store):
     assert schema.shape(store).first_line
 
 
-def test_a_consumer_that_is_added_later_has_a_sign_of_life(store):
+def test_a_consumer_that_is_added_later_has_a_heartbeat(store):
     schema.apply(store)
     with closing(store.connect()) as connection:
         connection.begin()

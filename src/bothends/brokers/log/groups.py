@@ -245,7 +245,7 @@ class BackgroundGroups:
             groups.close()
 
     def _work(self, groups: Groups, member: Member) -> float:
-        """Carries out the noted requests and renews the member's lease. Returns the seconds until the next sign of life."""
+        """Carries out the noted requests and renews the member's lease. Returns the seconds until the next heartbeat."""
         user = f"{member.group} groups"
         with self._changed:
             to_store, self._to_store = self._to_store, {}

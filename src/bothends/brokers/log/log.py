@@ -23,7 +23,7 @@ __all__ = [
 ]
 
 LEASE_S = 4.0
-"""A member that has shown no sign of life for this many seconds loses its partitions."""
+"""A member that has sent no heartbeat for this many seconds loses its partitions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class Claim(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """Lists the partitions of a member, as of its last sign of life."""
+    """Lists the partitions of a member, as of its last heartbeat."""
 
     held: dict[Partition, Claim]
     """Its partitions, with their stored positions."""
@@ -130,7 +130,7 @@ class Membership(Protocol):
     """Keeps a member in its group. Every method that changes something is one transaction."""
 
     beat_s: float
-    """Seconds between two signs of life of a member."""
+    """Seconds between two heartbeats of a member."""
 
     def join(self, member: Member) -> None:
         """Adds the member to its group. If another process had the name, that process is fenced, and its partitions go to the
