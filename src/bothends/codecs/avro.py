@@ -18,7 +18,7 @@ from fastavro.schema import fingerprint, to_parsing_canonical_form
 
 from bothends.codecs.schemas import json_schema
 from bothends.core.compatibility import Schema, alternatives
-from bothends.core.consuming import describe_error
+from bothends.core.error_texts import describe_error
 from bothends.errors import ConfigError, Undecodable
 from bothends.events import EventType
 

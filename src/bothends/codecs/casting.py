@@ -9,7 +9,7 @@ from typing import Final
 
 from bothends.codecs.confluent import as_json
 from bothends.codecs.json import codec_for, decode, encode
-from bothends.core.consuming import describe_error
+from bothends.core.error_texts import quote_error
 from bothends.core.hashing import content_hash
 from bothends.deprecated.upcasters import reads_older_as_is
 from bothends.errors import InvalidEvent, Undecodable
@@ -78,7 +78,7 @@ def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> ob
     try:
         new = cast.function(old)
     except Exception as error:
-        raise Undecodable(f"{name} raised {describe_error(error)}", reason="schema") from error
+        raise Undecodable(f"{name} raised {quote_error(error)}", reason="schema") from error
     if new is None and cast.may_drop:
         return DROPPED
     if not isinstance(new, wanted.cls):

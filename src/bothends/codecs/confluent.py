@@ -16,7 +16,7 @@ import msgspec
 from bothends.codecs.json import codec_for
 from bothends.codecs.schemas import json_schema
 from bothends.core.compatibility import Schema, alternatives
-from bothends.core.consuming import describe_error
+from bothends.core.error_texts import describe_error, quote_error
 from bothends.core.hashing import canonical
 from bothends.errors import BothendsError, InvalidEvent, MissingExtra, Undecodable
 from bothends.events import EventType
@@ -141,4 +141,4 @@ def as_json(body: bytes, headers: Headers, event: EventType) -> bytes:
     except BothendsError:
         raise
     except Exception as error:  # the libraries raise errors of many kinds for damaged bytes
-        raise Undecodable(f"the body cannot be read as {format.kind}: {describe_error(error)}") from error
+        raise Undecodable(f"the body cannot be read as {format.kind}: {quote_error(error)}") from error

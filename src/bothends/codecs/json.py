@@ -14,6 +14,7 @@ from typing import Any, Protocol
 import msgspec
 
 from bothends.codecs.checks import Checks, Mismatch, as_base, check_plain, checker_for, find_unencodable
+from bothends.core.error_texts import quote_error
 from bothends.errors import BothendsError, ConfigError, InvalidEvent, Undecodable
 from bothends.events import EventType, is_pydantic
 
@@ -117,7 +118,7 @@ class _JsonCodec:
         except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
             raise Undecodable(f"{self._name}: no JSON: {error}") from error
         except Exception as error:  # a __post_init__ of the user's may raise anything; a consumer must not die of it
-            raise Undecodable(f"{self._name}: {type(error).__name__}: {error}", reason="schema") from error
+            raise Undecodable(f"{self._name}: {quote_error(error)}", reason="schema") from error
 
 
 encode_plain = _JsonCodec("body", msgspec.json.Decoder(), Checks(check_plain, constrained=False, sort=False)).encode

@@ -12,6 +12,7 @@ import msgspec
 from pydantic import BaseModel, ValidationError
 from pydantic_core import PydanticSerializationError
 
+from bothends.core.error_texts import quote_error
 from bothends.errors import InvalidEvent, Undecodable
 
 __all__ = ["ModelCodec"]
@@ -60,7 +61,7 @@ class ModelCodec:
         except Undecodable:
             raise
         except Exception as error:  # a validator of the user's may raise anything; a consumer must not die of it
-            raise Undecodable(f"{self._name}: {type(error).__name__}: {error}", reason="schema") from error
+            raise Undecodable(f"{self._name}: {quote_error(error)}", reason="schema") from error
 
     def _read_exactly(self, body: bytes, exact: Any) -> Any:
         """pydantic reads numbers as floats first. So it gets Decimals, or strings where a strict model wants JSON."""

@@ -9,16 +9,15 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 import traceback
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from pathlib import Path
 from typing import Any, Literal
 
+from bothends.core.error_texts import ERROR_MAX, TRACEBACK_MAX, describe_error, plain, text_of, traceback_of
 from bothends.core.retry import DELAY_MAX_S, Retry
-from bothends.errors import BothendsError, HandlerEndedTransaction, Permanent, RetryAfter, Transient, Undecodable
+from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, Transient, Undecodable
 
 __all__ = [
     "ERROR_MAX", "HISTORY_MAX", "REASON_MAX", "SHARED_CONSUMER_REMEDY", "TRACEBACK_MAX", "Failure", "HandlerTimeout",
@@ -33,18 +32,10 @@ SHARED_CONSUMER_REMEDY = (
 """What to do when workers of two applications belong to one consumer."""
 
 REASON_MAX = 100
-ERROR_MAX = 500
-"""Characters of the one-line text of an error. Longer texts are cut in the middle, since the advice stands at the end."""
-OWN_ERROR_MAX = 2_000
-"""The same limit for errors of this package, whose advice is longer."""
-TRACEBACK_MAX = 4_000
 HISTORY_MAX = 10
 """Failed runs that are kept in full: the first one and the latest."""
-_FRAMES_MAX = (24, 12, 6)
-"""Most frames of each error in a traceback. The next smaller number is used if the traceback is too long."""
-_CHAIN_MAX = 8
-"""Most errors in one traceback, each raised while the next one was handled."""
-_PACKAGE = str(Path(__file__).parents[1]) + os.sep
+_MEMBERS_MAX = 1_000
+"""Most errors of a group, with those of groups in it, among which the decisive one is looked for."""
 
 
 class OutcomeUnknown(Permanent):
@@ -90,7 +81,7 @@ def judge(
     dead = certain or retry.exhausted(failures)
     delay_s = retry.delay_s(failures, jitter)
     if isinstance(decisive, RetryAfter):
-        delay_s = _bounded(decisive.seconds)
+        delay_s = _bounded(getattr(decisive, "seconds", delay_s))
     text = describe_error(decisive, hide)
     return Failure(
         fate="dead" if dead else "retry", reason=reason, error=text, fingerprint=fingerprint(error, reason),
@@ -117,7 +108,7 @@ def _decisive(error: BaseException) -> BaseException:
     found = [error]
     for one in found:
         if isinstance(one, BaseExceptionGroup):
-            found += one.exceptions[:_CHAIN_MAX]
+            found += one.exceptions[:_MEMBERS_MAX - len(found)]
     kinds = (OutcomeUnknown, Permanent, RetryAfter, Transient)
     return next((one for kind in kinds for one in found if isinstance(one, kind)), found[-1] if len(found) == 2 else error)
 
@@ -125,7 +116,8 @@ def _decisive(error: BaseException) -> BaseException:
 def _classify(retry: Retry, error: BaseException) -> tuple[str, bool]:
     """Returns the reason, and whether a retry cannot help."""
     if isinstance(error, Permanent | Undecodable):
-        reason = plain(str(error.reason or "permanent"))[:REASON_MAX]
+        given = getattr(error, "reason", None)  # a subclass may not have called ``__init__``
+        reason = plain(text_of(given or "permanent")[:REASON_MAX])[:REASON_MAX]
         # Dead letters with these two reasons hold no key, and a conflict can never be redriven.
         return f"handler_{reason}" if reason in ("conflict", "skipped") else reason, True
     if isinstance(error, HandlerEndedTransaction):
@@ -147,57 +139,6 @@ def _bounded(seconds: object) -> float:
     except (TypeError, ValueError, OverflowError):
         return 0.0
     return min(max(value, 0.0), DELAY_MAX_S) if value == value else 0.0
-
-
-def plain(text: str) -> str:
-    """Returns ``text`` with all characters escaped that a database may refuse."""
-    return text.replace("\0", "\\x00").encode("utf-8", "backslashreplace").decode()
-
-
-def describe_error(error: BaseException, hide: Callable[[str], str] = str) -> str:
-    """Describes an error in one line of limited length. Never raises, even if the error's ``__str__`` does."""
-    name = type(error).__name__
-    try:
-        said = hide(str(error))
-    except Exception as broken:
-        said = f"(its text cannot be read: {type(broken).__name__})"
-    line = " ".join(plain(f"{name}: {said}" if said else name).split())
-    most = OWN_ERROR_MAX if isinstance(error, BothendsError) else ERROR_MAX
-    half = most // 2
-    return line if len(line) <= most else f"{line[:half - 1]}…{line[-half:]}"
-
-
-def traceback_of(error: BaseException, hide: Callable[[str], str] = str) -> str:
-    """Returns the traceback without the frames of this package. If it is too long, frames in the middle are left out; its
-    first lines and the line that raised the error always stay."""
-    try:
-        told = traceback.TracebackException(type(error), error, error.__traceback__, lookup_lines=False)
-        for frames in _FRAMES_MAX:
-            _shorten(told, frames)
-            whole = plain(hide("".join(told.format())))
-            if len(whole) <= TRACEBACK_MAX:
-                return whole
-        half = TRACEBACK_MAX // 2 - 5  # the error's own text is long
-        return f"{whole[:half]}\n[...]\n{whole[-half:]}"
-    except Exception as broken:
-        return f"(no traceback: {type(broken).__name__})"
-
-
-def _shorten(told: traceback.TracebackException | None, frames: int, depth: int = 0) -> None:
-    """Leaves at most ``frames`` frames of each error in the chain: the first quarter, and the last ones."""
-    if told is None:
-        return
-    if depth == _CHAIN_MAX:
-        told.__cause__ = told.__context__ = None
-    kept = [frame for frame in told.stack if not frame.filename.startswith(_PACKAGE)] or list(told.stack)
-    if len(kept) > frames:
-        first = frames // 4
-        kept = kept[:first] + kept[first - frames:]
-    # Without columns, hence without a line of carets below each line of code.
-    told.stack = traceback.StackSummary.from_list([
-        traceback.FrameSummary(frame.filename, frame.lineno or 0, frame.name, line=frame.line) for frame in kept])
-    _shorten(told.__cause__, frames, depth + 1)
-    _shorten(told.__context__, frames, depth + 1)
 
 
 def fingerprint(error: BaseException, reason: str) -> str:

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
 
 from bothends.errors import ConfigError
 
-__all__ = ["HIDDEN", "NO_RULES", "Redactor", "Rule"]
+__all__ = ["HIDDEN", "NO_RULES", "SEARCHED_MAX", "Redactor", "Rule"]
 
 T = TypeVar("T")
 Rule: TypeAlias = str | re.Pattern[str] | Callable[[str, str], str]
@@ -21,6 +21,8 @@ Rule: TypeAlias = str | re.Pattern[str] | Callable[[str, str], str]
 HIDDEN = "[redacted]"
 BODY_MAX = 1_000_000
 """Bytes of the largest body that is shown."""
+SEARCHED_MAX = 20_000
+"""Characters of the longest text of an error or a log line in which secrets are searched for. A longer one is hidden whole."""
 _QUOTED_MIN = 3
 """A hidden value is searched for in texts if it has 3 characters or more."""
 _TOKEN = re.compile(r'"(?:[^"\\]++|\\.)*+"|[][{}:]|[^][{}:,"\s]+')
@@ -81,7 +83,7 @@ class Redactor:
 
     def quoting(self, body: bytes | None, headers: Iterable[tuple[str, bytes]]) -> Callable[[str], str]:
         """Returns a function like ``text`` that also hides the hidden values of this message, which errors tend to quote.
-        Only the message's size limits the search, since a value that is left out would be logged."""
+        All values are searched for, however many, since a value that is left out would be logged."""
         values = [(value.path, value.text) for value in _values(body or b"", any_size=True) or ()]
         values += [((name,), value.decode(errors="replace")) for name, value in headers]
         hidden = {text: shown for path, text in values if len(text) >= _QUOTED_MIN and (shown := self.text(text, path)) != text}
@@ -89,6 +91,8 @@ class Redactor:
                  for form in (text, repr(text)[1:-1], json.dumps(text)[1:-1], repr(text.encode(errors="replace"))[2:-1])}
 
         def hide(text: str) -> str:
+            if len(text) > SEARCHED_MAX:
+                return f"{_MARK}: more than {SEARCHED_MAX:,} characters]"
             if quoted := sorted((form for form in forms if form in text), key=len, reverse=True):
                 text = re.sub("|".join(map(re.escape, quoted)), lambda found: forms[found[0]], text)
             return self.text(text)

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from bothends.core.error_texts import quote_error
 from bothends.errors import ConfigError, PositionLost
 from bothends.telemetry import logs
 
@@ -93,7 +94,7 @@ class ComponentThreads:
         found = []
         for component in self.components:
             if component.error is not None:
-                found.append(f"{component.name}: {type(component.error).__name__}: {component.error}")
+                found.append(f"{component.name}: {quote_error(component.error)}")
             elif component.ended and not self.stop_event.is_set():
                 found.append(f"{component.name} has ended")
         return found

@@ -19,7 +19,7 @@ from datetime import UTC, datetime
 from functools import partialmethod
 from typing import Any, TextIO
 
-from bothends.core.consuming import describe_error
+from bothends.core.error_texts import describe_error, is_small, text_of, traceback_of
 
 __all__ = ["EventLogger", "JsonFormatter", "MessageFields", "TextFormatter", "about", "get", "mute", "setup"]
 
@@ -46,7 +46,8 @@ class EventLogger:
     def _write(self, level: int, event: str, /, *, exc_info: Any = None, **fields: object) -> None:
         if not self.logger.isEnabledFor(level):
             return
-        given = {name: _plain(value) for name, value in fields.items() if value is not None}
+        hide = getattr(_about.get(), "hide", None) or str
+        given = {name: _plain(value, hide) for name, value in fields.items() if value is not None}
         # The template must be the same each time, since log collectors such as Sentry group lines by it.
         template = " ".join([event, *(f"{name}=%({name})s" for name in given)])
         self.logger.log(
@@ -123,8 +124,11 @@ def _redact(record: logging.LogRecord, hide: Callable[[str], str]) -> None:
     except Exception as error:  # a wrong log call must not fail the handler
         record.msg, record.args = f"(line {record.lineno} of {record.filename} cannot be logged: {type(error).__name__})", None
         given |= dict.fromkeys(given.keys() - _STANDARD)
-    if record.exc_info and (hidden := hide(text := logging.Formatter().formatException(record.exc_info))) != text:
-        record.exc_info, record.exc_text = None, hidden
+    if record.exc_info and (raised := record.exc_info[1]) is not None:
+        hidden = traceback_of(raised, hide)  # Python's own indents the texts in a group, so a secret of several lines is missed
+        if not is_small(raised) or hidden != traceback_of(raised) or hide(
+                text := logging.Formatter().formatException(record.exc_info)) != text:
+            record.exc_info, record.exc_text = None, hidden
 
 
 def setup(format: str = "auto", level: str = "info", stream: TextIO | None = None, **always: object) -> None:
@@ -176,29 +180,33 @@ def _record_fields(record: logging.LogRecord, always: dict[str, object]) -> dict
         if name in _STANDARD or name.startswith("_") or value is None or len(line) >= FIELDS_MAX or (ours and name == "event"):
             continue
         line[name if name not in line else f"{name}_"] = "(not logged)" if name in _NEVER else _plain(value)
-    if record.exc_info and record.exc_info[0] is not None:
-        line.setdefault("error", _plain(record.exc_info[1]))
-        line["traceback"] = logging.Formatter().formatException(record.exc_info)[-TRACE_MAX:]
+    if record.exc_info and (error := record.exc_info[1]) is not None:
+        line.setdefault("error", _plain(error))
+        trace = logging.Formatter().formatException(record.exc_info) if is_small(error) else traceback_of(error)
+        line["traceback"] = trace[-TRACE_MAX:]
     elif record.exc_text:
         line["traceback"] = record.exc_text[-TRACE_MAX:]
     return line
 
 
-def _plain(value: Any) -> object:
+def _plain(value: Any, hide: Callable[[str], str] = str) -> object:
+    """Returns a field's value within the limits. What is cut here is redacted first: ``MessageFields`` would be too late."""
     if isinstance(value, bool | int | float):
         return value
     if isinstance(value, bytes):
         with contextlib.suppress(UnicodeDecodeError):
-            return _cut(value.decode())
+            return _cut(value.decode(), hide)
         return _cut(f"base64:{b64encode(value).decode()}")  # the form in which commands accept a key
     if isinstance(value, list | tuple | set | frozenset):
-        return [_plain(v) for v in list(value)[:FIELDS_MAX]]
+        return [_plain(v, hide) for v in list(value)[:FIELDS_MAX]]
     if isinstance(value, BaseException):
-        return describe_error(value)
-    return _cut(str(value))
+        return describe_error(value, hide)
+    return _cut(text_of(value), hide)
 
 
-def _cut(text: str) -> str:
+def _cut(text: str, hide: Callable[[str], str] = str) -> str:
+    if len(text) > VALUE_MAX:
+        text = hide(text)
     return text if len(text) <= VALUE_MAX else text[:VALUE_MAX] + "…"
 
 
