@@ -111,13 +111,13 @@ class InboxSteps(ParkingSteps):
         consumer; ``application`` is missing if it could not be recorded without waiting for a handler's transaction."""
         named = self._seeing("worker", consumer, [worker]) if worker else ()
         for change in (*named, *self._seeing("application", consumer, [application])):
-            yield from self._sign(change)
+            yield from self._write_heartbeat(change)
         return (yield from applications(self._texts, consumer))
 
     def leaves(self, consumer: int, application: str, worker: str | None = None) -> Steps[None]:
         """Alone. Takes back ``works_for``, so that the next release does not meet this one. Other workers of ``application``
         record it again with their next report."""
-        yield from self._sign(self._texts.change(
+        yield from self._write_heartbeat(self._texts.change(
             "delete from {s}.meta where name in (:application, :worker)",
             application=seen_row("application", consumer, application), worker=seen_row("worker", consumer, worker or "")))
 
@@ -136,8 +136,8 @@ class InboxSteps(ParkingSteps):
             "(select name from {s}.meta where name like :rows order by value desc, name limit :most) {skip})",
             rows=seen_row(kind, consumer, "%"), most=SEEN_MAX)
 
-    def _sign(self, change: Sql) -> Steps[None]:
-        """Writes a sign of life."""
+    def _write_heartbeat(self, change: Sql) -> Steps[None]:
+        """Writes a heartbeat."""
         yield change
 
     # Start markers

@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 _CHUNK = 500
 _SEEN_EVERY_S = 10.0
-"""Seconds between two signs of life of a worker that has nothing else to write, since each one costs a flush to disk."""
+"""Seconds between two heartbeats of a worker that has nothing else to write, since each one costs a flush to disk."""
 
 
 def _params(message: StoredMessage) -> dict[str, Any]:
@@ -70,14 +70,14 @@ class SqliteInbox(InboxSteps):
                 {"consumer": consumer, "processed": processed}, rows=False,
             )
         elif joined and abs(now - seen_at) > _SEEN_EVERY_S:
-            yield from self._sign(Sql(
+            yield from self._write_heartbeat(Sql(
                 f"update bothends_consumers set seen_at = {NOW} where id = :consumer", {"consumer": consumer}, rows=False))
         return Consumed(bool(paused), now)
 
-    def _sign(self, change: Sql) -> Steps[None]:
-        """Writes a sign of life without waiting for the write lock: an idle worker must not fail because another process
+    def _write_heartbeat(self, change: Sql) -> Steps[None]:
+        """Writes a heartbeat without waiting for the write lock: an idle worker must not fail because another process
         writes. It tries again soon."""
-        yield from _unless_locked(super()._sign(change))
+        yield from _unless_locked(super()._write_heartbeat(change))
 
     def mark_lapses(self, run: int, lapses: int, *, alone: bool) -> Steps[bool]:
         return bool((yield from _unless_locked(super().mark_lapses(run, lapses, alone=alone))))
