@@ -36,7 +36,7 @@ class Block:
 
 
 def pages() -> list[Path]:
-    """README, CONTRIBUTING, and every page of docs that is kept up to date: decision records are not."""
+    """README, CONTRIBUTING, and every page of docs but the decision records."""
     found = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "CHANGELOG.md"]
     return found + [page for page in sorted((ROOT / "docs").rglob("*.md")) if page.parent.name != "adr"]
 
