@@ -135,7 +135,8 @@ def plan(store: Store, found: Shape, target: int | None = None) -> Plan:
     finish = ""
     if found.first_line:
         first, finish = carry_over(store.dialect.name)
-        steps.insert(0, (f"{_FIRST_LINE} up", first))
+        undone = [(f"{m.name} down", m.down) for m in reversed(every) if m.number in found.stray]
+        steps = [*undone, (f"{_FIRST_LINE} up", first), *steps]
     rolling = not found.first_line and not 0 < now < _oldest_code(every[now:target])
     return Plan(steps, finish + _recorded(store, every[:target]) if target else "", rolling)
 

@@ -22,8 +22,9 @@ __all__ = ["Columns", "Shape", "columns_file", "shape_of"]
 Columns = Mapping[str, frozenset[str]]
 """The names of the columns, by table."""
 
-_FIRST_LINE_VERSIONS = (5, 6)
-"""The second release took the first line's 5 for its own, and wrote 6 over it."""
+_FIRST_LINE_VERSION, _STAMPED = 5, 6
+"""The second release took the first line's 5 for its own, and wrote 6 over it. So does a script whose errors are ignored, and
+it goes on with the later migrations."""
 _FAULTS_SHOWN = 3
 
 
@@ -43,6 +44,11 @@ class Shape(NamedTuple):
     def start(self) -> int:
         """The version after which migrations go on. The first line is carried over to version 1."""
         return 1 if self.first_line else self.version
+
+    @property
+    def stray(self) -> range:
+        """The migrations that have run on the tables of the first release, and must be undone before the carry-over."""
+        return range(_STAMPED + 1, self.version + 1) if self.first_line else range(0)
 
     def refusal(self) -> str | None:
         """Returns why this package must neither use nor migrate the tables, as the end of a sentence about the database."""
@@ -100,12 +106,14 @@ def _read(admin: AdminSteps, latest: int) -> Steps[Shape]:
         return Shape(0, latest, faults=(f"the row {odd[0]} of meta has no number",))
     version, oldest_code = int(stamps.get("schema_version", 0)), int(stamps.get("oldest_code", 1))
     known = _known(admin.dialect.name)
-    first_line = version in _FIRST_LINE_VERSIONS and "drainer" in found.get(_short(admin, "blocked_keys"), ())
+    first_line = _FIRST_LINE_VERSION <= version <= latest and "drainer" in found.get(_short(admin, "blocked_keys"), ())
     expected = _known(admin.dialect.name, first_line=True)[5] if first_line else known.get(min(version, latest), {})
     faults = [f"{table} is missing" for table in expected if table not in found]
     faults += [f"{table} has no column {name}" for table, names in expected.items() if table in found
                for name in sorted(names - found[table])]
-    faults += [f"a table {table} is there already" for table in known.get(latest, {}) if table in found.keys() - expected]
+    stray = known[version].keys() - known[_STAMPED] if first_line and version in known else set()
+    others = found.keys() - expected - stray
+    faults += [f"a table {table} is there already" for table in known.get(latest, {}) if table in others]
     return Shape(version, latest, oldest_code, first_line and not faults, tuple(faults))
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from bothends import ConfigError, DuplicateEventId, Service, running
 from bothends.stores import drift, open_store, schema
-from bothends.stores.migration_files import statements
+from bothends.stores.migration_files import newest, statements
 from bothends.stores.steps import Sql, run
 from bothends.system.processes import this_process
 from tests.releases.listed import RELEASES
@@ -107,13 +107,12 @@ def test_the_script_for_todays_version_5_fails_on_them(site, store):
     assert rows.tables(site) == before
 
 
-@only_postgresql
-def test_also_after_psql_went_through_that_script_in_spite_of_its_errors(store):
-    with psycopg.connect(store.url, autocommit=True) as connection:
+def test_also_after_a_client_went_through_that_script_in_spite_of_its_errors(store):
+    with closing(store.connect()) as connection:
         for statement in statements(schema.script(store, since=5), ""):
-            with suppress(psycopg.errors.UndefinedColumn):
-                connection.execute(statement.encode())
-    assert (schema.status(store).version, schema.status(store).ok) == (6, False)
+            with suppress(psycopg.errors.UndefinedColumn, sqlite3.OperationalError):
+                connection.execute(Sql(statement, rows=False))
+    assert (schema.status(store).version, schema.status(store).ok) == (newest(), False)
     schema.apply(store)
     assert definitions(store) == new_tables(store)
 
