@@ -8,6 +8,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.message import RecordPosition
 from bothends.stores import open_store
+from bothends.stores.steps import run
 from bothends.testing.conformance.members import publish
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
@@ -65,3 +66,14 @@ def test_only_some_ignored_types_are_printed(bothends: Cli, shelf: Shelf) -> Non
     shelf.run(shelf.store.inbox.saw(shelf.consumer("inventory.stock"), "ignored", list("abcdefg")))
     assert "and 2 more" in bothends("status")
     assert len(bothends.json("status")["consumers"][0]["ignored_types"]) == 7
+
+
+def test_a_message_that_is_exclusive_for_its_whole_run_is_named(bothends: Cli, shelf: Shelf) -> None:
+    inbox, number = shelf.store.inbox, shelf.consumer("inventory.stock")
+    for id, lapses, alone in (("brief", 1, True), ("lapsed", 2, False), ("voided", 2, True), ("whole", 2, True)):
+        marker = run(inbox.mark_start(number, id, f'[["shop","{id}"]]'), shelf.connection)
+        shelf.run(inbox.mark_lapses(marker, lapses, alone=alone))
+        shelf.run(inbox.void("voided", [marker]))
+    [found] = bothends.json("status")["consumers"][0]["exclusive"]
+    assert (found["source"], found["id"], found["worker"]) == ("shop", "whole", "whole")
+    assert "inventory.stock runs message 'whole' exclusively" in bothends("status")

@@ -1,6 +1,8 @@
 """Heartbeats of handlers' connections, and who may end which session, on a real PostgreSQL."""
 
 import asyncio
+import os
+import subprocess
 import uuid
 from contextlib import ExitStack, closing, contextmanager
 from urllib.parse import urlsplit
@@ -10,9 +12,13 @@ import pytest
 
 from bothends.core.liveness import SessionWatch
 from bothends.stores import open_store
-from bothends.stores.schema import grants
+from bothends.stores.inbox_types import Entry, Lease
+from bothends.stores.rows import OrderingKey
+from bothends.stores.schema import apply, grants
 from bothends.stores.steps import Sql, run, run_async
-from tests.waiting import until
+from tests.acceptance.servers import Server, servers
+from tests.ports import reserved_port
+from tests.waiting import HANG_S, until
 
 LEASE_S = 4.0
 
@@ -48,7 +54,6 @@ class Desk:
         session = run(self.steps.open(connection.driver, LEASE_S), connection)
         if begin:
             connection.begin()
-            connection.execute(Sql("lock table bothends.inbox in row exclusive mode"))
         return connection, session, connection.execute(Sql("select pg_backend_pid()")).rows[0][0]
 
     def beats(self):
@@ -59,6 +64,13 @@ class Desk:
 
     def expire(self, by=None):
         return run(self.steps.expire(self.beats()), by or self.other)
+
+    def fixes(self, connection):
+        return [risk.fix for risk in open_store(self.url).risks(connection) if risk.rule == "end-sessions"]
+
+    def follow(self, fixes):
+        for fix in fixes:
+            self.db.execute(fix.split("`")[1])
 
     def activity(self, pid):
         return self.db.execute("select wait_event from pg_stat_activity where pid = %s", [pid]).fetchone()
@@ -197,3 +209,104 @@ def test_a_role_that_may_not_call_the_function_only_cleans_up(desk):
         assert desk.expire(watcher) == 0
         run(desk.steps.end(session), watcher)
     assert (desk.names(), lives(connection)) == ({session}, True)
+
+
+def test_a_login_that_is_switched_to_another_role_ends_its_own_sessions(desk):
+    login = desk.role(shared := desk.role())
+    desk.db.execute(f"alter role {login} set role = {shared}")
+    (_, stuck, first), (_, _, second), watcher = desk.opened(login), desk.opened(login), desk.connect(login)
+    assert desk.fixes(watcher) == []
+    run(desk.steps.end(stuck), watcher)
+    desk.ends(first)
+    assert desk.expire(watcher) == 1
+    desk.ends(second)
+    assert watcher.execute(Sql("select current_user")).rows == [(shared,)]
+
+
+@pytest.mark.parametrize(("member_of", "lacks"), [
+    ((), "pg_signal_backend, pg_read_all_stats"), (("pg_read_all_stats",), "pg_signal_backend"),
+    (("pg_signal_backend",), "pg_read_all_stats")])
+def test_the_risks_name_the_grants_that_are_enough(desk, member_of, lacks):
+    desk.opened(desk.role())
+    watcher = desk.connect(role := desk.role(*member_of))
+    desk.db.execute(f"revoke delete on bothends.sessions from {role}")
+    with desk.nobody_may_terminate():
+        fixes = desk.fixes(watcher)
+        assert len(fixes) == 2
+        desk.follow(fixes)
+        (fix,) = desk.fixes(watcher)
+        assert f"`grant {lacks} to {role}`" in fix
+        desk.follow([fix])
+        assert (desk.fixes(watcher), desk.expire(watcher)) == ([], 1)
+
+
+def test_no_grant_helps_against_a_superuser(desk):
+    desk.opened()
+    assert desk.fixes(desk.connect(desk.role())) == ["run workers under a role that is no superuser"]
+    assert desk.fixes(desk.other) == []
+
+
+def test_the_migration_gives_each_role_what_it_had_on_runs_or_relays(desk):
+    roles = worker, relay, reader, _ = [desk.role() for _ in range(4)]
+    apply(store := open_store(desk.url), 6)
+    desk.db.execute(f"revoke all on bothends.runs, bothends.relays from {', '.join(roles)}; grant all on bothends.runs to "
+                    f"{worker}; grant all on bothends.relays to {relay}; grant select on bothends.runs to {reader}")
+    apply(store)
+    rights = [desk.db.execute(
+        "select count(*) from unnest('{select,insert,update,delete}'::text[]) what "
+        "where has_table_privilege(%s, 'bothends.sessions', what)", [role]).fetchone() for role in roles]
+    assert rights == [(4,), (4,), (1,), (0,)]
+
+
+def test_maintenance_waits_for_no_transaction_since_its_heartbeat_would_stop(desk):
+    inbox = open_store(desk.url).inbox
+    desk.db.execute("insert into bothends.blocked_keys (consumer, topic, keyed, key, state, epoch, lease_until, next_at) "
+                    "select 1, 't', true, key, 'schema', 1, now(), now() from unnest('{a,b}'::bytea[]) key")
+    marker = run(inbox.mark_start(1, "gone", "[]"), desk.other)
+    desk.other.execute(Sql("set lock_timeout = 1"))
+    with desk.db.transaction():
+        desk.db.execute("select from bothends.blocked_keys, bothends.runs where key = 'a' for update")
+        run(inbox.renew(1, [Lease(OrderingKey("t", True, key), "schema", 1) for key in (b"a", b"b")], lease_s=9e5), desk.other)
+        run(inbox.wake_schema(1), desk.other)
+        assert not run(inbox.mark_lapses(marker, 1, alone=False), desk.other)
+        assert len(run(inbox.open_runs(1, "me"), desk.other)) == 1
+    found = desk.db.execute("select state, lease_until > now() + '1 day' from bothends.blocked_keys order by key")
+    assert found.fetchall() == [("schema", False), ("retrying", True)]
+
+
+def test_a_lapse_does_not_wait_for_sqlites_file(sqlite_url):
+    store = open_store(sqlite_url)
+    with closing(store.connect()) as suspect, closing(store.connect()) as maintenance:
+        marker = run(store.inbox.mark_start(1, "me", "[]", alone=True), suspect)
+        suspect.begin()
+        assert run(store.inbox.mark_lapses(marker, 1, alone=False), maintenance) is False
+        suspect.rollback()
+        assert run(store.inbox.mark_lapses(marker, 1, alone=False), maintenance) is True
+
+
+@pytest.mark.needs("pgbouncer")
+@pytest.mark.parametrize("name", ["", "shop"])
+def test_behind_a_pooler_the_next_user_of_the_server_process_is_left_alone(desk, name):
+    server = urlsplit(desk.url)
+    with servers() as folder, reserved_port() as port:
+        (folder / "pool.ini").write_text(
+            f"[databases]\n* = host={server.hostname} port={server.port} user={server.username}\n[pgbouncer]\nauth_type = any\n"
+            f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = transaction\n"
+            "default_pool_size = 1\n")
+        command, owner = [os.environ["BOTHENDS_TEST_PGBOUNCER"], folder / "pool.ini"], Server(15, folder, "pool").as_owner()
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, **owner) as pooler:
+            try:
+                assert any("process up" in line for line in pooler.stderr)
+                url = server._replace(netloc=f"shop@127.0.0.1:{port}").geturl()
+                handler, session, pid = desk.opened(url=url, begin=False)
+                with psycopg.connect(url, application_name=name) as stranger:
+                    assert stranger.execute("select pg_backend_pid()").fetchone() == (pid,)
+                    stranger.execute("lock table bothends.inbox in row exclusive mode")  # as `inbox.add` does
+                    assert desk.expire() == 0
+                    run(desk.steps.end(session), desk.other)
+                handler.begin()
+                run(open_store(url).inbox.admit(1, [Entry("s", "m", b"h")], lock_timeout_ms=None, lease_s=HANG_S), handler)
+                run(desk.steps.end(session), desk.other)
+                desk.ends(pid)
+            finally:
+                pooler.kill()

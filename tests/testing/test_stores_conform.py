@@ -79,9 +79,6 @@ class OnPostgresql(StoreConformance):
         sequence = work.store.admin.table("outbox_seq")
         work.rows(f"select setval('{sequence}', (last_value / :rows + 2) * :rows) from {sequence}", rows=CHILD_ROWS)
 
-    def session_number(self, work: Work) -> int:
-        return int(work.rows("select pg_backend_pid()")[0][0])
-
 
 class TestPostgresql15(OnPostgresql):
     @pytest.fixture

@@ -24,6 +24,7 @@ from bothends.events import queue_of
 from bothends.service import Consumer
 from bothends.stores.consumers import LOST_TOPIC, WORKER_GONE_S, applications, by_name, recorded, seen
 from bothends.stores.contract import AdminSteps
+from bothends.stores.inbox_types import LAPSES_MAX
 from bothends.stores.steps import Steps
 
 __all__ = ["consumer_status", "outbox_status", "read"]
@@ -261,8 +262,18 @@ def consumer_status(admin: AdminSteps) -> Steps[list[dict[str, Any]]]:
                 if target in (name, *json.loads(former))][:10],
             "positions_lost": [], "idle_s": _rounded(min([age_s, *received_types.values(), *ignored.values()])),
             "stalled_s": None, "stalled_by": next((error for error, age in stalls.items() if age <= WORKER_GONE_S), None),
+            "exclusive": (yield from _exclusive(admin, number)),
         })
     return rows
+
+
+def _exclusive(admin: AdminSteps, consumer: int) -> Steps[list[dict[str, Any]]]:
+    """Returns the crash suspects that keep all other handlers of their process waiting for their whole run."""
+    found = yield admin.sql(
+        "select messages, worker, {age:opened} from {s}.runs where consumer = :consumer and alone and lapses >= :lapses "
+        "and not voided order by id limit 10", consumer=consumer, lapses=LAPSES_MAX)
+    return [{"source": source, "id": id, "worker": worker, "age_s": _rounded(max(0.0, age_s))}
+            for messages, worker, age_s in found.rows for source, id in json.loads(messages)[:1]]
 
 
 def _pause(admin: AdminSteps, consumer: str) -> Steps[dict[str, Any] | None]:
@@ -291,5 +302,5 @@ def _never_started(name: str, consumer: Consumer) -> dict[str, Any]:
         "worker_alive": False, "worker_seen_age_s": None, "applications": [], "dead": 0, "fingerprints": 0,
         "oldest_dead_age_s": None, "processed_per_s": 0.0, "lag": None, "drain_s": None, "topics_lost": [], "hours": [],
         "positions_lost": [], "dead_on_hold": 0, "fingerprints_on_hold": 0, "causes": [], "key_ages_s": {}, "pause": None,
-        "received_types": [], "ignored_types": [], "idle_s": None, "stalled_s": None, "stalled_by": None,
+        "received_types": [], "ignored_types": [], "idle_s": None, "stalled_s": None, "stalled_by": None, "exclusive": [],
     }

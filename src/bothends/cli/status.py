@@ -64,6 +64,9 @@ def status(
                 f"next {job['next']}" + (f"; open: {job['open']} {job['error']}".rstrip() if job["open"] else ""))
         if consumer["parked_full"]:
             say(f"{consumer['consumer']} takes in nothing new: the limit of parked messages is reached")
+        for one in consumer["exclusive"]:
+            say(f"{consumer['consumer']} runs message {one['id']!r} exclusively, for {duration(one['age_s'])} so far: its "
+                "process crashed repeatedly while it ran, so the other handlers there wait until it ends")
         if ignored := [f"{one['type']} ({duration(one['age_s'])} ago)" for one in consumer["ignored_types"]]:
             missing = consumer["never_received_types"]
             say(f"{consumer['consumer']} ignored types without a handler: {_some(ignored)}"

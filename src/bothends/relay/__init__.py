@@ -43,6 +43,7 @@ class Relay:
     ) -> None:
         self._store, self._broker, self._name, self._observe = store, broker, name, observe
         self._settings = settings or RelaySettings()
+        self._sessions = store.sessions
         self._former: int | None = None
         self.turns = 0
         """Grows as long as the relay's thread is not stuck."""
@@ -113,7 +114,7 @@ class Relay:
             self._check_broker(steps, connection)
             lease = RelayLease(
                 steps, steps.executor(connection), self._broker, self._settings, self._name, wake_up, self._observe,
-                self._former, replicate)
+                self._former, replicate, self._sessions)
             self._former = lease.me
             outages.back(self._store.url, self._name)
             lease.serve(stop, ready, stop_timeout_s, self._turned)

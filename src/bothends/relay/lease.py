@@ -16,12 +16,13 @@ from bothends.core.relaying import fair_share, lanes_of, mask_of, surplus
 from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch
 from bothends.relay.events import BrokerPaused, BrokerResumed, LanesChanged, Observe, Published, Registered, Stopped
+from bothends.relay.frozen import FrozenWorkers
 from bothends.relay.pipeline import FencedOff, Pipeline
 from bothends.relay.polling import Polling
 from bothends.relay.records import LANE, TOPIC
 from bothends.relay.retries import ASK_S, Retries
 from bothends.relay.settings import RelaySettings
-from bothends.stores.contract import RelaySteps
+from bothends.stores.contract import RelaySteps, SessionSteps
 from bothends.stores.steps import Executor, run
 from bothends.system.processes import lives, this_process
 from bothends.system.wakeup import WakeUp
@@ -47,7 +48,7 @@ class RelayLease:
 
     def __init__(
         self, steps: RelaySteps, executor: Executor, broker: Broker, settings: RelaySettings, name: str, wake_up: WakeUp,
-        observe: Observe, former: int | None, replicate: Callable[[], Replication] | None,
+        observe: Observe, former: int | None, replicate: Callable[[], Replication] | None, sessions: SessionSteps,
     ) -> None:
         self._steps, self._executor, self._broker, self._name = steps, executor, broker, name
         self._settings, self._wake_up, self._observe = settings, wake_up, observe
@@ -59,6 +60,7 @@ class RelayLease:
         self._pipeline = Pipeline(self.me, steps, executor, broker, settings, name, self._renew_if_due)
         self._run = self._pipeline.run
         self._retries = Retries(self._pipeline, observe)
+        self._frozen = FrozenWorkers(sessions, self._run, settings.lease_s)
         self._source: Polling = Polling(self._pipeline)
         if replicate is not None:
             from bothends.relay.wal.log import WalSource
@@ -175,6 +177,7 @@ class RelayLease:
         self._renew(now)
         self._tick_at = now + self._settings.renew_s
         self._end_dead_relays()
+        self._frozen.tick(now)
         self._watch_leftover(now)
         stands_by = self._source.name == "standby"
         live, free = self._run(self._steps.leases.expire())

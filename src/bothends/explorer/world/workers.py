@@ -35,6 +35,7 @@ from bothends.relay import Relay, RelaySettings
 from bothends.service import Consumer
 from bothends.stores import Store
 from bothends.stores.connection import Connection
+from bothends.stores.contract import SessionSteps
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Steps, run
 from bothends.testing.guard import OutsideGuard, Where
@@ -108,6 +109,7 @@ class Relaying(Relay):
     def __init__(self, store: Store, broker: ExploredBroker, publish: Retry, clock: Clock) -> None:
         super().__init__(store, broker, name="explored", settings=RelaySettings(publish=publish, adopt=True))
         self._clock = clock
+        self._sessions = SessionSteps()  # no simulated worker freezes, and each statement would be one more place to crash
 
     def relay(self, idle: Callable[[], bool]) -> None:
         """Publishes until ``idle()`` returns True. Raises Crash."""

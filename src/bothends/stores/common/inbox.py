@@ -155,7 +155,8 @@ class InboxSteps(ParkingSteps):
         message if the process dies now. Returns False if the marker is deleted or voided, or if it cannot be changed without
         waiting for a handler's transaction. May be repeated."""
         changed = yield self._texts.sql(
-            "update {s}.runs set lapses = :lapses, alone = :alone where id = :run and not voided returning id",
+            "update {s}.runs set lapses = :lapses, alone = :alone "
+            "where id = (select id from {s}.runs where id = :run and not voided {skip}) returning id",
             run=run, lapses=lapses, alone=alone)
         return bool(changed.rows)
 
@@ -178,10 +179,11 @@ class InboxSteps(ParkingSteps):
         nothing any more: those whose messages are all in the inbox and not parked, except markers with ``alone``, and those
         older than seven days."""
         yield self._texts.change(
-            "delete from {s}.runs as r where r.consumer = :consumer and r.worker <> :worker and (r.opened < {ago:week_s} "
+            "delete from {s}.runs where id in (select id from {s}.runs r "
+            "where r.consumer = :consumer and r.worker <> :worker and (r.opened < {ago:week_s} "
             "or (not r.alone or r.voided) and not exists (select 1 from {pairs:r.messages} m where not exists ("
             "select 1 from {s}.inbox i where i.consumer = r.consumer and i.source = m.source and i.id = m.id "
-            "and i.state <> 'k')))",
+            "and i.state <> 'k'))) {skip})",
             consumer=consumer, worker=worker, week_s=7 * 86_400.0)
         result = yield self._texts.sql(
             f"select r.id, r.worker, r.messages, r.alone, r.crashes, r.lapses, {self._connected} from {{s}}.runs r "

@@ -92,7 +92,8 @@ class ParkingSteps(ABC):
 
     @abstractmethod
     def renew(self, consumer: int, leases: Sequence[Lease], *, lease_s: float) -> Steps[None]:
-        """Alone. Extends those leases that are still the same to ``lease_s`` seconds from now. May be repeated."""
+        """Alone. Extends those leases that are still the same to ``lease_s`` seconds from now. Skips a key that a transaction
+        has locked, which nobody can lease meanwhile. May be repeated."""
 
     def give_up(self, consumer: int, lease: Lease) -> Steps[None]:
         """Alone. Ends the lease if it is still the same, so that another process can take the key at once. May be
@@ -163,13 +164,14 @@ class ParkingSteps(ABC):
             consumer, lease.key, epoch=lease.epoch, state=state, delay_s=delay_s)
 
     def wake_schema(self, consumer: int) -> Steps[None]:
-        """Alone. Makes keys in state ``schema`` due: a worker runs that may know the newer version. May be
-        repeated."""
+        """Alone. Makes keys in state ``schema`` due: a worker runs that may know the newer version. Skips keys that
+        a transaction has locked. May be repeated."""
         where = "where consumer = :consumer and state = 'schema'"
         # Reads first: on SQLite an update waits for the write lock even if it finds no row.
         if (yield self._texts.sql(f"select 1 from {{s}}.blocked_keys {where} limit 1", consumer=consumer)).rows:
             yield self._texts.change(
-                f"update {{s}}.blocked_keys set state = 'retrying', next_at = {{now}} {where}", consumer=consumer)
+                f"update {{s}}.blocked_keys set state = 'retrying', next_at = {{now}} {where} and (topic, keyed, key) in "
+                f"(select topic, keyed, key from {{s}}.blocked_keys {where} {{skip}})", consumer=consumer)
 
     def measure(self, consumer: int, most: int) -> Steps[Parked]:
         """Alone. Returns number and bytes of parked messages, counting up to ``most``."""

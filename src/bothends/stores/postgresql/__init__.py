@@ -28,6 +28,7 @@ class PostgresqlStore(Store):
     """Opens one PostgreSQL database by URL."""
 
     dialect = POSTGRESQL
+    sessions: PostgresqlSessions
 
     def __init__(self, url: str, schema: str = "bothends") -> None:
         """Raises ConfigError for a URL that asks for a replication connection."""
@@ -69,7 +70,7 @@ class PostgresqlStore(Store):
         return connect(self.url, name=name, options=UNANSWERED)
 
     def risks(self, connection: Connection) -> list[Risk]:
-        return run(risks(connection.driver.info.backend_pid), connection)
+        return run(risks(connection.driver.info.backend_pid), connection) + run(self.sessions.risks(), connection)
 
     def replicate(self, *, name: str) -> Replication:
         from bothends.stores.postgresql.wal.replication import Replication

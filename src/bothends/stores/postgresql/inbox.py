@@ -179,8 +179,10 @@ class PostgresqlInbox(InboxSteps):
         yield self._texts.change(
             """
             update {s}.blocked_keys b set lease_until = clock_timestamp() + make_interval(secs => :lease_s)
-            from unnest(:topics::text[], :keyed::boolean[], :keys::bytea[], :epochs::bigint[]) as n (topic, keyed, key, epoch)
-            where b.consumer = :consumer and b.topic = n.topic and b.keyed = n.keyed and b.key = n.key
-            and b.epoch = n.epoch and b.lease_until is not null""",
+            where b.consumer = :consumer and (b.topic, b.keyed, b.key) in (
+                select topic, keyed, key from {s}.blocked_keys k
+                join unnest(:topics::text[], :keyed::boolean[], :keys::bytea[], :epochs::bigint[]) n (topic, keyed, key, epoch)
+                using (topic, keyed, key, epoch)
+                where k.consumer = :consumer and k.lease_until is not null for update of k skip locked)""",
             consumer=consumer, topics=[x.key.topic for x in leases], keyed=[x.key.keyed for x in leases],
             keys=[x.key.key for x in leases], epochs=[x.epoch for x in leases], lease_s=float(lease_s))

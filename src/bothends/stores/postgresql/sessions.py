@@ -2,6 +2,7 @@
 
 A session is named ``<pid>@<start>``, since the server uses a pid again. Behind a pooler that server process may serve a
 stranger next, so the session gets a random ``application_name`` instead, which the pooler moves along with the client.
+PgBouncer leaves that name in place for a client without one, so it counts only together with the locks of an admission.
 """
 
 from __future__ import annotations
@@ -11,10 +12,10 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, cast
 
 from bothends.core.liveness import Heartbeat
+from bothends.core.risks import Risk
 from bothends.stores.common.sessions import HEARTBEATS_MAX, Session, SessionSteps
-from bothends.stores.dialect import SqlTexts
 from bothends.stores.faults import sqlstate_of
-from bothends.stores.postgresql.dialect import texts
+from bothends.stores.postgresql.dialect import PostgresqlAdmin, texts
 from bothends.stores.steps import Sql, Steps
 
 if TYPE_CHECKING:
@@ -25,6 +26,9 @@ __all__ = ["PostgresqlSessions"]
 _NOT_ALLOWED = "42501"
 _NAME = "a.pid || '@' || to_char(a.backend_start at time zone 'UTC', 'YYYYMMDDHH24MISSUS')"
 """The name of the session ``a`` of pg_stat_activity. Null if this role may not see its start."""
+_AS_LOGIN = "(select pg_has_role(session_user, 'usage') or set_config('role', 'none', true) is not null)"
+"""A condition that is always true, and is tested before any row is read. A session belongs to the role that logged in. If a
+setting has switched to a role that may not see it, this switches back for the rest of the statement."""
 _MAY_END = """(
     (pg_has_role(a.usesysid, 'usage') or pg_has_role('pg_signal_backend', 'usage'))
     and (not exists (select from pg_roles where oid = a.usesysid and rolsuper)
@@ -33,11 +37,16 @@ _IN_TRANSACTION = "(a.state not in ('idle', 'disabled') or a.backend_xid is not 
 _COMMITTING = """(
     a.wait_event is not distinct from 'SyncRep'
     or a.state = 'active' and a.query ilike 'commit%' and a.wait_event_type is distinct from 'Client')"""
+_ADMITTED = """2 = (
+    select count(distinct relation) from pg_locks
+    where pid = a.pid and relation in ('{s}.inbox'::regclass, '{s}.blocked_keys'::regclass))"""
 _SESSIONS = f"""
-    select d.name, a.pid, a.backend_start is null as hidden, {_MAY_END} as may_end, {_IN_TRANSACTION} as in_transaction,
-           {_COMMITTING} as committing
+    select d.name, a.pid, a.usesysid, a.backend_start is null as hidden, {_MAY_END} as may_end,
+           {_IN_TRANSACTION} as in_transaction, {_COMMITTING} as committing
     from due d join pg_stat_activity a on a.datname = current_database() and (
-        d.name in ({_NAME}, a.application_name) or a.backend_start is null and d.name like a.pid || '@%')"""
+        d.name = {_NAME} or a.backend_start is null and d.name like a.pid || '@%'
+        or d.name = a.application_name and {_ADMITTED})
+    where {_AS_LOGIN}"""
 """The server processes that the names in ``due`` stand for, or may stand for if they are hidden from this role."""
 _END = f"""
     with due as (select cast(:name as text) as name), found as materialized ({_SESSIONS}),
@@ -59,15 +68,28 @@ _RENEW = """
     insert into {s}.sessions as s (name, beat, lease_s)
     select name, (random() * 1e15)::bigint, :lease_s::float8 from quick, unnest(:names::text[]) name order by name
     on conflict (name) do update set beat = s.beat + 1, lease_s = excluded.lease_s"""
+_RIGHTS = """
+    select quote_ident(current_user), has_function_privilege('pg_terminate_backend(int, bigint)', 'execute'),
+           (select bool_and(has_table_privilege(s.oid, what)) from unnest('{select,insert,update,delete}'::text[]) what)
+    from pg_class s join pg_namespace n on n.oid = s.relnamespace
+    where n.nspname = :schema and s.relname = 'sessions' and not pg_is_in_recovery() and has_schema_privilege(n.oid, 'usage')
+    and exists (select from pg_class t where t.relnamespace = n.oid and t.relname in ('runs', 'relays')
+                and has_table_privilege(t.oid, 'insert'))"""
+"""No row for a role that can be neither a worker nor a relay, and none on a standby, which cannot read an unlogged table."""
+_OUT_OF_REACH = f"""
+    with due as (select name from {{s}}.sessions limit {HEARTBEATS_MAX}), found as materialized ({_SESSIONS})
+    select distinct quote_ident(current_user), r.rolname::text, r.rolsuper, hidden, may_end
+    from found join pg_roles r on r.oid = usesysid where hidden or not may_end order by 2 limit 10"""
 
 
 class PostgresqlSessions(SessionSteps):
-    def __init__(self, texts: SqlTexts) -> None:
+    def __init__(self, texts: PostgresqlAdmin) -> None:
         self._texts = texts
 
     def open(self, driver: object, lease_s: float) -> Steps[Session | None]:
         announced = cast("psycopg.BaseConnection[Any]", driver).info.backend_pid  # a pooler makes one up
-        [(pid, name)] = (yield Sql(f"select a.pid, {_NAME} from pg_stat_activity a where a.pid = pg_backend_pid()")).rows
+        found = yield Sql(f"select a.pid, {_NAME} from pg_stat_activity a where a.pid = pg_backend_pid() and {_AS_LOGIN}")
+        [(pid, name)] = found.rows
         if pid != announced or name is None:
             name = f"bothends session {secrets.token_hex(12)}"
             yield Sql(f"set application_name = '{name}'", rows=False)
@@ -89,6 +111,24 @@ class PostgresqlSessions(SessionSteps):
         return (yield from self._terminating(
             _EXPIRE, names=texts(one.session for one in heartbeats), beats=texts(str(one.beat) for one in heartbeats)))
 
+    def risks(self) -> Steps[list[Risk]]:
+        """Returns what keeps this role from ending the sessions of workers. Other roles are seen only while they run."""
+        rights = yield Sql(_RIGHTS, {"schema": self._texts.schema})
+        if not rights.rows:
+            return []
+        [(me, may_call, may_write)] = rights.rows
+        found = [] if may_call else [_cannot_end(
+            me, "it may not call pg_terminate_backend", f"run `grant execute on function pg_terminate_backend to {me}`")]
+        if not may_write:
+            return [*found, _cannot_end(me, "it lacks rights on the table sessions", (
+                f"run `grant select, insert, update, delete on {self._texts.table('sessions')} to {me}`"))]
+        for me, other, is_superuser, hidden, may_end in (yield self._texts.sql(_OUT_OF_REACH)).rows:
+            lacks = ", ".join(["pg_signal_backend"] * (not may_end) + ["pg_read_all_stats"] * hidden)
+            found.append(_cannot_end(me, f"some belong to role {other}", (
+                "run workers under a role that is no superuser" if is_superuser else
+                f"run `grant {lacks} to {me}`, or run all workers and relays under one role")))
+        return found
+
     def _terminating(self, text: str, **params: str) -> Steps[int]:
         """Runs a statement that ends sessions. A role that may not call the function cannot even name it: it only cleans up."""
         try:
@@ -98,3 +138,8 @@ class PostgresqlSessions(SessionSteps):
                 raise
             found = yield self._texts.sql(text.replace("TERMINATE", "false"), allowed=False, **params)
         return int(found.rows[0][0])
+
+
+def _cannot_end(role: str, why: str, fix: str) -> Risk:
+    return Risk("warning", "end-sessions",
+                f"role {role} cannot end workers' sessions ({why}), so a stuck or frozen handler keeps its locks longer", fix)

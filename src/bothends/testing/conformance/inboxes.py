@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Callable
 
 import pytest
 
 from bothends.admin import consumers
 from bothends.admin.audit import Actor
+from bothends.core.liveness import SessionWatch
 from bothends.stores import Store
 from bothends.stores.connection import CommitRefused
 from bothends.stores.consumers import SEEN_MAX, by_name, recorded, seen
@@ -105,6 +107,20 @@ class InboxConformance(Bench):
         work.do(inbox.unmark_start([marker]))
         assert work.count("runs") == 0
 
+    def test_a_marker_counts_the_crashes_that_were_charged_to_nobody(self, work: Work, consumer: int) -> None:
+        """Fails: a slow message that kills its process is never found out, or is charged with the crash of another."""
+        inbox = work.store.inbox
+        marker = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]', alone=True, crashes=1))
+        assert [found.lapses for found in work.do(inbox.open_runs(consumer, "w2"))] == [0]
+        for lapses, alone in ((1, False), (2, True)):
+            assert work.do(inbox.mark_lapses(marker, lapses, alone=alone))
+            (found,) = work.do(inbox.open_runs(consumer, "w2"))
+            assert (found.lapses, found.alone, found.crashes) == (lapses, alone, 1)
+        work.do(inbox.void("w1", [marker]))
+        assert not work.do(inbox.mark_lapses(marker, 3, alone=False))
+        work.do(inbox.unmark_start([marker]))
+        assert not work.do(inbox.mark_lapses(marker, 3, alone=False))
+
     # Two workers with one message
 
     @concerns(many_writers=True)
@@ -173,18 +189,37 @@ class InboxConformance(Bench):
     @concerns(has_server=True)
     def test_a_frozen_worker_is_ended_by_those_who_wait_for_it(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a worker that was frozen stops all others for as long as the server allows silent transactions."""
-        inbox, frozen, other = work.store.inbox, workers(), workers()
-        frozen.do(inbox.mark_start(consumer, "frozen", '[["shop","m1"]]'))
+        sessions, frozen, other = work.store.sessions, workers(), workers()
+        session = frozen.do(sessions.open(frozen.connection.driver, LEASE_S))
+        watch, clock = SessionWatch(LEASE_S), itertools.count(step=LEASE_S / 4).__next__
+        if session is None:  # then only the limit of `admit` ends it
+            assert (work.do(sessions.heartbeats()), work.do(sessions.end_frozen(watch, clock))) == ([], 0)
+            return
         frozen.connection.begin()
-        frozen.do(inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=LEASE_S))
-        waits = [self.session_number(other)]
+        frozen.do(work.store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=LEASE_S))
         with waiting(other, lambda: self.process(other, consumer, "m1", lock_timeout_ms=None)) as fresh:
-            assert work.do(inbox.end_frozen(waits, "w2", LEASE_S)) == 0, "it may be alive"
-            until(lambda: work.do(inbox.end_frozen(waits, "w2", 0.05)), "it is ended")
+            for _ in range(8):
+                before = [one for one in work.do(sessions.heartbeats()) if one.session == session]
+                work.do(sessions.renew([session], LEASE_S))
+                assert (work.do(sessions.expire(before)), work.do(sessions.end_frozen(watch, clock))) == (0, 0), "it is alive"
+            until(lambda: work.do(sessions.end_frozen(watch, clock)), "it is ended")
         assert fresh.result() == {("shop", "m1")}
 
+    @concerns(has_server=True)
+    def test_a_session_is_ended_from_another_connection(self, work: Work, workers: Workers, consumer: int) -> None:
+        """Fails: a handler that has run out of time keeps its locks, and its message cannot be tried again."""
+        sessions, stuck = work.store.sessions, workers()
+        session = stuck.do(sessions.open(stuck.connection.driver, LEASE_S))
+        if session is not None:
+            stuck.connection.begin()
+            stuck.do(work.store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=LEASE_S))
+            for _ in range(2):
+                work.do(sessions.end(session))
+        assert session not in [one.session for one in work.do(sessions.heartbeats())]
+        assert self.process(work, consumer, "m1", lock_timeout_ms=None) == {("shop", "m1")}
+
     def session_number(self, work: Work) -> int:
-        """The number by which the database's server knows a connection."""
+        """The number by which the database's server knows a connection. The suite does not need it: sessions have names."""
         raise TypeError(f"{type(self).__name__} does not say by which number the server knows a connection")
 
     @concerns(many_writers=True)

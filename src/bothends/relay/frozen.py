@@ -1,0 +1,42 @@
+"""Ends the transactions of frozen workers. A relay does this too, since a frozen worker may have no peer."""
+
+from __future__ import annotations
+
+import time
+
+from bothends.core.liveness import SessionWatch
+from bothends.stores.contract import SessionSteps
+from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.steps import Run
+from bothends.telemetry import logs
+
+__all__ = ["FrozenWorkers"]
+
+_log = logs.get("relay")
+
+_REFUSED_S = 300.0
+"""Seconds until the next try after the database has refused."""
+
+
+class FrozenWorkers:
+    """Watches the heartbeats of workers' sessions over one connection, in the relay's thread."""
+
+    def __init__(self, sessions: SessionSteps, run: Run, lease_s: float) -> None:
+        self._sessions, self._run, self._watch = sessions, run, SessionWatch(lease_s)
+        self._try_at = 0.0
+
+    def tick(self, now: float) -> None:
+        """Looks once. Raises the driver's error in an outage, but not if rights are missing: publishing needs none here."""
+        if now < self._try_at:
+            return
+        try:
+            ended = self._run(self._sessions.end_frozen(self._watch, time.monotonic))
+        except Exception as error:
+            if fault_of(error) is not StoreFault.OTHER:
+                raise
+            self._try_at = now + _REFUSED_S
+            _log.warning("workers_not_watched", error=error, effect="this relay publishes, but ends no frozen worker",
+                         do="run `bothends doctor` with the relay's database URL")
+            return
+        if ended:
+            _log.warning("frozen_worker_ended", effect="its transaction was rolled back")
