@@ -11,7 +11,7 @@ from bothends.relay.retries import Retries
 from bothends.stores.sqlite import relay as sqlite_relay
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.relay import SqliteHeld, SqliteLeases
-from bothends.worker.in_flight import Dispatcher
+from bothends.worker.dispatcher import Dispatcher
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
 from tests.models.grounds import Ground
 

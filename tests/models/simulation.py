@@ -22,13 +22,12 @@ from typing import Any
 from greenlet import getcurrent, greenlet
 
 from bothends.explorer.world.clock import EPOCH_S, Clock, installed, lend_to_sqlite
-from bothends.handling.running import isolation
 from bothends.relay import lease
 from bothends.stores import Store
 from bothends.stores.common import inbox
 from bothends.stores.sqlite import connection as sqlite_connection
 from bothends.stores.steps import Result, Sql
-from bothends.worker import database_clock, handler_thread, in_flight, maintenance
+from bothends.worker import database_clock, handler_thread, isolation, maintenance, monitor
 from bothends.worker import worker as member
 
 BUSY_S = 5.0
@@ -74,7 +73,7 @@ class Thread(greenlet):
 class Condition:
     """Stands in for ``threading.Condition``: nobody else runs between two points, so nothing is locked."""
 
-    def __init__(self) -> None:
+    def __init__(self, lock: object = None) -> None:
         self._told = 0
 
     def __enter__(self) -> Condition:
@@ -180,7 +179,7 @@ class Simulation:
             (time, "sleep", self.wait), (threading.Event, "wait", lambda *arguments: self._wait_for(*arguments)),
             (sqlite_connection, "BUSY_TIMEOUT_MS", 0),  # ``SimulatedConnection`` waits
             (handler_thread, "threading", Threading), (maintenance, "threading", Threading),
-            (isolation, "threading", Threading), (in_flight, "threading", Threading),
+            (isolation, "threading", Threading), (monitor, "threading", Threading),
             (database_clock.DatabaseClock, "start", lambda *_: None),  # no database here ends a transaction for its silence
             (lease, "this_process", self._name), (member, "this_process", self._name),
             (lease, "lives", self.lives), (inbox, "lives", self.lives),

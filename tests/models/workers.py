@@ -17,9 +17,9 @@ from bothends.admin import keys as admin_keys
 from bothends.admin.audit import Actor, Refused, in_transaction
 from bothends.admin.redrive import decision, redrive
 from bothends.brokers.contract import Outgoing
-from bothends.handling.running.isolation import Isolation
 from bothends.message import Record
 from bothends.worker import Worker
+from bothends.worker.isolation import Isolation
 from tests.models.brokers import number_of
 from tests.models.outside import TOPIC, Outside, Sent, service_of
 from tests.models.several import LEASE_S, PROCESSES_MAX, SESSION_S, After, Several, adds, afters, keys

@@ -146,7 +146,7 @@ class Desk:
     def new_config(self, number: int, worker: str | None = None) -> ConsumerConfig:
         return ConsumerConfig(
             self.consumer, number, self.consumer.name, self.store, worker or self.worker, LEASE_S,
-            lambda: "2026-01-01T00:00:00Z", lambda: 0.0, pipeline=self.store.dialect.has_server,
+            lambda: "2026-01-01T00:00:00Z", lambda: 0.0, pipeline=self.store.dialect.pipelines,
         )
 
     def runner(self, config: ConsumerConfig | None = None, **options: Any) -> Runner:

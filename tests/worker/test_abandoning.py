@@ -17,7 +17,7 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Released
-from bothends.stores.guard import GuardedSqlite
+from bothends.stores.sqlite.guard import GuardedSqlite
 from bothends.worker.handler_thread import HandlerThread
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
@@ -258,7 +258,7 @@ def test_a_handler_that_is_stuck_within_a_statement_commits_nothing(
             ctx.connection.create_function("hang", 0, hang)
             ctx.connection.execute("insert into log (id) values (hang())")
 
-    monkeypatch.setattr("bothends.stores.guard._INTERRUPTED_S", 0.0)
+    monkeypatch.setattr("bothends.stores.sqlite.guard._INTERRUPTED_S", 0.0)
     with closing(desk.declare(handler).runner()) as runner, pytest.raises((Released, StoreUnavailable)):
         desk.deliver(desk.record("1"), runner=runner)
     assert was_open == [where == "a function of SQL"], "only a function keeps the file locked until it returns"

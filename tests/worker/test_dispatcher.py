@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bothends.worker.in_flight import SOON_S, Dispatcher, DispatchKey
+from bothends.worker.dispatcher import SOON_S, Dispatcher, DispatchKey
 
 A, B = ("orders", b"a"), ("orders", b"b")
 

@@ -19,7 +19,7 @@ from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.worker import handler_thread
 from bothends.worker import in_flight as inflight
-from bothends.worker.in_flight import FetchedRecords
+from bothends.worker.fetched import FetchedRecords
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import fast_time, publish, working

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 
-from bothends.handling.running.isolation import Isolation
+from bothends.worker.isolation import Isolation
 from tests.waiting import until
 from tests.worker.working import join
 

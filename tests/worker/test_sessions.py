@@ -14,7 +14,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sess
 from bothends import AsyncContext, ConfigError, Context, EffectNotAllowed, Retry
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.running.middleware import check_middleware
-from bothends.handling.running.sessions import check_factory
+from bothends.handling.running.sqlalchemy_orm import check_factory
 from bothends.handling.transactions.batch import Batch
 from tests.waiting import HANG_S
 from tests.worker.conftest import Booked, Desk, Placed

@@ -6,12 +6,13 @@ from collections.abc import Iterator
 from typing import Any
 
 from bothends import Retry
-from bothends.handling.running.isolation import CrashSuspects, Isolation
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Control
+from bothends.handling.transactions.suspects import CrashSuspects
 from bothends.stores.inbox_types import OpenRun
 from bothends.system import processes
+from bothends.worker.isolation import Isolation
 from tests.worker.conftest import Desk, Placed
 
 

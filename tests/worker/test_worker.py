@@ -16,9 +16,9 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import PositionLost
 from bothends.worker import Worker
+from bothends.worker.crew import ABANDONED_MAX, EXIT_STUCK
 from bothends.worker.events import Failed
 from bothends.worker.handler_thread import HandlerThread
-from bothends.worker.worker import ABANDONED_MAX, EXIT_STUCK
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import Run, fast_time, join, lag, publish, real_time, set_back, working

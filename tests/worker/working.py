@@ -12,9 +12,9 @@ import pytest
 
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.explorer.world.clock import lend_to_sqlite
-from bothends.handling.running.isolation import Isolation
 from bothends.message import RecordPosition
 from bothends.worker import Worker
+from bothends.worker.isolation import Isolation
 from tests.models.simulation import SimulatedStore
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk

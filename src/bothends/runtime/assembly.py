@@ -46,10 +46,14 @@ _TOPICS_MAX = 10_000
 
 class Assembly:
     """Makes the relays and workers of one process. The running event loop also runs the coroutines of asynchronous handlers and
-    lifespans. ``changed`` is set when a relay or worker is ready or has ended."""
+    lifespans. ``changed`` is set when a relay or worker is ready or has ended. ``exit`` ends the process when too many handlers
+    are stuck; it must be None unless a supervisor starts a new one."""
 
-    def __init__(self, app: App, changed: asyncio.Event, meter: Meter | None = None, probes: Probes | None = None) -> None:
-        self._meter, self._probes = meter, probes
+    def __init__(
+        self, app: App, changed: asyncio.Event, meter: Meter | None = None, probes: Probes | None = None,
+        exit: Callable[[int], object] | None = None,
+    ) -> None:
+        self._meter, self._probes, self._exit = meter, probes, exit
         self._app, self._loop, self._changed = app, asyncio.get_running_loop(), changed
         self._brokers: dict[str, Broker] = {}
         self._stores: dict[tuple[str, str], Store] = {}
@@ -199,13 +203,15 @@ class Assembly:
         worker = Worker(
             consumer, store, self.broker(settings).grouped(store),
             prefix=settings.group_prefix, member=f"{socket.gethostname()}-{index}", lease_s=settings.lease_s,
-            loop=self._loop, resources=resources, observe=self._observe, by_message=by_message,
+            loop=self._loop, resources=resources, observe=self._observe, by_message=by_message, exit=self._exit,
             registry_url=settings.registry_url,
             adopt=bool(task.get("adopt")), room=Room(settings.parked_max, settings.parked_max_mb * 1024**2),
             transaction_s=settings.transaction_s, services=[service.name for service in self._app.services],
             timed=None if self._meter is None else self._meter.worker(self._group(consumer), consumer),
         )
-        return self._component(f"worker {worker.group}", worker, task, settings if consumer.schedule is None else None)
+        component = self._component(f"worker {worker.group}", worker, task, settings if consumer.schedule is None else None)
+        component.problem = worker.problem
+        return component
 
     def _purgers(self, purged: Mapping[Service, Sequence[Consumer]]) -> list[Component]:
         components = []
@@ -258,8 +264,7 @@ def _create_topic(broker: Broker, topic: str, settings: Settings) -> None:
 
 def prepare(app: App) -> None:
     """Imports the modules that relays and workers of ``app`` will need. No I/O. Services without a URL are allowed."""
-    from bothends.stores.guard import guarded_class  # and with it the whole worker
-
+    import_module("bothends.worker")
     for service in app.services:
         settings = app.settings[service.name]
         if settings.broker_url:
@@ -267,6 +272,6 @@ def prepare(app: App) -> None:
         if settings.database_url:
             store = open_store(settings.database_url, service.schema)
             _ = store.relay  # imports the driver
-            guarded_class(store.dialect.name, is_async=False)  # a worker connects with it before its first message
+            store.guard_class(is_async=False)  # a worker connects with it before its first message
             if store.dialect.has_log:
                 import_module("bothends.relay.wal.log")

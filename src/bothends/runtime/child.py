@@ -94,7 +94,8 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
 
     app = load(task["app"], task["flags"])
     settle_memory()
-    assembly = Assembly(app, changed, Meter(), Probes(task["stuck_s"])) if task.get("metrics") else Assembly(app, changed)
+    meter, probes = (Meter(), Probes(task["stuck_s"])) if task.get("metrics") else (None, None)
+    assembly = Assembly(app, changed, meter, probes, exit=os._exit)
     async with assembly.threads(task) as threads:
         if task.get("metrics"):
             link.report = lambda: assembly.report(threads)

@@ -38,6 +38,8 @@ class Component:
     run: Callable[[threading.Event, threading.Event], None]
     helps: bool = False
     """Whether it only helps the others. The process ends when only helpers are left."""
+    problem: Callable[[], str | None] = lambda: None
+    """Returns why it does no work although it runs."""
     ready: threading.Event = field(default_factory=threading.Event)
     error: BaseException | None = None
     thread: threading.Thread | None = None
@@ -90,13 +92,15 @@ class ComponentThreads:
         return any(not component.ended and not component.helps for component in self.components)
 
     def problems(self) -> list[str]:
-        """Describes each component that has ended unexpectedly. One that waits for an unreachable server goes on by itself."""
+        """Describes each component that has ended unexpectedly or is stuck. One that waits for a server goes on by itself."""
         found = []
         for component in self.components:
             if component.error is not None:
                 found.append(f"{component.name}: {quote_error(component.error)}")
             elif component.ended and not self.stop_event.is_set():
                 found.append(f"{component.name} has ended")
+            elif (problem := component.problem()) is not None:
+                found.append(f"{component.name}: {problem}")
         return found
 
     def first_error(self) -> BaseException | None:

@@ -8,10 +8,7 @@ from typing import Any, Protocol
 from bothends.errors import Blame, BothendsError
 from bothends.stores.steps import Result, Sql
 
-__all__ = ["KEEP_ALIVE", "AsyncConnection", "CommitRefused", "Connection", "PipelineGivenUp", "TransactionIs", "transaction_of"]
-
-KEEP_ALIVE = "select 1"
-"""Sent in an open transaction, so that the server does not end it as idle."""
+__all__ = ["AsyncConnection", "CommitRefused", "Connection", "PipelineGivenUp", "TransactionIs"]
 
 
 class TransactionIs(enum.Enum):
@@ -19,10 +16,6 @@ class TransactionIs(enum.Enum):
     FAILED = "failed"
     """A statement has failed, or has not ended. The database accepts nothing but a rollback."""
     ENDED = "ended"
-
-
-_STATES = {0: TransactionIs.ENDED, 2: TransactionIs.OPEN}
-"""By libpq's numbers for IDLE and INTRANS. All others mean that it has failed."""
 
 
 class PipelineGivenUp(BothendsError):
@@ -42,7 +35,7 @@ class CommitRefused(BothendsError):
 
 class Connection(Protocol):
     """Executes statements on one driver's connection. It is in autocommit mode outside ``begin`` .. ``commit``/``rollback``.
-    One thread at a time uses it, except for ``cancel``."""
+    Only the thread that owns it may use or close it, except for ``cancel``."""
 
     driver: Any
     """The driver's own connection, which handlers get."""
@@ -69,10 +62,6 @@ class Connection(Protocol):
         ...
 
     def in_transaction(self) -> bool: ...
-
-    def come_to_rest(self) -> None:
-        """Waits up to 1 s for a statement that another thread runs on this connection to show that the process lives."""
-        ...
 
     def usable(self) -> bool:
         """Returns False once the connection is closed or broken."""
@@ -104,18 +93,6 @@ class AsyncConnection(Protocol):
 
     def in_transaction(self) -> bool: ...
 
-    async def come_to_rest(self) -> None: ...
-
     def usable(self) -> bool: ...
 
     async def close(self) -> None: ...
-
-
-def transaction_of(connection: Connection | AsyncConnection) -> TransactionIs:
-    """Returns the state of the transaction as the driver knows it, without asking the database."""
-    pgconn = getattr(connection.driver, "pgconn", None)
-    if pgconn is None:
-        return TransactionIs.OPEN if connection.in_transaction() else TransactionIs.ENDED
-    if pgconn.pipeline_status:  # a handler has left a pipeline open, in which statements may have failed unseen
-        return TransactionIs.FAILED
-    return _STATES.get(pgconn.transaction_status, TransactionIs.FAILED)

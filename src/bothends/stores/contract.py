@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow
     from bothends.core.relaying import Hold, Page, Segment, Stream
     from bothends.stores.connection import AsyncConnection, Connection
+    from bothends.stores.guard import Guard
     from bothends.stores.postgresql.wal.relay_log import LogSteps
     from bothends.stores.postgresql.wal.replication import Replication
     from bothends.stores.steps import Executor, Steps
@@ -186,6 +187,11 @@ class Store(ABC):
     def connect_groups(self, *, name: str = "bothends") -> Connection:
         """Opens a connection on which ``groups`` run, and nothing else. No handler's transaction keeps it waiting, and it
         breaks within seconds if the network is cut. Raises StoreUnavailable."""
+
+    def guard_class(self, *, is_async: bool) -> type[Guard]:
+        """Returns the ``factory`` of a worker's connections, which keeps handlers from ending its transactions. Raises
+        ConfigError if the store has none."""
+        raise ConfigError(f"workers cannot run on {self.dialect.name}: implement guard_class in its Store")
 
     def risks(self, connection: Connection) -> list[Risk]:
         """Returns the settings of the database that can break a promise. Only reads, and needs no special rights."""

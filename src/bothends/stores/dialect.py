@@ -45,6 +45,8 @@ class Dialect:
     """Statements that begin a transaction that cannot write."""
     end_reading: tuple[Sql, ...] = ()
     """Statements that allow writing again after that transaction has ended."""
+    pipelines: bool = False
+    """True if its guard can collect the writes of handlers with ``pipeline=True``, and send them together."""
 
 
 class SqlTexts(ABC):

@@ -11,7 +11,7 @@ from bothends.brokers.contract import Broker, StartAt, Subscription
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.running.middleware import check_middleware
 from bothends.handling.running.runner import Runner
-from bothends.handling.running.sessions import check_factory
+from bothends.handling.running.sqlalchemy_orm import check_factory
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, read

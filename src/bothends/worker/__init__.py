@@ -1,9 +1,10 @@
-"""Consumes messages: runs their handlers in a transaction with their inbox rows, and acknowledges them after its COMMIT.
+"""Consumes messages. This package has all threads of a worker; what they do with a message is in ``handling``.
 
-    worker ─▶ in_flight ─▶ worker threads ─▶ runner (connection, context, handler) ─▶ batch (one transaction) ─▶ acknowledge
-                                                             key_retry (keys that wait) ◀──┘
+    poll thread (worker, crew) ─▶ monitor (in_flight) ─▶ handler threads ─▶ handling
+                                        ▲
+                               maintenance thread
 
-``delivery`` and ``commands`` define the types that they share; ``transaction`` is the base of ``batch`` and ``key_retry``.
+``docs/explanation/the-code.md`` shows which thread owns what.
 """
 
 from bothends.worker.worker import Worker

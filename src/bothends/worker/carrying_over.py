@@ -256,7 +256,7 @@ def _number(record: Record, header: str) -> float:
 def _parked(delivery: Delivery, copy: Record) -> StoredMessage:
     """Returns the message with the attempts and the error of its ``copy``. One that cannot be decoded waits alone, and its
     retry makes it a dead letter."""
-    error = delivery.hide(plain(dict(copy.headers).get(_ERROR, b"").decode(errors="replace")))[:ERROR_MAX]
+    error = plain(delivery.hide(dict(copy.headers).get(_ERROR, b"").decode(errors="replace"))[:ERROR_MAX])[:ERROR_MAX]
     stored = delivery.to_stored(reason="handler_error", error=error, fingerprint="")
     if delivery.message is None:
         stored = stored._replace(queue=stored.queue._replace(key="/".join(map(str, delivery.record.origin)).encode()))

@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 
+from bothends.handling.transactions.verdict import Silence
+
 __all__ = ["DatabaseClock", "PauseDetector"]
 
 
@@ -26,17 +28,18 @@ class PauseDetector:
 
     def broke(self, since_s: float, now_s: float) -> bool:
         """Returns whether a long pause has ended after ``since_s``, or still lasts."""
-        return self._paused_until_s > since_s or now_s - self._last_s >= self._long_s
+        return now_s - self._last_s >= self._long_s or self._paused_until_s > since_s  # in this order: ``beat`` may run between
 
 
 class DatabaseClock:
     """The clock of one worker. Any thread may ask it. A silence is long from ``long_s`` seconds on."""
 
     def __init__(self, long_s: float) -> None:
-        now_s = time.monotonic()
-        self._tick_s = long_s / 8
-        self._process = PauseDetector(long_s, now_s)
-        self._answers = PauseDetector(long_s, now_s)
+        self._long_s = long_s
+        self._process: PauseDetector | None = None
+        """Written by the clock thread."""
+        self._answers: PauseDetector | None = None
+        """Written by the maintenance thread, like the next one."""
         self._offset_s: float | None = None
 
     def set(self, database_s: float) -> None:
@@ -52,26 +55,30 @@ class DatabaseClock:
         return datetime.fromtimestamp(self.now_s(), UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
     def start(self, stop: threading.Event) -> None:
-        """Starts a thread that notes, until ``stop`` is set, that this process runs. The other threads may wait for the
-        network; this one pauses only while the whole process is frozen."""
-        def tick() -> None:
-            while not stop.wait(self._tick_s):
-                self._process.beat(time.monotonic())
+        """Starts the clock thread, which notes until ``stop`` is set that this process runs. The other threads may wait for
+        the network; this one pauses only while the whole process is frozen."""
+        process = self._process = PauseDetector(self._long_s, time.monotonic())
 
-        self._process.beat(time.monotonic())
+        def tick() -> None:
+            while not stop.wait(self._long_s / 8):
+                process.beat(time.monotonic())
+
+        self._answers = PauseDetector(self._long_s, time.monotonic())
         threading.Thread(target=tick, name="bothends-clock", daemon=True).start()
 
     def answered(self) -> None:
         """Notes that the database has answered the maintenance thread, which asks regularly."""
-        self._answers.beat(time.monotonic())
+        if self._answers is not None:
+            self._answers.beat(time.monotonic())
 
-    def watch(self) -> Callable[[], bool]:
-        """Returns a function that tells whether the database was silent for long since this call, while this process was
-        running."""
+    def watch(self) -> Callable[[], Silence]:
+        """Returns a function that tells which side has stood still for long since this call. Neither has, without ``start``."""
         since_s = time.monotonic()
 
-        def cut_off() -> bool:
+        def silence() -> Silence:
             now_s = time.monotonic()
-            return self._answers.broke(since_s, now_s) and not self._process.broke(since_s, now_s)
+            if self._process is not None and self._process.broke(since_s, now_s):
+                return Silence.PROCESS
+            return Silence.DATABASE if self._answers is not None and self._answers.broke(since_s, now_s) else Silence.NONE
 
-        return cut_off
+        return silence

@@ -1,5 +1,9 @@
-"""Runs messages on a thread with a database connection of its own. Messages of one key that are in flight are on one thread, so
-they run in order while other keys run beside them."""
+"""Runs messages on a thread that owns one database connection. Messages of one key that are in flight are on one thread, so
+they run in order while other keys run beside them.
+
+The thread opens its connection, and closes it when it ends, also if it was abandoned. For coroutine handlers it lets the event
+loop do both.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +13,6 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from functools import partial
 
 from bothends.core.backoff import Backoff
 from bothends.core.consuming import HandlerTimeout, describe_error
@@ -17,21 +20,21 @@ from bothends.core.states import Outcome
 from bothends.errors import RegistryError, StoreUnavailable
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.running.runner import Runner
-from bothends.handling.running.tracing import trace_outcomes
 from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Commands, Released
-from bothends.handling.transactions.delivery import Delivery, log_fields, read_envelope, with_body
+from bothends.handling.transactions.commands import Abandoned, Commands, Released
+from bothends.handling.transactions.delivery import Delivery, read_envelope, with_body
 from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.handling.transactions.schemas import without_schema
 from bothends.handling.transactions.suspects import Name
-from bothends.service import name_of
 from bothends.stores import schema
+from bothends.stores.common.sessions import Session
 from bothends.stores.faults import StoreFault, fault_within
-from bothends.stores.inbox_types import Lease
-from bothends.telemetry import logs, outages, traces
-from bothends.worker.events import Delivered, failed_of, failed_together
-from bothends.worker.in_flight import Item
+from bothends.telemetry import logs, outages
+from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.permit import ThreadPermit
 from bothends.worker.shared_state import SharedState
+from bothends.worker.telling import tell
+from bothends.worker.work import Item, Stall, TimedOut, Work
 
 __all__ = ["HandlerThread"]
 
@@ -45,128 +48,85 @@ Smaller batches cost more COMMITs; larger ones run more messages again. Four wor
 """
 _AHEAD_STEP, _AHEAD_BYTES = 20, 8_192
 """Envelopes to decode before checking for the database's answer again; bytes above which a record is not read ahead."""
-_FAILED = Outcome.PARKED, Outcome.DEAD
 _OUTAGES = frozenset({StoreFault.CONTENTION, StoreFault.UNAVAILABLE})
-_HOLDS_S = 0.5
-"""Seconds for which a handler may hold a SQLite file before a warning is logged: a tenth of the time that other writers
-wait by default."""
 _log = logs.get("worker")
 
 
 class HandlerThread:
-    """Runs the work in flight on thread ``index``, until the worker stops or a handler is stuck. ``first`` and
-    ``first_items`` are the work that an abandoned thread has left."""
+    """Runs the work of place ``index`` in ``InFlight``, until the worker stops or a handler returns too late. It begins with
+    ``timed_out``, the work of the thread that it replaces. Its private fields belong to the thread alone."""
 
-    def __init__(
-        self, shared: SharedState, index: int, *, first: Batch | KeyRetry | None = None, first_items: Sequence[Item] = (),
-    ) -> None:
-        self.index = index
-        self.abandoned = False
+    def __init__(self, shared: SharedState, index: int, timed_out: TimedOut | None = None) -> None:
         self.error: BaseException | None = None
-        """The error that has ended this thread. The worker must then end too, or the thread's keys would wait for ever."""
-        self.stall: tuple[float, str] | None = None
-        """While the work is tried again at no message's cost: when it began (monotonic seconds), and the last error."""
-        self._shared, self._in_flight, self._config = shared, shared.in_flight, shared.config
-        self._work: Batch | KeyRetry | None = first
-        self._items: Sequence[Item] = first_items
-        """The records of the work, if it is a batch."""
-        self._lock = threading.Lock()
-        self._finishing = False
-        """Whether the work has ended, so that it is too late to abandon it."""
-        self._size = float(self._config.consumer.batch_max)
+        """The error that has ended this thread. It writes this, and the poll thread reads it: the worker must then end too, or
+        the thread's keys would wait for ever."""
+        config = shared.config
+        self._shared, self._monitor, self._config, self._index = shared, shared.monitor, config, index
+        self._former = None if timed_out is None else timed_out.session
+        """The session of the abandoned thread, until it is ended."""
+        self._size = float(config.consumer.batch_max)
         self._ahead: dict[Item, Delivery] = {}
         self._unread: list[Item] = []
         """The records that will probably come next: those whose envelope is decoded, and the others."""
         self._replaying = False
         """Whether the last batch had duplicates and ran no handler, as after a crash. More duplicates are likely to follow."""
         self._user = f"{shared.group} {index}"
-        kind = AsyncRunner if self._config.consumer.is_async else Runner
-        self.runner: Runner | AsyncRunner = kind(
-            self._config, group=shared.group, resources=shared.resources, isolation=shared.isolation, fence=self._fenced,
-            stopping=shared.halted.is_set, meanwhile=self._read_ahead if self._config.consumer.format is None else None,
-        )
-        self._thread = threading.Thread(target=self._run, name=f"bothends-thread-{index}", daemon=True)
+        self.permit = ThreadPermit(shared, index, self._read_ahead if config.consumer.format is None else None)
+        kind = AsyncRunner if config.consumer.is_async else Runner
+        self._runner: Runner | AsyncRunner = kind(config, group=shared.group, resources=shared.resources, permit=self.permit)
+        self._thread = threading.Thread(target=self._run, args=(timed_out,), name=f"bothends-thread-{index}", daemon=True)
 
     def start(self) -> None:
         self._thread.start()
-
-    def open_run(self) -> int | None:
-        """Returns the start marker of the work that runs."""
-        work = self._work
-        return work.run if work is not None else None
 
     def join(self, timeout_s: float) -> bool:
         self._thread.join(timeout_s)
         return not self._thread.is_alive()
 
-    def give_up(self) -> None:
-        """Cuts the connection of a synchronous handler that still runs, so that it never commits. Called when the time to
-        stop is over."""
-        if isinstance(self.runner, Runner):
-            self.abandoned = True
-            self.runner.abandon()
-
-    def overdue(self) -> Sequence[Delivery] | None:
-        """Returns the messages whose synchronous handler has run for longer than ``timeout_s``: one, or those of a batch
-        handler's call. Returns None if there are none."""
-        running = self.runner.running if isinstance(self.runner, Runner) else None
-        if running is None or time.monotonic() - running[1] <= self._config.consumer.timeout_s:
-            return None
-        return running[0]
-
-    def replace(self, culprits: Sequence[Delivery]) -> HandlerThread | None:
-        """Abandons this thread, which is stuck in a handler, and returns a new one that goes on with its work. A message
-        that ran alone is charged with a failed run; several run again. Returns None if the handler has ended meanwhile."""
-        runner = self.runner
-        assert isinstance(runner, Runner)
-        with self._lock:
-            if self._finishing or self.overdue() is not culprits or not runner.give_up_on(culprits):
-                return None
-            self.abandoned = True
-        work = self._work
-        threading.Thread(target=runner.abandon, name="bothends-abandon", daemon=True).start()
-        error = HandlerTimeout(f"the handler ran longer than timeout_s={self._config.consumer.timeout_s:g}")
-        successor = work.successor(culprits, error) if work is not None else None
-        return HandlerThread(self._shared, self.index, first=successor, first_items=self._items)
-
-    def _fenced(self) -> bool:
-        return self.abandoned or self._shared.halted.is_set() or self._in_flight.lost(self.index)
-
-    def _over(self) -> bool:
-        return self.abandoned or self._shared.stopping.is_set()
-
-    def _run(self) -> None:
+    def _run(self, timed_out: TimedOut | None) -> None:
         try:
-            if self.index == 0 and self._config.consumer.topics and self._config.store.dialect.has_server:
+            if timed_out is not None:
+                self._take_over(timed_out)
+            elif self._index == 0 and self._config.consumer.topics and self._config.store.dialect.has_server:
                 self._prepare(_only_connect())  # while the worker joins its group; else the first message would wait for it
-            while not self.abandoned and (work := self._next() if self._work is None else self._work) is not None:
-                self._carry_out(work)
+            while isinstance(work := self._monitor.wait_for(self._next), Work):
+                self.permit.work = work
+                work.transaction = self._batch(work) if work.lease is None else KeyRetry(self._config, work.lease)
+                self._carry_out(work, work.transaction)
+        except Abandoned:
+            _log.debug("abandoned_handler_returned", consumer=self._shared.group)
         except BaseException as error:
             self.error = error
         finally:
             self._close()
 
-    def _next(self) -> Batch | KeyRetry | None:
-        """Waits for work. Returns None when the thread must end."""
-        config = self._config
-        found = self._in_flight.hand_out(self.index, 1 if config.consumer.at_most_once else max(1, int(self._size)), self._over)
-        if found is None:
-            return None
-        if isinstance(found, Lease):
-            self._work = KeyRetry(config, found)
-            return self._work
-        envelopes: Iterable[Delivery] = (self._ahead.get(item) or self._envelope(item) for item in found)
+    def _take_over(self, timed_out: TimedOut) -> None:
+        """Goes on where the abandoned thread was. A message that ran alone is charged with a failed run; several run again."""
+        work = self.permit.work = timed_out.work
+        assert work.transaction is not None
+        if self.permit.may_commit():  # else a stop or a rebalance has ended the work, and no message is to blame
+            error = HandlerTimeout(f"the handler ran longer than timeout_s={self._config.consumer.timeout_s:g}")
+            work.transaction.time_out(timed_out.culprits, error)
+        self._carry_out(work, work.transaction)
+
+    # Making a batch
+
+    def _next(self, in_flight: InFlight) -> Work | bool:
+        """Returns the next work, or else whether the thread must end."""
+        most = 1 if self._config.consumer.at_most_once else max(1, int(self._size))
+        return in_flight.hand_out(self._index, most, time.monotonic()) or in_flight.phase is not Phase.RUNNING
+
+    def _batch(self, work: Work) -> Batch:
+        """Decodes as many of the records as fit into one transaction, and gives back the others."""
+        envelopes: Iterable[Delivery] = (self._ahead.get(item) or self._envelope(item) for item in work.items)
         duplicates: set[Name] = set()
-        if self._replaying and len(found) > 1:
+        if self._replaying and len(work.items) > 1:
             envelopes = list(envelopes)
             duplicates = self._in_inbox(envelopes)
-        deliveries = config.pace.fit(map(with_body, envelopes), duplicates)
-        self._items = found[:len(deliveries)]
-        if len(deliveries) < len(found):
-            self._in_flight.hand_back(self.index, found[len(deliveries):], self._items)
-        self._ahead, self._unread = {}, self._in_flight.queued(self.index, len(deliveries))
-        self._work = Batch(config, deliveries, duplicates)
-        return self._work
+        deliveries = self._config.pace.fit(map(with_body, envelopes), duplicates)
+        with self._monitor as in_flight:
+            self._ahead, self._unread = {}, in_flight.shorten(work, len(deliveries))
+        return Batch(self._config, deliveries, duplicates)
 
     def _in_inbox(self, envelopes: Sequence[Delivery]) -> set[Name]:
         """Returns the messages that the inbox has now. This is only a hint: the batch's transaction decides what runs."""
@@ -196,14 +156,18 @@ class HandlerThread:
         self._ahead |= {item: self._envelope(item) for item in some if item.size <= _AHEAD_BYTES}
         return bool(self._unread)
 
-    def _carry_out(self, work: Batch | KeyRetry) -> None:
-        """Does the work to its end, and tries again after outages of the database. Stops early if the work was taken
-        away."""
-        began = time.monotonic()
-        failures, registry = 0, self._config.registry
+    # Running it
+
+    def _carry_out(self, work: Work, transaction: Batch | KeyRetry) -> None:
+        """Does the work to its end, and tries again after outages of the database. Stops early if it must not be committed."""
+        began_s, failures, registry = time.monotonic(), 0, self._config.registry
         while True:
             try:
-                self._drive(work.commands())
+                if self._former is not None:
+                    self._drive(self._end_former(self._former))
+                    self._former = None
+                with self.permit.sharing():
+                    self._drive(transaction.commands())
                 outages.back(self._config.store.url, self._user)
                 if registry is not None:
                     outages.back(registry.url, self._user)
@@ -211,108 +175,70 @@ class HandlerThread:
             except Released:
                 break
             except Exception as error:
-                with self._lock:  # ``replace`` may be under way
-                    if self.abandoned:
-                        return
-                if misfit := schema.misfit(self._config.store, error):
-                    raise misfit from error
                 failures += 1
-                # The text of another error may quote a message.
-                self.stall = began, describe_error(error) if isinstance(error, RegistryError) else type(error).__name__
-                if isinstance(error, RegistryError) and registry is not None:
-                    outages.lost(registry.url, self._user, error)
-                elif isinstance(error, StoreUnavailable) or fault_within(error) in _OUTAGES:
-                    outages.lost(self._config.store.url, self._user, error)
-                elif failures == 1:
-                    _log.critical("engine_broke", exc_info=error, consumer=self._shared.group,
-                                  effect="the messages are tried again")
-                pause_s = _DATABASE_AGAIN.after(failures)
-                if self._fenced() or self._shared.halted.wait(pause_s) or self._shared.stopping.is_set():
+                self._report(error, Stall(began_s, _told(error)), work, first=failures == 1)
+                if not self.permit.may_commit() or self._monitor.wait_for(_stops, _DATABASE_AGAIN.after(failures)):
                     break
-        self.stall = None
-        with self._lock:
-            if self.abandoned:
-                return
-            self._finishing = True
-        seconds = time.monotonic() - began
-        self._settle(work)
-        self._tell(work, seconds)
-        self._resize(work)
-        with self._lock:
-            self._work, self._items, self._finishing = None, (), False
+        self._settle(work, transaction, began_s)
 
-    def _settle(self, work: Batch | KeyRetry) -> None:
+    def _end_former(self, session: Session) -> Commands[None]:
+        """Frees the locks of the abandoned thread. Safety does not rest on this: that thread will not commit in any case."""
+        yield from self._config.store.sessions.end(session)
+
+    def _report(self, error: Exception, stall: Stall, work: Work, *, first: bool) -> None:
+        """Reports an error that costs no attempt. Raises ConfigError if the tables do not fit."""
+        store, registry = self._config.store, self._config.registry
+        if misfit := schema.misfit(store, error):
+            raise misfit from error
+        with self._monitor as in_flight:
+            in_flight.stalled(work, stall)
+        if isinstance(error, RegistryError) and registry is not None:
+            outages.lost(registry.url, self._user, error)
+        elif isinstance(error, StoreUnavailable) or fault_within(error) in _OUTAGES:
+            outages.lost(store.url, self._user, error)
+        elif first:
+            _log.critical("engine_broke", exc_info=error, consumer=self._shared.group, effect="the messages are tried again")
+
+    def _settle(self, work: Work, transaction: Batch | KeyRetry, began_s: float) -> None:
         """Passes on the finished messages to be acknowledged, and takes back the others."""
-        if isinstance(work, KeyRetry):
-            self._in_flight.settle_key(self.index, work.lease)
-            return
-        done: list[Item] = []
-        again: list[Item] = []
-        for item, delivery in zip(self._items, work.deliveries, strict=True):
-            (again if delivery.outcome is None else done).append(item)
-        duplicates = [delivery.outcome is Outcome.DUPLICATE for delivery in work.deliveries if delivery.outcome is not None]
-        self._replaying = any(duplicates) and not any(delivery.begun for delivery in work.deliveries)
-        self._shared.counts.add_duplicates(done, duplicates)
-        self._in_flight.settle(self.index, done, again)
-
-    def _tell(self, work: Batch | KeyRetry, seconds: float) -> None:
-        shared, group = self._shared, self._shared.group
-        deliveries = work.deliveries if isinstance(work, Batch) else work.done
+        deliveries = transaction.deliveries if isinstance(transaction, Batch) else transaction.done
         outcomes = [delivery.outcome for delivery in deliveries]
         counts = Counter({outcome.value: count for outcome in Outcome if (count := outcomes.count(outcome))})
-        if counts["parked"] or isinstance(work, KeyRetry):
-            shared.wake.set()
-        if counts:
-            shared.counts.add_types(deliveries)
-            shared.counts.add(counts)
-            shared.observe(Delivered(group, dict(counts), seconds, deliveries))
-        if (spans := traces.active()) is not None:
-            trace_outcomes(spans, group, deliveries)
-        for parted, error in work.parted:
-            shared.observe(failed_together(group, parted, error))
-        for delivery in deliveries:
-            if delivery.outcome in _FAILED and (failed := failed_of(group, delivery)) is not None:
-                with logs.about(partial(log_fields, group, [delivery], failed.attempts)):
-                    shared.observe(failed)
-        if work.slowest is not None and work.slowest[0] > _HOLDS_S and not self._config.store.dialect.many_writers:
-            self._tell_slow(*work.slowest)
-
-    def _tell_slow(self, seconds: float, delivery: Delivery) -> None:
-        handler = delivery.handler
-        assert handler is not None
-        name = name_of(handler.function)
-        if self._config.pace.warns(name):
-            _log.warning(
-                "handler_holds_sqlite", **log_fields(self._shared.group, [delivery]), handler=name, seconds=round(seconds, 3),
-                effect="meanwhile nothing else can write to the file",
-                do="use effects=True and do what is slow before ctx.begin(), or use PostgreSQL",
-            )
+        done = [item for item, outcome in zip(work.items, outcomes, strict=False) if outcome is not None]
+        again = [item for item, outcome in zip(work.items, outcomes, strict=False) if outcome is None]
+        now_s = time.monotonic()
+        with self._monitor as in_flight:
+            if counts:
+                in_flight.counts.add(counts)
+                in_flight.counts.add_types(deliveries)
+            if done:
+                in_flight.counts.add_duplicates(done, [one is Outcome.DUPLICATE for one in outcomes if one is not None])
+            in_flight.settle(work, done, again, now_s)
+        if work.lease is None:
+            self._replaying = "duplicate" in counts and not any(delivery.begun for delivery in deliveries)
+        if "parked" in counts or work.lease is not None:
+            self._shared.wake.set()
+        tell(self._shared, transaction, deliveries, counts, now_s - began_s)
+        size = self._size * (_SHRINK if transaction.contended else _GROW)
+        self._size = min(max(1.0, size), float(self._config.consumer.batch_max))
+        self.permit.work = Work(self._index)
 
     def _drive(self, commands: Commands[None]) -> None:
-        runner = self.runner
+        runner, loop = self._runner, self._shared.loop
         if isinstance(runner, Runner):
             runner.drive(commands)
             return
-        loop = self._shared.loop
         assert loop is not None
-        with runner.sharing():
-            future = asyncio.run_coroutine_threadsafe(runner.drive(commands), loop)
-            while not concurrent.futures.wait([future], timeout=_LOOK_S).done:
-                if self._fenced() and not runner.cancelled:
-                    runner.cancelled = True
-                    future.cancel()
-            runner.cancelled = False
-            if future.cancelled():
-                raise Released("the process is stopping, or the partition was given up")
-            future.result()
-
-    def _resize(self, work: Batch | KeyRetry) -> None:
-        """Makes batches smaller after lock conflicts, and slowly larger again."""
-        size = self._size * (_SHRINK if work.contended else _GROW)
-        self._size = min(max(1.0, size), float(self._config.consumer.batch_max))
+        future = asyncio.run_coroutine_threadsafe(runner.drive(commands), loop)
+        while not concurrent.futures.wait([future], timeout=_LOOK_S).done:
+            if not self.permit.may_commit():
+                loop.call_soon_threadsafe(runner.cancel)
+        if future.cancelled():
+            raise Released("the process is stopping, or the partition was given up")
+        future.result()
 
     def _close(self) -> None:
-        runner, loop = self.runner, self._shared.loop
+        runner, loop = self._runner, self._shared.loop
         if isinstance(runner, Runner):
             runner.close()
         elif loop is not None and loop.is_running():
@@ -325,3 +251,12 @@ class HandlerThread:
 def _only_connect() -> Commands[None]:
     """Gives no command. A runner connects before it asks for the first."""
     yield from ()
+
+
+def _stops(in_flight: InFlight) -> bool:
+    return in_flight.phase is not Phase.RUNNING
+
+
+def _told(error: Exception) -> str:
+    """Returns what ``health`` may show of an error. The text of any but the registry's may quote a message."""
+    return describe_error(error) if isinstance(error, RegistryError) else type(error).__name__

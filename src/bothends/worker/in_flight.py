@@ -1,79 +1,70 @@
-"""Tracks which messages a worker has in flight, which thread has each, and whether they still belong to this worker.
+"""Decides which thread has which message, and whether it may commit it. This is a pure state machine: it has no lock, reads
+no clock and never waits. ``monitor.py`` puts the lock around it.
 
-    assign ─▶ take_in ─▶ hand_out ─▶ (a thread runs them) ─▶ settle ─▶ acknowledge
-                 │                                             └─▶ what did not run is handed out again
-                 └─▶ give_up, expire: the partition is another member's now
+    poll thread      assign ─▶ take_in ─┐                    time_out ─▶ a new thread      ┌─▶ acknowledge
+                                        ▼                       ▲                          │
+    handler thread                   hand_out ─▶ enter ─▶ (user code) ─▶ leave ─▶ may_commit ─▶ settle
 
-The poll thread assigns, takes in, acknowledges and expires; worker threads are handed work and settle it; the maintenance
-thread adds keys whose retry is due. Every method may be called while the others run.
+**Work is moved, never copied.** Between ``enter`` and ``leave`` the work can be taken from its thread, and at no other time.
+Exactly one of ``leave`` and ``time_out`` wins, whichever gets the lock first. If it is ``leave``, the run counts, even if
+its deadline has passed. If it is ``time_out``, the whole work goes to a new thread, and the old one can commit nothing.
 """
 
 from __future__ import annotations
 
-import threading
-import time
+import enum
+import math
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import chain, groupby, islice
 from operator import attrgetter
 from typing import Literal
 
-from msgspec import Struct
-
 from bothends.brokers.contract import Partition
+from bothends.handling.transactions.delivery import Delivery
 from bothends.message import Record, RecordPosition
+from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import Lease
-from bothends.stores.rows import OrderingKey
+from bothends.stores.rows import EffectKey, OrderingKey
+from bothends.worker.counts import OutcomeCounts
+from bothends.worker.dispatcher import Dispatcher, DispatchKey
+from bothends.worker.fetched import FetchedRecords, size_of
+from bothends.worker.work import Duties, Item, Stall, TimedOut, Work
 
-__all__ = ["SOON_S", "DispatchKey", "Dispatcher", "FetchedRecords", "InFlight", "Item"]
+__all__ = ["InFlight", "Phase"]
 
-DispatchKey = tuple[str, bytes]
-"""(topic, key). Messages of a partition that have the same value must run in order."""
-SOON_S = 0.02
-_FIRST_S = SOON_S
-"""Seconds that a message is expected to take before any was handled. With so many, each thread gets one message."""
-_LOOK_S = 0.2
 _TURN_S = 0.1
 """Seconds for which a thread runs one partition's records while those of other partitions wait."""
-BYTES_MAX = 32 * 1024 * 1024
-"""Most bytes of records over all partitions. One more poll may exceed it."""
-_POLL_MAX = 500
-_RECORD_BYTES = 64 * 1024
-"""Expected size of a record before any was fetched."""
-_WEIGHT = 0.2
-"""Weight of the newest record in the average size, and of the newest batch in the average time of a message."""
+_LEASES_MAX = 64
+_PLACE = attrgetter("origin.topic", "origin.partition")
+_ASSIGNMENT, _SIZE = attrgetter("partition", "assignment"), attrgetter("size")
 
-Halt = Literal["paused", "full", "stopping"]
+Pause = Literal["operator", "full", "stopping"]
 """Why no new records are taken in: an operator has paused the consumer, the limit of parked messages is reached, or the
 worker is stopping."""
 
 
-class Item(Struct, frozen=True, eq=False):
-    """A record in flight. ``assignment`` is the number of the assignment of its partition under which it came."""
+class Phase(enum.IntEnum):
+    """A worker goes through these in order."""
 
-    record: Record
-    partition: Partition
-    assignment: int
-    key: DispatchKey | None
-    """The key within which the record must keep its order."""
-    size: int
-
-
-_PLACE = attrgetter("origin.topic", "origin.partition")
-_ASSIGNMENT, _SIZE = attrgetter("partition", "assignment"), attrgetter("size")
+    RUNNING = 0
+    STOPPING = 1
+    """No new work is handed out."""
+    HALTED = 2
+    """The time to stop is over. No user code may begin, and nothing may be committed."""
 
 
 class _Thread:
-    """The work of one worker thread."""
+    """The place of one handler thread. After a timeout a new thread has it."""
 
-    __slots__ = ("changed", "keys", "queue", "running", "turn")
+    __slots__ = ("keys", "queue", "session", "turn", "work")
 
     def __init__(self) -> None:
-        self.changed = threading.Condition()
         self.queue: deque[Item] = deque()
         self.keys: deque[Lease] = deque()
-        self.running: frozenset[tuple[Partition, int]] = frozenset()
-        """The partitions, with their assignments, of the records that the thread runs."""
+        self.work: Work | None = None
+        self.session: Session | None = None
+        """Names the thread's connection."""
         self.turn: tuple[Partition, float] | None = None
         """The partition at the head of the queue, and since when it is there. None after the queue was empty."""
 
@@ -94,13 +85,15 @@ class _Thread:
 
 
 class InFlight:
-    """``key_of`` returns the key of a record. With ``acknowledged_first`` (``at_most_once``) records are acknowledged
-    before they run. No other member gets them then, so they stay with this worker even if their partition is taken away."""
+    """With ``acknowledged_first`` (``at_most_once``) records are acknowledged before they run. No other member gets them
+    then, so they stay with this worker even if their partition is taken away. Times are seconds of one monotonic clock."""
 
-    def __init__(
-        self, threads: int, batch_max: int, key_of: Callable[[Record], DispatchKey | None], *, acknowledged_first: bool = False,
-    ) -> None:
-        self._key_of, self._acknowledged_first = key_of, acknowledged_first
+    def __init__(self, threads: int, batch_max: int, *, acknowledged_first: bool = False) -> None:
+        self.phase = Phase.RUNNING
+        self.news = False
+        """Whether a waiting thread may have something to do. The monitor resets it."""
+        self.counts = OutcomeCounts()
+        self._acknowledged_first = acknowledged_first
         self._dispatcher = Dispatcher(threads)
         self._fetched = FetchedRecords(4 * batch_max * threads, 2 * batch_max)
         self._threads = [_Thread() for _ in range(threads)]
@@ -110,10 +103,10 @@ class InFlight:
         """The newest assignment whose messages may run."""
         self._owned: dict[Partition, int] = {}
         self._paused: set[Partition] = set()
-        self._halts: set[Halt] = set()
-        self._settled: deque[Sequence[Item]] = deque()
+        self._pauses: set[Pause] = set()
+        self._jam: Stall | None = None
+        self._settled: list[Item] = []
         self._leases: dict[OrderingKey, Lease] = {}
-        self._lock = threading.Lock()
 
     def __len__(self) -> int:
         """Returns the number of records taken in and not acknowledged."""
@@ -124,7 +117,7 @@ class InFlight:
         """The partitions that are assigned to this worker."""
         return set(self._owned)
 
-    # Partitions
+    # The poll thread
 
     def assign(self, partitions: Iterable[Partition]) -> None:
         """Notes that these partitions are assigned to this worker. Their records wait until ``checked`` names this
@@ -145,177 +138,189 @@ class InFlight:
             self._owned.pop(partition, None)
             self._paused.discard(partition)
 
-    def unchecked(self) -> int | None:
-        """Returns the assignment whose messages wait for ``checked``, or None."""
-        assignment = self._assignment
-        return assignment if assignment != self._checked else None
+    def give_up(self, partitions: set[Partition] | None = None) -> None:
+        """Drops records of these partitions (None: of all) that no thread has begun."""
+        if partitions is not None and self._acknowledged_first:
+            return
+        for index, thread in enumerate(self._threads):
+            gone = [one.key for one in thread.queue if partitions is None or one.partition in partitions]
+            self._dispatcher.leave(index, gone)
+            thread.queue = deque(one for one in thread.queue if partitions is not None and one.partition not in partitions)
 
-    def checked(self, assignment: int) -> None:
-        """Lets the messages of this assignment run. The start markers that dead workers left must have been read after
-        it."""
-        self._checked = assignment
-        self.wake()
+    def busy(self, partitions: set[Partition] | None = None) -> bool:
+        """Returns whether records of these partitions (None: of any) run or wait."""
+        there = {item.partition for thread in self._threads
+                 for item in chain(thread.queue, () if thread.work is None else thread.work.items)}
+        return bool(there if partitions is None else there & partitions)
 
-    def halt(self, why: Halt, on: bool) -> None:
+    def pause(self, why: Pause, on: bool) -> None:
         """Stops taking in new records for this reason, or ends that reason."""
         if on:
-            self._halts.add(why)
+            self._pauses.add(why)
         else:
-            self._halts.discard(why)
+            self._pauses.discard(why)
+
+    def jam(self, why: Stall | None) -> None:
+        """Stops handing out work, because too many abandoned threads are stuck. None ends that."""
+        self._jam, self.news = why, True
+        for index, thread in enumerate(self._threads if why else ()):  # their leases run out, so other workers can retry them
+            self._dispatcher.leave(index, [(lease.key.topic, lease.key.key) for lease in thread.keys])
+            while thread.keys:
+                self._end_lease(thread.keys.pop())
 
     def balance(self) -> tuple[list[Partition], list[Partition]]:
-        """Returns the partitions to pause, because their records pile up or all are halted, and those to resume."""
-        halted, owned, paused = bool(self._halts), self._owned, self._paused
+        """Returns the partitions to pause, because their records pile up or none are taken in, and those to resume."""
+        closed, owned, paused = bool(self._pauses or self._jam), self._owned, self._paused
         pause, resume = [], []
         for partition in owned:
             fill = self._fetched.fill(partition, len(owned))
             if partition not in paused:
-                if fill >= 1 or halted:
+                if fill >= 1 or closed:
                     pause.append(partition)
-            elif not halted and fill <= 0.5:
+            elif not closed and fill <= 0.5:
                 resume.append(partition)
         if pause or resume:
             paused.update(pause)
             paused.difference_update(resume)
         return pause, resume
 
-    # Records
-
     def room(self) -> int:
         """Returns how many records the next poll may fetch."""
         return self._fetched.poll_max()
 
-    def take_in(self, records: Sequence[Record]) -> None:
-        """Gives each record to a thread, the same one for all records of a key. Drops records of partitions that belong
-        to other members."""
+    def take_in(self, records: Sequence[Record], keys: Iterable[DispatchKey | None], now_s: float) -> None:
+        """Gives each record to a thread, the same one for all records that have the same of ``keys``. Drops records of
+        partitions that belong to other members."""
         items: list[Item] = []
-        key_of = self._key_of if len(self._threads) > 1 else None  # one thread keeps the order of each partition
+        keys = iter(keys)
         for (topic, number), run in groupby(records, _PLACE):
             partition = Partition(topic, number)
-            if (assignment := self._owned.get(partition)) is not None:
-                taken = [Item(one, partition, assignment, key_of(one) if key_of else None, _size_of(one)) for one in run]
+            assignment = self._owned.get(partition, -1)
+            taken = [Item(one, partition, assignment, next(keys), size_of(one)) for one in run]
+            if assignment >= 0:
                 self._fetched.add(partition, *map(_SIZE, taken))
                 items += taken
-        shares: defaultdict[int, list[Item]] = defaultdict(list)
-        for index, item in zip(self._dispatcher.dispatch([item.key for item in items], time.monotonic()), items, strict=True):
-            shares[index].append(item)
-        for index, share in shares.items():
-            thread = self._threads[index]
-            with thread.changed:
-                if not thread.queue:
-                    thread.turn = None
-                thread.queue.extend(share)
-                thread.changed.notify_all()
+        for thread in self._threads:
+            if not thread.queue:
+                thread.turn = None
+        for index, item in zip(self._dispatcher.dispatch([item.key for item in items], now_s), items, strict=True):
+            self._threads[index].queue.append(item)
+        self.news = True
 
     def acknowledge(self) -> list[RecordPosition]:
         """Returns the positions of settled records that still belong to this worker, each once."""
+        settled, self._settled = self._settled, []
         found: list[RecordPosition] = []
-        while self._settled:
-            for (partition, assignment), run in groupby(self._settled.popleft(), _ASSIGNMENT):
-                if self._owned.get(partition) == assignment:
-                    items = list(run)
-                    self._fetched.done(partition, *map(_SIZE, items))
-                    found += [item.record.origin for item in items]
+        for (partition, assignment), run in groupby(settled, _ASSIGNMENT):
+            if self._owned.get(partition) == assignment:
+                items = list(run)
+                self._fetched.done(partition, *map(_SIZE, items))
+                found += [item.record.origin for item in items]
         return found
 
-    def give_up(self, partitions: set[Partition] | None = None) -> None:
-        """Drops records of these partitions (None: of all) that no thread has begun."""
-        if partitions is not None and self._acknowledged_first:
-            return
-        for index, thread in enumerate(self._threads):
-            with thread.changed:
-                gone = [item for item in thread.queue if partitions is None or item.partition in partitions]
-                if gone:
-                    kept = [item for item in thread.queue if partitions is not None and item.partition not in partitions]
-                    thread.queue.clear()
-                    thread.queue.extend(kept)
-            self._dispatcher.leave(index, [item.key for item in gone])
-
-    def busy(self, partitions: set[Partition] | None = None) -> list[int]:
-        """Returns the threads on which records of these partitions (None: of any) run or wait."""
+    def time_out(self, now_s: float) -> list[TimedOut]:
+        """Takes the work from each thread whose user code has run past its deadline. The caller must start a new thread
+        for each."""
         found = []
-        for index, thread in enumerate(self._threads):
-            with thread.changed:
-                there = {partition for partition, _ in thread.running} | {item.partition for item in thread.queue}
-            if there if partitions is None else there & partitions:
-                found.append(index)
+        for thread in self._threads:
+            old = thread.work
+            if old is not None and old.culprits and old.deadline_s <= now_s:
+                old.taken = True
+                thread.work = Work(old.thread, old.items, old.lease, old.assignments, old.transaction)
+                found.append(TimedOut(thread.work, old.culprits, thread.session))
+                thread.session = None
         return found
 
-    # Keys whose retry is due
+    def stop(self) -> None:
+        """Hands out no more work. Records that no thread has begun are left to the other members of the group."""
+        self.phase, self.news = max(self.phase, Phase.STOPPING), True
+        self.give_up()
 
-    def take_in_key(self, lease: Lease) -> None:
-        """Gives a leased key to the thread that has its messages in flight, or to any."""
-        with self._lock:
-            self._leases[lease.key] = lease
-        thread = self._threads[self._dispatcher.dispatch([(lease.key.topic, lease.key.key)], time.monotonic())[0]]
-        with thread.changed:
-            thread.keys.append(lease)
-            thread.changed.notify_all()
+    def halt(self) -> list[TimedOut]:
+        """Ends the time to stop, at which every deadline is due."""
+        self.phase = Phase.HALTED
+        self.stop()
+        return self.time_out(math.inf)
 
-    def leases(self) -> list[Lease]:
-        """Returns the leases of the keys in flight. They have to be renewed."""
-        with self._lock:
-            return list(self._leases.values())
+    def unsettled(self) -> list[Work]:
+        return [thread.work for thread in self._threads if thread.work is not None]
 
-    # Worker threads
+    # Handler threads
 
-    def hand_out(self, index: int, most: int, over: Callable[[], bool]) -> Lease | list[Item] | None:
-        """Waits for the next work of a thread and returns it: a key, or at most ``most`` records. Returns None as soon as
-        ``over()`` is true."""
+    def hand_out(self, index: int, most: int, now_s: float) -> Work | None:
+        """Returns the next work of a thread: a key, or at most ``most`` records. Returns None if it has none now."""
         thread = self._threads[index]
-        with thread.changed:
-            while not over():
-                if self._checked != self._assignment or not (thread.keys or thread.queue):
-                    thread.changed.wait(_LOOK_S)
-                    continue
-                if thread.keys:
-                    self._dispatcher.begin(index, time.monotonic())
-                    return thread.keys.popleft()
-                items = self._still_owned(index, thread.take(most, time.monotonic()))
-                if items:
-                    thread.running = frozenset(map(_ASSIGNMENT, items))
-                    self._dispatcher.begin(index, time.monotonic())
-                    return items
+        assert thread.work is None
+        if self.phase is not Phase.RUNNING or self._checked != self._assignment or self._jam is not None:
             return None
+        if thread.keys:
+            thread.work = Work(index, lease=thread.keys.popleft())
+        while thread.work is None and thread.queue:
+            if items := self._still_owned(index, thread.take(most, now_s)):
+                thread.work = Work(index, items, assignments=frozenset(map(_ASSIGNMENT, items)))
+        if thread.work is not None:
+            self._dispatcher.begin(index, now_s)
+        return thread.work
 
-    def queued(self, index: int, most: int) -> list[Item]:
-        """Returns the records that the thread is likely to get next. They stay in its queue."""
-        thread = self._threads[index]
-        with thread.changed:
-            return list(islice(thread.queue, most))
+    def shorten(self, work: Work, count: int) -> list[Item]:
+        """Takes back all but the first ``count`` records, as the thread's next work. Returns the records that it is likely
+        to get next; they stay in its queue."""
+        queue = self._threads[work.thread].queue
+        if count < len(work.items):
+            queue.extendleft(reversed(work.items[count:]))
+            work.items = work.items[:count]
+            work.assignments = frozenset(map(_ASSIGNMENT, work.items))
+        return list(islice(queue, count))
 
-    def hand_back(self, index: int, items: Sequence[Item], kept: Sequence[Item]) -> None:
-        """Takes ``items`` back from a thread, as its next work. The thread only runs ``kept`` now."""
-        thread = self._threads[index]
-        with thread.changed:
-            thread.queue.extendleft(reversed(items))
-            thread.running = frozenset(map(_ASSIGNMENT, kept))
+    def enter(self, work: Work, culprits: Sequence[Delivery], deadline_s: float) -> bool:
+        """Notes that user code begins to run for these messages. Returns False if it must not: no timeout would follow."""
+        if self.phase is Phase.HALTED:
+            return False
+        work.culprits, work.deadline_s = culprits, deadline_s
+        return True
 
-    def lost(self, index: int) -> bool:
-        """Returns whether the thread must not commit, since a partition of its work was taken away."""
+    def leave(self, work: Work) -> bool:
+        """Notes that the user code has returned. Returns False if the work is no longer this thread's."""
+        work.culprits = ()
+        return not work.taken
+
+    def may_commit(self, work: Work) -> bool:
+        """The one fence. Returns False after a timeout, when the time to stop is over, and if a partition was taken away."""
+        if work.taken or self.phase is Phase.HALTED:
+            return False
         owned = self._owned
-        return not self._acknowledged_first and any(owned.get(p) != number for p, number in self._threads[index].running)
+        return self._acknowledged_first or all(owned.get(partition) == number for partition, number in work.assignments)
 
-    def settle(self, index: int, done: Sequence[Item], again: Sequence[Item] = ()) -> None:
-        """Ends the thread's work. ``done`` is committed and may be acknowledged; ``again`` is the thread's next work."""
-        self._dispatcher.end(index, time.monotonic(), len(done) + len(again))
-        self._settled.append(done)
-        self._dispatcher.leave(index, [item.key for item in done])
-        self.hand_back(index, self._still_owned(index, again), ())
+    def settle(self, work: Work, done: Sequence[Item], again: Sequence[Item], now_s: float) -> None:
+        """Ends the work. ``done`` is committed and may be acknowledged; ``again`` is the thread's next work."""
+        index, lease = work.thread, work.lease
+        thread = self._threads[index]
+        assert thread.work is work
+        thread.work = None
+        self._dispatcher.end(index, now_s, len(done) + len(again))
+        self._dispatcher.leave(index, [item.key for item in done] if lease is None else [(lease.key.topic, lease.key.key)])
+        self._settled += done
+        thread.queue.extendleft(reversed(self._still_owned(index, again)))
+        if lease is not None:
+            self._end_lease(lease)
 
-    def settle_key(self, index: int, lease: Lease) -> None:
-        """Ends the thread's work on a leased key."""
-        self._dispatcher.end(index, time.monotonic(), 0)
-        self._dispatcher.leave(index, [(lease.key.topic, lease.key.key)])
-        with self._lock:
-            if self._leases.get(lease.key) is lease:  # else the key was leased again since the thread's COMMIT
-                del self._leases[lease.key]
+    def connected(self, index: int, session: Session | None) -> None:
+        """Notes the session of a thread's new connection, or None if it has none."""
+        self._threads[index].session = session
 
-    def wake(self) -> None:
-        """Wakes the threads that wait for work, so that they look again whether they should end."""
-        for thread in self._threads:
-            with thread.changed:
-                thread.changed.notify_all()
+    def calling(self, work: Work, effect: EffectKey, on: bool) -> None:
+        """Notes that a call of ``ctx.once`` begins or ends."""
+        if on:
+            work.effects.add(effect)
+        else:
+            work.effects.discard(effect)
+
+    def stalled(self, work: Work, stall: Stall) -> None:
+        work.stall = stall
+
+    def _end_lease(self, lease: Lease) -> None:
+        if self._leases.get(lease.key) is lease:  # else the key was leased again since the thread's COMMIT
+            del self._leases[lease.key]
 
     def _still_owned(self, index: int, items: Sequence[Item]) -> list[Item]:
         """Returns the records that may run. Drops those whose partition was taken away."""
@@ -324,126 +329,37 @@ class InFlight:
         owned = self._owned
         kept = [item for item in items if owned.get(item.partition) == item.assignment]
         if len(kept) < len(items):
-            staying = set(kept)  # the poll thread may have taken more partitions away by now
-            self._dispatcher.leave(index, [item.key for item in items if item not in staying])
+            self._dispatcher.leave(index, [item.key for item in items if owned.get(item.partition) != item.assignment])
         return kept
 
+    # The maintenance thread
 
-class FetchedRecords:
-    """Counts the records that a worker has fetched and not finished, and limits their number and bytes. Used by the poll
-    thread only. ``records_max`` is for all partitions together, but each may have ``partition_max``. Sizes are bytes."""
+    def unchecked(self) -> int | None:
+        """Returns the assignment whose messages wait for ``checked``, or None."""
+        assignment = self._assignment
+        return assignment if assignment != self._checked else None
 
-    def __init__(self, records_max: int, partition_max: int) -> None:
-        self._records_max, self._partition_max = records_max, partition_max
-        self._records: dict[Partition, int] = {}
-        self._bytes: dict[Partition, int] = {}
-        self._record_bytes = float(_RECORD_BYTES)
+    def checked(self, assignment: int) -> None:
+        """Lets the messages of this assignment run. The start markers that dead workers left must have been read after
+        it."""
+        self._checked, self.news = assignment, True
 
-    def __len__(self) -> int:
-        return sum(self._records.values())
+    def room_for_keys(self) -> int:
+        """Returns how many more keys may be leased now."""
+        closed = self.phase is not Phase.RUNNING or self._jam is not None or "operator" in self._pauses
+        return 0 if closed else _LEASES_MAX - len(self._leases)
 
-    def add(self, partition: Partition, *sizes: int) -> None:
-        self._records[partition] = self._records.get(partition, 0) + len(sizes)
-        self._bytes[partition] = self._bytes.get(partition, 0) + sum(sizes)
-        for size in sizes:
-            self._record_bytes += _WEIGHT * (size - self._record_bytes)
+    def take_in_key(self, lease: Lease, now_s: float) -> None:
+        """Gives a leased key whose retry is due to the thread that has its messages in flight, or to any."""
+        self._leases[lease.key] = lease
+        [index] = self._dispatcher.dispatch([(lease.key.topic, lease.key.key)], now_s)
+        self._threads[index].keys.append(lease)
+        self.news = True
 
-    def done(self, partition: Partition, *sizes: int) -> None:
-        left = self._records.get(partition, 0) - len(sizes)
-        if left > 0:
-            self._records[partition] = left
-            self._bytes[partition] -= sum(sizes)
-        else:
-            self.forget([partition])
-
-    def forget(self, partitions: Iterable[Partition]) -> None:
-        """Drops the counts of partitions that were taken away or assigned again."""
-        for partition in partitions:
-            self._records.pop(partition, None)
-            self._bytes.pop(partition, None)
-
-    def poll_max(self) -> int:
-        """Returns how many records may be fetched now."""
-        room = BYTES_MAX - sum(self._bytes.values())
-        return max(1, min(_POLL_MAX, int(room / max(1.0, self._record_bytes))))
-
-    def fill(self, partition: Partition, partitions: int) -> float:
-        """Returns how full one of ``partitions`` partitions is. It must pause at 1, and may go on at 0.5."""
-        if partition not in self._records:
-            return 0.0
-        records = max(self._partition_max, self._records_max // partitions)
-        return max(self._records[partition] / records, self._bytes[partition] * partitions / BYTES_MAX)
-
-
-def _size_of(record: Record) -> int:
-    """Returns the bytes of a record's body, key and headers."""
-    size = len(record.value or b"") + len(record.key or b"")
-    for name, value in record.headers:
-        size += len(name) + len(value)
-    return size
-
-
-class Dispatcher:
-    """Chooses the worker thread for each message. Messages of one key that are in flight are on one thread, which keeps them in
-    order. Any other message goes to the first thread that will soon be done with its work. So quick handlers fill the batches
-    of one thread, which saves transactions, and slow handlers use all threads.
-
-    ``now_s`` must always be the time of the same monotonic clock. Any thread may call the methods."""
-
-    def __init__(self, threads: int) -> None:
-        self._keys: dict[DispatchKey, list[int]] = {}  # thread, messages on it
-        self._loads = [0] * threads
-        self._since: list[float | None] = [None] * threads
-        self._cost_s = _FIRST_S
-        self._lock = threading.Lock()
-
-    def dispatch(self, keys: Sequence[DispatchKey | None], now_s: float) -> list[int]:
-        """Chooses the threads for more messages, given by their keys (None if one has none). A message counts for its thread
-        until ``leave``."""
-        threads, several = [], len(self._loads) > 1
-        with self._lock:
-            for key in keys:
-                found = self._keys.get(key) if key is not None else None
-                if found is None:
-                    thread = self._choose(now_s) if several else 0
-                    if key is not None:
-                        self._keys[key] = [thread, 1]
-                else:
-                    thread = found[0]
-                    found[1] += 1
-                self._loads[thread] += 1
-                threads.append(thread)
-        return threads
-
-    def leave(self, thread: int, keys: Sequence[DispatchKey | None]) -> None:
-        """Removes one message per key from the thread's load. Call it when a message is done, postponed or dropped."""
-        with self._lock:
-            self._loads[thread] -= len(keys)
-            for key in keys:
-                if key is not None and (found := self._keys.get(key)) is not None:
-                    found[1] -= 1
-                    if not found[1]:
-                        del self._keys[key]
-
-    def begin(self, thread: int, now_s: float) -> None:
-        """Notes that the thread begins a batch."""
-        self._since[thread] = now_s
-
-    def end(self, thread: int, now_s: float, messages: int) -> None:
-        """Notes that the thread's batch has ended, committed or not."""
-        with self._lock:
-            began_s, self._since[thread] = self._since[thread], None
-            if began_s is not None and messages:
-                self._cost_s += _WEIGHT * ((now_s - began_s) / messages - self._cost_s)
-
-    def _choose(self, now_s: float) -> int:
-        best, best_rank = 0, (True, 1 << 62)
-        for thread, load in enumerate(self._loads):
-            since = self._since[thread]
-            late = since is not None and now_s - since > SOON_S
-            if not load or (not late and (load + 1) * self._cost_s <= SOON_S):
-                return thread
-            rank = (late, load)
-            if rank < best_rank:
-                best, best_rank = thread, rank
-        return best
+    def duties(self) -> Duties:
+        works = self.unsettled()
+        return Duties(
+            sessions=tuple(thread.session for thread in self._threads if thread.session is not None),
+            leases=tuple(self._leases.values()),
+            effects=tuple(effect for work in works for effect in work.effects),
+            stalls=tuple(filter(None, (self._jam, *(work.stall for work in works)))))

@@ -1,7 +1,8 @@
 """Does a worker's regular work in the database, on a thread and a connection of its own.
 
-It reads the start markers of dead workers after each assignment, leases keys whose retry is due, renews those leases, tells the
-database every third of a lease that the handlers' transactions are alive, and ends transactions of frozen workers.
+Its heartbeat goes before everything else: it renews the sessions of the handler threads and the leases of their keys and
+effects, and ends the sessions of frozen workers. It also reads the start markers of dead workers after each assignment, and
+leases keys whose retry is due. None of its statements may wait for a handler's transaction on a server.
 """
 
 from __future__ import annotations
@@ -11,19 +12,20 @@ import socket
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
 from bothends.core.capacity import Room
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
+from bothends.core.liveness import SessionWatch
 from bothends.core.states import Outcome
 from bothends.errors import ConfigError
 from bothends.handling.transactions.planning import plan
 from bothends.stores import schema
 from bothends.stores.connection import Connection
+from bothends.stores.guard import guard_of
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs, outages
-from bothends.worker.handler_thread import HandlerThread
 from bothends.worker.identity import application_of
 from bothends.worker.redriving import Redriver
 from bothends.worker.shared_state import SharedState
@@ -45,18 +47,20 @@ _NEWER_S = 300.0
 """Seconds between two tries of events that were too new, if no partitions are assigned meanwhile."""
 _MEASURE_SHARE = 20
 """Measuring the parked messages takes at most a twentieth of the time."""
-_LEASES_MAX = 64
+_ANSWER_S = 30.0
+"""Seconds after which this thread gives up a connection that does not answer."""
 _OUTAGE_S = 0.5
 _log = logs.get("worker")
 
 
 class Maintenance:
-    """Runs the maintenance thread. ``threads`` returns the current worker threads; ``room`` limits the parked messages."""
+    """Runs the maintenance thread. ``room`` limits the parked messages. Fields are its own, unless they say otherwise."""
 
-    def __init__(self, shared: SharedState, threads: Callable[[], Sequence[HandlerThread]], room: Room) -> None:
-        self._shared, self._config, self._in_flight = shared, shared.config, shared.in_flight
+    def __init__(self, shared: SharedState, room: Room) -> None:
+        self._shared, self._config, self._monitor = shared, shared.config, shared.monitor
         self._inbox, self._number = shared.config.store.inbox, shared.config.number
-        self._threads, self._room, self._application = threads, room, application_of(shared.config.consumer)
+        self._room, self._application = room, application_of(shared.config.consumer)
+        self._watch = SessionWatch(shared.config.lease_s)
         self._process = f"{socket.gethostname()}, process {os.getpid()}"
         self._applications: list[str] = []
         self._compare_at = self._stall_at = 0.0
@@ -64,16 +68,19 @@ class Maintenance:
         """Why the worker must stop. This thread writes it, and the poll thread reads it."""
         self._user = f"{shared.group} maintenance"
         self._connection: Connection | None = None
-        self._reported_at = self._renewed_at = self._measure_at = self._newer_at = self._redrive_at = 0.0
+        self._reported_at = self._renew_at = self._measure_at = self._newer_at = self._redrive_at = 0.0
         self._unstored: Counter[str] = Counter()
         self._stored_at = 0.0
         self._unfinished: Sequence[int] = ()
+        """Written by the poll thread, before it sets ``_ended``."""
         self._busy = True
-        self._paused = self._full = False
+        self._full = False
         self._membership: tuple[str, Mapping[str, str]] | None = None
-        """The id of the broker's cluster, and its ids of the topics. None until this worker is a member of the group."""
+        """The id of the broker's cluster, and its ids of the topics. None until this worker is a member of the group. The poll
+        thread writes it."""
         self._noted: Mapping[str, str] = {}
         self._ended = threading.Event()
+        """Set by the poll thread. It ends this thread, the clock thread and the redrive thread."""
         self._redriver = Redriver(shared.config.store, self._ended)
         self._thread = threading.Thread(target=self._run, name="bothends-maintenance", daemon=True)
 
@@ -83,10 +90,12 @@ class Maintenance:
         self._membership = broker, topic_ids
 
     def start(self) -> None:
+        if self._config.store.dialect.has_server:  # only a server's silence can be told from a handler's lock on the file
+            self._shared.clock.start(self._ended)
         self._thread.start()
 
     def stop(self, timeout_s: float, unfinished: Sequence[int] = ()) -> None:
-        """Ends the thread. Must be called after the worker threads have ended, since their leases are renewed until then.
+        """Ends the thread. Must be called after the handler threads have ended, since their leases are renewed until then.
         ``unfinished`` are the start markers of runs that the stop has cut off; their messages are not to blame."""
         self._unfinished = unfinished
         self._ended.set()
@@ -106,7 +115,7 @@ class Maintenance:
                 else:
                     outages.lost(self._config.store.url, self._user, error)
                 pause_s = _OUTAGE_S
-            self._shared.wake.wait(min(pause_s, self._config.lease_s / 6))
+            self._shared.wake.wait(min(pause_s, self._config.lease_s / 8))
             self._shared.wake.clear()
         try:
             self._report(force=True)
@@ -126,7 +135,12 @@ class Maintenance:
 
     def _open(self) -> Connection:
         if self._connection is None or not self._connection.usable():
-            self._connection = self._config.store.connect(name=f"bothends {self._config.consumer.name} maintenance")
+            self._drop()
+            store = self._config.store
+            self._connection = store.connect(
+                name=f"bothends {self._config.consumer.name} maintenance", factory=store.guard_class(is_async=False))
+            guard_of(self._connection.driver).may_wait = lambda silent_s: silent_s < (
+                _OUTAGE_S if self._ended.is_set() else _ANSWER_S)
         return self._connection
 
     def _ask(self, steps: Steps[T]) -> T:
@@ -134,29 +148,57 @@ class Maintenance:
 
     def _round(self) -> None:
         self._open()  # this takes a while, in which partitions may be assigned
-        if (assignment := self._in_flight.unchecked()) is not None:
+        for duty in (
+            self._find_suspects, self._lapse, self._report, self._note_topics, self._compare_applications, self._report_stalls,
+            self._lease, self._measure, self._try_newer, self._redrive,
+        ):
+            self._heartbeat()
+            duty()
+        self._shared.clock.answered()
+
+    def _heartbeat(self) -> None:
+        """Renews what this worker holds, every quarter of a lease, and ends the sessions of frozen workers."""
+        config, sessions = self._config, self._config.store.sessions
+        if (now := time.monotonic()) < self._renew_at:
+            return
+        self._renew_at = now + config.lease_s / 4
+        with self._monitor as in_flight:
+            duties = in_flight.duties()
+        if duties.sessions:
+            self._ask(sessions.renew(duties.sessions, config.lease_s))
+        if self._ask(sessions.end_frozen(self._watch, time.monotonic)):
+            _log.warning("frozen_worker_ended", consumer=self._shared.group, effect="its transaction was rolled back")
+        self._shared.clock.answered()
+        if duties.leases:
+            self._ask(self._inbox.renew(self._number, duties.leases, lease_s=config.lease_s))
+        for effect in duties.effects:
+            self._ask(config.store.effects.renew(effect, worker=config.worker, lease_s=config.lease_s))
+
+    def _find_suspects(self) -> None:
+        with self._monitor as in_flight:
+            assignment = in_flight.unchecked()
+        if assignment is not None:
             self._config.suspects.load(self._ask(self._inbox.open_runs(self._number, self._config.worker)))
-            self._in_flight.checked(assignment)
+            with self._monitor as in_flight:
+                in_flight.checked(assignment)
             self._newer_at = 0.0
-        self._report()
-        self._note_topics()
-        self._compare_applications()
-        self._renew()
-        self._report_stalls()
-        if not (self._paused or self._shared.stopping.is_set()):
-            if self._config.consumer.schedule is not None:
-                plan(self._config, self._open())
-            self._lease()
-        self._measure()
-        self._try_newer()
+
+    def _lapse(self) -> None:
+        """Lets others run beside a slow suspect. Its start marker must say so first, or their crash would be charged to it.
+        On SQLite that has to wait while the suspect's transaction holds the file."""
+        lapsing = self._shared.isolation.due(self._shared)
+        if lapsing is not None and self._ask(self._inbox.mark_lapses(lapsing.lapse.run, lapsing.lapse.lapses, alone=False)):
+            self._shared.isolation.lapse(lapsing)
+
+    def _redrive(self) -> None:
         if time.monotonic() >= self._redrive_at:
             self._redrive_at = time.monotonic() + _REPORT_S
             self._redriver.look(self._open())
-        self._shared.database.answered()
 
     def _report_stalls(self) -> None:
         """Records errors that make neither a retry nor a dead letter, and so would show nowhere in the database."""
-        now, stalls = time.monotonic(), filter(None, (thread.stall for thread in self._threads()))
+        with self._monitor as in_flight:
+            now, stalls = time.monotonic(), in_flight.duties().stalls
         errors = [error[:_STALL_TEXT_MAX] for began, error in stalls if now - began >= _STALL_S]
         if errors and now >= self._stall_at:
             self._stall_at = now + _STALL_S
@@ -199,40 +241,50 @@ class Maintenance:
     def _report(self, *, force: bool = False) -> None:
         if not force and time.monotonic() - self._reported_at < _REPORT_S:
             return
-        counts = self._shared.counts.take()
+        with self._monitor as in_flight:
+            counts = in_flight.counts.take()
         try:
             said = self._ask(self._inbox.consumed(
                 self._number, counts["processed"], joined=self._membership is not None))
         except BaseException:
-            self._shared.counts.add(counts)
+            with self._monitor as in_flight:
+                in_flight.counts.add(counts)
             raise
         self._reported_at = time.monotonic()
         self._unstored += counts
         if self._unstored and (force or self._reported_at - self._stored_at >= _HOURLY_COUNTS_S):
             self._store_counts()
-        self._shared.database.set(said.now_s)
-        self._paused = said.paused
-        self._in_flight.halt("paused", said.paused)
+        self._shared.clock.set(said.now_s)
+        with self._monitor as in_flight:
+            in_flight.pause("operator", said.paused)
 
     def _store_counts(self) -> None:
-        for kind, types in self._shared.counts.types():
+        with self._monitor as in_flight:
+            seen = in_flight.counts.types()
+        for kind, types in seen:
             self._ask(self._inbox.saw(self._number, kind, types))
-            self._shared.counts.types_written(kind, types)
+            with self._monitor as in_flight:
+                in_flight.counts.types_written(kind, types)
         counts, self._unstored, self._stored_at = self._unstored, Counter(), self._reported_at
         handled = sum(counts[outcome.value] for outcome in (Outcome.PROCESSED, Outcome.PARKED, Outcome.DEAD))
         self._ask(self._inbox.add_hourly_counts(
-            self._number, int(self._shared.database.now_s() // 3600), handled=handled, copies=counts["copies"],
+            self._number, int(self._shared.clock.now_s() // 3600), handled=handled, copies=counts["copies"],
             redelivered=counts["redelivered"]))
 
     def _lease(self) -> None:
-        config, leased = self._config, len(self._in_flight.leases())
-        if leased >= _LEASES_MAX:
+        """Plans a job's next run, and leases keys whose retry is due."""
+        config = self._config
+        with self._monitor as in_flight:
+            room, self._busy = in_flight.room_for_keys(), bool(in_flight.duties().leases)
+        if room <= 0:
             return
-        due = self._ask(self._inbox.lease_due(
-            self._number, config.worker, lease_s=config.lease_s, most=_LEASES_MAX - leased))
-        self._busy = bool(due) or bool(leased)
-        for lease in due:
-            self._in_flight.take_in_key(lease)
+        if config.consumer.schedule is not None:
+            plan(config, self._open())
+        due = self._ask(self._inbox.lease_due(self._number, config.worker, lease_s=config.lease_s, most=room))
+        self._busy = self._busy or bool(due)
+        with self._monitor as in_flight:
+            for lease in due:
+                in_flight.take_in_key(lease, time.monotonic())
 
     def _measure(self) -> None:
         """Pauses the consumer while its parked messages reach the limit. They are still retried, which makes room again."""
@@ -245,7 +297,8 @@ class Maintenance:
             self._ask(self._inbox.set_full(self._number, full))
         if full != self._full:
             self._full = full
-            self._in_flight.halt("full", full)
+            with self._monitor as in_flight:
+                in_flight.pause("full", full)
             told: dict[str, Any] = {
                 "consumer": self._shared.group, "parked": parked.messages, "parked_bytes": parked.bytes}
             if full:
@@ -254,24 +307,3 @@ class Maintenance:
                 _log.info("room_for_parked", **told)
         ended = time.monotonic()
         self._measure_at = ended + max(_REPORT_S, _MEASURE_SHARE * (ended - began))
-
-    def _renew(self) -> None:
-        """Renews this worker's leases every third of a lease. Also shows the database that its transactions are alive,
-        and ends the transactions of frozen workers."""
-        config = self._config
-        now = time.monotonic()
-        if now - self._renewed_at < config.lease_s / 3:
-            return
-        self._renewed_at = now
-        if held := self._in_flight.leases():
-            self._ask(self._inbox.renew(self._number, held, lease_s=config.lease_s))
-        waiting: list[int] = []
-        for thread in self._threads():
-            runner = thread.runner
-            if runner.running is not None and runner.scope is not None:
-                self._ask(runner.scope.renewals())
-            runner.keep_alive(older_than_s=config.lease_s / 4)
-            if runner.begun_at is not None and now - runner.begun_at > config.lease_s:
-                waiting += runner.backend()
-        if waiting and self._ask(self._inbox.end_frozen(waiting, config.worker, config.lease_s)) > 0:
-            _log.warning("frozen_worker_ended", consumer=self._shared.group, effect="its transaction was rolled back")

@@ -1,96 +1,35 @@
-"""Holds the objects that the poll thread, the worker threads and the maintenance thread of one worker share."""
+"""Holds what the poll thread, the handler threads and the maintenance thread of one worker share."""
 
 from __future__ import annotations
 
 import asyncio
 import threading
-from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
 
-from bothends.brokers.contract import Partition
-from bothends.events import TYPE_MAX
-from bothends.handling.running.isolation import Isolation
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.stores.consumers import SEEN_MAX, Seen
 from bothends.worker.database_clock import DatabaseClock
-from bothends.worker.in_flight import InFlight, Item
+from bothends.worker.isolation import Isolation
+from bothends.worker.monitor import Monitor
 
-__all__ = ["OutcomeCounts", "SharedState"]
-
-
-class OutcomeCounts:
-    """Counts the outcomes of messages until the maintenance thread writes the numbers to the database."""
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._counts: Counter[str] = Counter()
-        self._types: dict[Seen, set[str]] = {"received": set(), "ignored": set()}
-        self._went_on: dict[Partition, int] = {}
-        """The assignment in which a partition last had a message that was not a duplicate."""
-
-    def add(self, counts: Counter[str]) -> None:
-        with self._lock:
-            self._counts += counts
-
-    def add_duplicates(self, items: Sequence[Item], duplicates: Sequence[bool]) -> None:
-        """Counts duplicates by their cause. Right after an assignment a duplicate is a redelivery, since its position was
-        not stored. Once the partition has had a new message, a duplicate is a second copy in the topic."""
-        counts: Counter[str] = Counter()
-        for item, duplicate in zip(items, duplicates, strict=True):
-            if not duplicate:
-                self._went_on[item.partition] = item.assignment
-            else:
-                went_on = self._went_on.get(item.partition) == item.assignment
-                counts["copies" if went_on else "redelivered"] += 1
-        if counts:
-            self.add(counts)
-
-    def add_types(self, deliveries: Sequence[Delivery]) -> None:
-        """Notes which types of events have come. Any producer may have written them, so they are cut and made printable."""
-        found = {one.message.type: one.handler for one in deliveries if one.message is not None and (
-            one.handler is not None or one.decoded is DecodeResult.IGNORE)}
-        with self._lock:
-            for name, handler in found.items():
-                types = self._types["ignored" if handler is None else "received"]
-                if len(types) < SEEN_MAX:
-                    types.add((name if name.isprintable() else ascii(name))[:TYPE_MAX])
-
-    def types(self) -> list[tuple[Seen, set[str]]]:
-        """Returns the types that are not yet written to the database."""
-        with self._lock:
-            return [(kind, set(types)) for kind, types in self._types.items() if types]
-
-    def types_written(self, kind: Seen, types: set[str]) -> None:
-        with self._lock:
-            self._types[kind] -= types
-
-    def take(self) -> Counter[str]:
-        """Returns what was counted since the last call."""
-        with self._lock:
-            taken, self._counts = self._counts, Counter()
-            return taken
+__all__ = ["SharedState"]
 
 
 @dataclass(frozen=True, eq=False)
 class SharedState:
     config: ConsumerConfig
+    """Frozen, but for ``suspects`` (maintenance loads them, handler threads settle them) and ``pace`` (estimates of the
+    handler threads; a lost update does no harm)."""
     group: str
     """The consumer's full name, as log lines have it."""
-    in_flight: InFlight
-    database: DatabaseClock
+    monitor: Monitor
+    clock: DatabaseClock
+    """Written by the maintenance thread and the clock thread; read by all."""
     isolation: Isolation
     loop: asyncio.AbstractEventLoop | None
     """Runs coroutine handlers."""
-    resources: Any
+    resources: object
     observe: Callable[[object], None]
-    """Gets the records of ``events.py``."""
-    counts: OutcomeCounts = field(default_factory=OutcomeCounts)
-    stopping: threading.Event = field(default_factory=threading.Event)
-    """Set when the worker stops. No new work may begin."""
-    halted: threading.Event = field(default_factory=threading.Event)
-    """Set when the time to stop is over. Nothing may be committed any more."""
+    """Gets the records of ``events.py``, from handler threads."""
     wake: threading.Event = field(default_factory=threading.Event)
-    """Lets the maintenance thread look at once, because messages were parked or partitions assigned."""
+    """Set by any thread when messages were parked or partitions assigned. The maintenance thread waits for it."""

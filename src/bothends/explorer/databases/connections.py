@@ -112,9 +112,6 @@ class ExploredConnection(Explored):
             raise self.lost()
         return result
 
-    def come_to_rest(self) -> None:
-        self.inner.come_to_rest()
-
     def cancel(self) -> None:
         self.inner.cancel()
 
@@ -132,9 +129,6 @@ class ExploredAsyncConnection(Explored):
 
     async def begin(self) -> None:
         await self._through("begin", self.inner.begin)
-
-    async def come_to_rest(self) -> None:
-        await self.inner.come_to_rest()
 
     async def begin_with(self, first: Sql, /) -> Result:
         await self.begin()

@@ -325,8 +325,7 @@ class ExploredIntake:
             runner = self.runner
             try:
                 if isinstance(runner, AsyncRunner):
-                    with runner.sharing():
-                        self._run_async(runner.drive(self._watched(work.commands())))
+                    self._run_async(runner.drive(self._watched(work.commands())))
                 else:
                     runner.drive(self._watched(work.commands()))
                 return

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Literal
@@ -48,8 +49,7 @@ coroutine)."""
 
 @dataclass(eq=False)
 class Effects:
-    """Makes the ``ctx.once`` calls of one run of one message. Only one thread at a time may use it, except for
-    ``renewals``."""
+    """Makes the ``ctx.once`` calls of one run of one message. Only one thread at a time may use it."""
 
     steps: EffectSteps
     """``store.effects``."""
@@ -65,10 +65,11 @@ class Effects:
     """After so many seconds without a renewal, "in progress" counts as unknown."""
     hide: Callable[[str], str] = str
     """Redacts the text of an error."""
+    calling: Callable[[EffectKey], AbstractContextManager[object]] = nullcontext
+    """Surrounds each call. The call's lease must be renewed meanwhile."""
     unknown: dict[str, OutcomeUnknown] = field(default_factory=dict)
     """The calls with ``if_unknown="hold"`` that this run has begun, and whose outcome is not known, by name."""
     _used: set[str] = field(default_factory=set)
-    _running: EffectKey | None = None
 
     def once(
         self, name: str, call: Callable[[str], Any], *, result: type[Any], key: str | None, if_unknown: IfUnknown,
@@ -93,13 +94,6 @@ class Effects:
 
     def _start(self, effect: EffectKey, key: str) -> Steps[int | None]:
         return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s)
-
-    def renewals(self) -> Steps[None]:
-        """Renews the lease of the call that runs now, if there is one. Must be run each third of the lease while the
-        handler runs."""
-        running = self._running
-        if running is not None:
-            yield from self.steps.renew(running, worker=self.worker, lease_s=self.lease_s)
 
     def _take_over(self, effect: EffectKey, key: str, if_unknown: IfUnknown, codec: Codec) -> Generator[Any, Any, int | bytes]:
         """Returns the stored result of a known effect, or the number of this run if it may make the call now."""
@@ -145,19 +139,17 @@ class Effects:
         return _result_of(row, effect.name)
 
     def _find_out(self, effect: EffectKey, run: int, key: str, ask: Any) -> _Script:
-        self._running = effect
         try:
-            return (yield partial(ask, key))
+            with self.calling(effect):
+                return (yield partial(ask, key))
         except Exception as error:
             yield from self._end(effect, run, EffectState.UNKNOWN, describe_error(error, self.hide))
             raise
-        finally:
-            self._running = None
 
     def _call(self, effect: EffectKey, key: str, call: Callable[[str], Any], codec: Codec, run: int) -> _Script:
-        self._running = effect
         try:
-            value = yield partial(call, key)
+            with self.calling(effect):
+                value = yield partial(call, key)
             stored = _encoded(codec, value, effect.name)
         except Permanent as error:
             yield from self._end(effect, run, EffectState.REFUSED, describe_error(error, self.hide))
@@ -168,8 +160,6 @@ class Effects:
         except Exception as error:  # a timeout, a lost connection, a bug after the answer: the effect may have happened
             yield from self._end(effect, run, EffectState.UNKNOWN, describe_error(error, self.hide))
             raise
-        finally:
-            self._running = None
         return (yield from self._keep(effect, stored))
 
     def _end(self, effect: EffectKey, run: int, state: EffectState, error: str) -> Steps[None]:

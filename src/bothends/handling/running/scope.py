@@ -6,30 +6,57 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 from msgspec.structs import asdict
 
 from bothends.codecs.outbox_rows import outbox_row, reply_row
 from bothends.contexts import RUNNING, Causes, not_allowed, second_reply
 from bothends.core.consuming import OutcomeUnknown, describe_error
-from bothends.errors import ConfigError, EffectNotAllowed, StoreUnavailable
+from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.handling.running.once import Effects
-from bothends.handling.running.sessions import close
+from bothends.handling.running.orm import Orm
+from bothends.handling.running.permit import Permit
 from bothends.handling.running.tracing import traced_once
 from bothends.handling.transactions.commands import Pause, Superseded
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.replies import ReplyRow, waiting_commands
 from bothends.ids import derived_id
+from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.faults import StoreFault, cannot_work, fault_of
-from bothends.stores.steps import Calls, Sql, Steps
+from bothends.stores.guard import Guard
+from bothends.stores.steps import Calls, Executor, Sql, Steps
 from bothends.telemetry import traces
 
-if TYPE_CHECKING:
-    from bothends.handling.running.runner_core import RunnerCore
-    from bothends.handling.transactions.delivery import Delivery
+__all__ = ["BatchHandlerScope", "EffectsScope", "HandlerScope", "Link"]
 
-__all__ = ["BatchHandlerScope", "EffectsScope", "HandlerScope"]
+K = TypeVar("K", bound=Connection | AsyncConnection, covariant=True)
+
+
+@dataclass(frozen=True, slots=True)
+class Link(Generic[K]):
+    """An open connection, with what belongs to it."""
+
+    connection: K
+    guard: Guard
+    orm: Orm
+
+
+class Waiter(Protocol):
+    """What a scope needs of its runner. On an asynchronous one the methods return coroutines."""
+
+    is_async: ClassVar[bool]
+    config: ConsumerConfig
+    permit: Permit
+
+    def wait_for(self, calls: Calls[Any]) -> Any: ...
+
+    def ask(self, steps: Steps[Any], executor: Executor) -> Any: ...
+
+    def pause(self, seconds: float) -> Any: ...
 
 
 class HandlerScope:
@@ -39,14 +66,12 @@ class HandlerScope:
     """Whether the handler has a transaction."""
     failed: BaseException | None = None
     """An error that fails the run even if the handler catches it: that of ``begin``, an outage, or an unknown outcome."""
-    opened: Any = None
-    """The session, if the handler has asked for it."""
     over = False
     """Set after the handler has returned, so that tasks it has left running cannot write in another message's transaction."""
     _replied = False
 
-    def __init__(self, runner: RunnerCore, delivery: Delivery) -> None:
-        self._runner = runner
+    def __init__(self, runner: Waiter, link: Link[Connection | AsyncConnection], delivery: Delivery) -> None:
+        self._runner, self._link = runner, link
         self._delivery = delivery
         self._emitted = 0
 
@@ -57,17 +82,13 @@ class HandlerScope:
                 f"handler for the tasks and threads that it starts"
             )
 
-    def session(self) -> Any:
+    def session(self) -> object:
         self._only_within("session")
-        if self.opened is None:
-            if self._runner.sessions is None:
-                raise ConfigError("ctx.session needs Service(session_factory=sessionmaker()); without one use ctx.connection")
-            self.opened = self._runner.session()
-        return self.opened
+        return self._link.orm.session()
 
-    def connection(self) -> Any:
+    def connection(self) -> object:
         self._only_within("connection")
-        return self._runner.connection.driver
+        return self._link.connection.driver
 
     def begin(self) -> Any:
         raise not_allowed("begin()")
@@ -100,7 +121,7 @@ class HandlerScope:
         outbox.check(made)
         if (spans := traces.active()) is not None:
             spans.create(made, message)
-        self._runner.guard.emitted.append(made)
+        self._link.guard.emitted.append(made)
         return made.id
 
     def reply(self, answer: object) -> None:
@@ -111,23 +132,19 @@ class HandlerScope:
         if self._replied:
             raise second_reply()
         made = reply_row(answer)
-        self._runner.guard.emitted.append(ReplyRow(**asdict(made) | {"source": source, "id": id}))
+        self._link.guard.emitted.append(ReplyRow(**asdict(made) | {"source": source, "id": id}))
         self._replied = True
 
     def waiting(self) -> list[str]:
         """Returns the commands that this handler must not ``ask``."""
         return waiting_commands(self._runner.config.consumer, self._delivery)
 
-    def renewals(self) -> Steps[None]:
-        """Renews the lease of the effect that happens now, if there is one."""
-        yield from ()
-
 
 class BatchHandlerScope(HandlerScope):
     """The scope of a batch handler. Each event that it emits belongs to one of the messages, its cause."""
 
-    def __init__(self, runner: RunnerCore, deliveries: Sequence[Delivery]) -> None:
-        super().__init__(runner, deliveries[0])
+    def __init__(self, runner: Waiter, link: Link[Connection | AsyncConnection], deliveries: Sequence[Delivery]) -> None:
+        super().__init__(runner, link, deliveries[0])
         self._causes = Causes([delivery.event for delivery in deliveries], [delivery.message for delivery in deliveries])
         self._deliveries = deliveries
 
@@ -142,8 +159,10 @@ class EffectsScope(HandlerScope):
     """The scope of a handler with ``effects=True``. ``enter`` begins the transaction. On an asynchronous runner ``begin``
     and ``once`` return coroutines."""
 
-    def __init__(self, runner: RunnerCore, delivery: Delivery, enter: Callable[[], Calls[None]]) -> None:
-        super().__init__(runner, delivery)
+    def __init__(
+        self, runner: Waiter, link: Link[Connection | AsyncConnection], delivery: Delivery, enter: Callable[[], Calls[None]],
+    ) -> None:
+        super().__init__(runner, link, delivery)
         self._enter = enter
         self.begun = False
         self._reading = False
@@ -151,19 +170,17 @@ class EffectsScope(HandlerScope):
         self._effects = Effects(
             config.store.effects, consumer=config.number, consumer_name=config.id_name, source=delivery.name[0],
             message_id=delivery.name[1], worker=config.worker, lease_s=config.lease_s, hide=delivery.hide,
+            calling=runner.permit.calling,
         )
         delivery.unknown = self._effects.unknown
 
-    def session(self) -> Any:
+    def session(self) -> object:
         self._only_open("session")
         return super().session()
 
-    def connection(self) -> Any:
+    def connection(self) -> object:
         self._only_open("connection")
         return super().connection()
-
-    def renewals(self) -> Steps[None]:
-        return self._effects.renewals()
 
     def _only_open(self, what: str) -> None:
         if not self.begun:
@@ -178,11 +195,6 @@ class EffectsScope(HandlerScope):
         if self._reading:
             raise EffectNotAllowed(f"ctx.{what} within ctx.reading(): leave the block first")
 
-    def given(self) -> Any:
-        """Returns what ``begin`` and ``reading`` give to the handler: a session if the service has a factory, else the
-        connection."""
-        return super().session() if self._runner.sessions is not None else self._runner.connection.driver
-
     def begin(self) -> Any:
         return self._runner.wait_for(self._beginning())
 
@@ -194,7 +206,7 @@ class EffectsScope(HandlerScope):
             self.failed = error
             raise
         self.begun = True
-        return self.given()
+        return self._link.orm.given(self._link.connection.driver)
 
     def once(self, name: str, call: Any, *, result: Any, key: Any, if_unknown: Any) -> Any:
         self._only_before(f"once({name!r})")
@@ -213,11 +225,11 @@ class EffectsScope(HandlerScope):
         """Surrounds statements on the worker's connection before ``begin``. Only their errors can show an outage: others
         come from the systems that the handler calls."""
         try:
-            with self._runner.guard.own():
+            with self._link.guard.own():
                 yield
         except Exception as error:
             if cannot_work(error):
-                self.failed = StoreUnavailable(f"the database cannot do its work: {describe_error(error)}")
+                self.failed = StoreUnavailable(f"the database cannot do its work: {describe_error(error, self._delivery.hide)}")
             raise
 
     def execute(self, wanted: Sql | Pause | Callable[[], Any], /) -> Any:
@@ -230,10 +242,10 @@ class EffectsScope(HandlerScope):
                 running = RUNNING.get()
                 RUNNING.set(None)  # a call that ends after its handler has failed must still store its result
                 try:
-                    return (yield partial(self._runner.connection.execute, wanted))
+                    return (yield partial(self._link.connection.execute, wanted))
                 except Exception as error:
                     if fault_of(error) is StoreFault.CONTENTION:  # of this statement, not of the handler's: it costs no attempt
-                        self._runner.guard.contended = error
+                        self._link.guard.contended = error
                     raise
                 finally:
                     RUNNING.set(running)
@@ -261,17 +273,15 @@ class EffectsScope(HandlerScope):
 
     def _reading_begins(self) -> Calls[Any]:
         for statement in self._runner.config.store.dialect.begin_reading:
-            yield partial(self._runner.connection.execute, statement)
+            yield partial(self._link.connection.execute, statement)
         self._reading = True
-        yield self._runner.join
-        return self.given()
+        yield self._link.orm.enter
+        return self._link.orm.given(self._link.connection.driver)
 
     def _reading_ends(self) -> Calls[None]:
         self._reading = False
-        session, self.opened = self.opened, None
-        if session is not None:
-            yield partial(close, session)
-        yield self._runner.connection.rollback
-        yield self._runner.leave
+        yield self._link.orm.release
+        yield self._link.connection.rollback
+        yield partial(self._link.orm.leave, committed=False)
         for statement in self._runner.config.store.dialect.end_reading:
-            yield partial(self._runner.connection.execute, statement)
+            yield partial(self._link.connection.execute, statement)

@@ -22,7 +22,9 @@ from bothends.handling.transactions.delivery import DecodeResult, Delivery, prob
 from bothends.handling.transactions.schemas import fetch_schemas
 from bothends.handling.transactions.sequences import out_of_turn
 from bothends.handling.transactions.suspects import Name
-from bothends.handling.transactions.transaction import Contended, HandlerTransaction, PendingWrites
+from bothends.handling.transactions.transaction import HandlerTransaction
+from bothends.handling.transactions.verdict import Contended
+from bothends.handling.transactions.writes import PendingWrites
 from bothends.stores.inbox_types import Entry, Known
 from bothends.stores.rows import BlockedKey, OrderingKey
 
@@ -43,7 +45,6 @@ class Batch(HandlerTransaction):
         batches."""
 
     def commands(self) -> Commands[None]:
-        self._cut_off = self.config.watch()
         try:
             yield from fetch_schemas(self.config.registry, self.deliveries)
             while not self._over and (part := self._next_part([d for d in self.deliveries if d.outcome is None])):
@@ -57,11 +58,11 @@ class Batch(HandlerTransaction):
             yield Control.ROLLBACK
             raise
 
-    def _mark_start(self, deliveries: Sequence[Delivery]) -> Commands[None]:
+    def _mark_start(self, deliveries: Sequence[Delivery], *, alone: bool = False) -> Commands[None]:
         """Commits one start marker for all messages that are left. A crash suspect gets one of its own. Known duplicates
         are left out, or each would run alone after a crash. One name must stay: a marker is deleted with its last suspect."""
         left = deliveries if self._suspect else [d for d in self.deliveries if d.outcome is None]
-        yield from super()._mark_start([d for d in left if d.name not in self._duplicates] or left[:1])
+        yield from super()._mark_start([d for d in left if d.name not in self._duplicates] or left[:1], alone=alone)
 
     def _last(self, part: Sequence[Delivery]) -> bool:
         """Returns whether this transaction may delete the start marker, because none of its messages is left to run."""
@@ -86,12 +87,12 @@ class Batch(HandlerTransaction):
     def _in_turn(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
         """Settles the messages whose version is too old or too new for their entity. Returns the others."""
         found = yield from out_of_turn(self.config, runs)
-        for delivery, verdict in found.items():
-            verdict.add_to(writes, delivery)
+        for delivery, turn in found.items():
+            writes.set_aside(delivery, turn)
         return [delivery for delivery in runs if delivery not in found]
 
     def _close(self, part: Sequence[Delivery], writes: PendingWrites, transaction: str | None) -> Commands[None]:
-        yield from self._at_end(self._write(writes))
+        yield from self._at_end(writes.write(self.config))
         yield from self._commit(transaction, last=self._last(part))
         for delivery, outcome in writes.outcomes:
             delivery.outcome = outcome
@@ -125,7 +126,7 @@ class Batch(HandlerTransaction):
                 first.setdefault(delivery.name, delivery)
         entries = [Entry(*name, d.hash) for name, d in first.items()] if config.consumer.inbox else []
         admitted = yield from begin_with(
-            self.inbox.admit(config.number, entries, lock_timeout_ms=self._lock_timeout(part), lease_s=config.lease_s),
+            self.inbox.admit(config.number, entries, lock_timeout_ms=self._lock_timeout(part), lease_s=config.silent_s),
         )
         fresh: set[tuple[str, str]] = set(admitted.fresh) if config.consumer.inbox else set(first)
         if len(fresh) == len(part) and admitted.waiting == frozenset():  # the usual case: all are new, and no key waits
@@ -202,7 +203,8 @@ class Batch(HandlerTransaction):
 
     def _park_newer(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> None:
         self._block(delivery, KeyState.SCHEMA, self.config.consumer.schema_patience.total_seconds(), waiting, writes)
-        self._park(delivery, writes, reason="schema", error=describe_error(delivery.problem or Exception()))
+        problem = describe_error(delivery.problem or Exception(), delivery.hide)
+        self._park(delivery, writes, reason="schema", error=problem)
 
     def _fail(self, delivery: Delivery, failure: Failure, waiting: dict[OrderingKey, str], writes: PendingWrites) -> None:
         retried = failure.fate == "retry"

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from bothends.handling.transactions.delivery import Delivery
 
 __all__ = [
-    "Begin", "Command", "Commands", "Commit", "Control", "HandlerCall", "HandlerResult", "Pause", "Released", "SendPipeline",
-    "Superseded", "begin_with", "commit_with",
+    "Abandoned", "Begin", "Command", "Commands", "Commit", "Control", "Exclusive", "HandlerCall", "HandlerResult", "Lapse",
+    "Pause", "Released", "SendPipeline", "Superseded", "Turn", "begin_with", "commit_with",
 ]
 
 T = TypeVar("T")
@@ -35,11 +35,30 @@ class Control(enum.Enum):
     ROLLBACK = "rollback"
     FENCE = "fence"
     """Raises ``Released`` if this worker must not go on: a partition was given up, or the process is stopping."""
-    QUIET = "quiet"
-    """Waits until nothing else runs in this process, and keeps other runs waiting. Raises ``Released`` if the worker must
-    not go on."""
-    LOUD = "loud"
-    """Lets other runs go on after ``QUIET``."""
+    SHARED = "shared"
+    """Lets other runs go on after ``Exclusive``."""
+
+
+class Turn(enum.Enum):
+    """The answer to ``Exclusive``."""
+
+    WAIT = "wait"
+    EXCLUSIVE = "exclusive"
+    SHARED = "shared"
+    """Another run is too slow to wait for, so the suspect runs beside it."""
+
+
+class Exclusive(NamedTuple):
+    """Asks that nothing else runs in this process, and keeps new runs waiting. With ``whole`` the answer is never SHARED."""
+
+    whole: bool
+
+
+class Lapse(NamedTuple):
+    """Lets the exclusive run lapse after a few seconds. Its start marker ``run`` must first be given these ``lapses``."""
+
+    run: int
+    lapses: int
 
 
 class Pause(NamedTuple):
@@ -81,7 +100,7 @@ class SendPipeline(NamedTuple):
 
 
 class HandlerResult(Struct):
-    """Describes how a handler's run went."""
+    """The facts of a handler's run. ``verdict`` decides what they mean."""
 
     error: BaseException | None = None
     rows_added: list[OutboxRow] = field(default_factory=list)
@@ -105,12 +124,17 @@ class HandlerResult(Struct):
             and not (self.ended_by_handler or self.rolled_back))
 
 
-Command: TypeAlias = "Sql | Control | Pause | HandlerCall | SendPipeline | Begin | Commit"
+Command: TypeAlias = "Sql | Control | Pause | HandlerCall | SendPipeline | Begin | Commit | Exclusive | Lapse"
 Commands: TypeAlias = "Generator[Command, Any, T]"
 
 
 class Released(BothendsError):
     """The work is given back, and no failed run is counted. Another worker does it, or this one later."""
+
+
+class Abandoned(BaseException):
+    """Ends the thread of a handler that has returned too late. Its transaction object is another thread's now, so no step
+    may catch this."""
 
 
 class Superseded(BaseException):

@@ -2,32 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-import msgspec
-
 from bothends.core.retry import Retry
-from bothends.errors import DuplicateEventId
 from bothends.handling.transactions.pace import Pace
-from bothends.handling.transactions.replies import store_replies
 from bothends.handling.transactions.suspects import CrashSuspects
+from bothends.handling.transactions.verdict import Silence
 from bothends.registry import Registry
 from bothends.stores import Store
 from bothends.stores.carried_over import Carried, id_name
-from bothends.telemetry import logs
 
 if TYPE_CHECKING:
-    from bothends.codecs.outbox_rows import OutboxRow
     from bothends.service import Consumer
     from bothends.stores.contract import OutboxSteps
-    from bothends.stores.steps import Steps
 
 __all__ = ["ConsumerConfig"]
 
 _NO_RETRY = Retry(attempts=1)
-_log = logs.get("worker")
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,9 +41,8 @@ class ConsumerConfig:
     random: Callable[[], float]
     suspects: CrashSuspects = field(default_factory=CrashSuspects)
     pace: Pace = field(default_factory=Pace)
-    watch: Callable[[], Callable[[], bool]] = lambda: lambda: False
-    """Begins to watch the connection to the database. Returns a function that tells whether this process was cut off from
-    the database since then, while it was running itself."""
+    watch: Callable[[], Callable[[], Silence]] = lambda: lambda: Silence.NONE
+    """Begins to watch this process and the database. Returns a function that tells which has stood still since then."""
     by_message: bool = False
     """Emitted events go into PostgreSQL's log alone (``relay_source`` is ``message``)."""
     registry: Registry | None = None
@@ -70,25 +62,11 @@ class ConsumerConfig:
         """The steps that add emitted events."""
         return self.store.messages if self.by_message else self.store.outbox
 
-    def add(self, rows_added: Sequence[OutboxRow]) -> Steps[None]:
-        """Adds emitted events. A message that is handled again emits them again with the same ids, and those that exist
-        stay as they are. Without an inbox messages are often handled again, so the ids are then remembered for longer
-        than the rows."""
-        if self.consumer.commands and not (rows_added := (yield from store_replies(self, rows_added))):
-            return
-        if self.by_message:
-            yield from self.outbox.add(rows_added)
-            return
-        if self.consumer.inbox and not any(one.given_id for one in rows_added):
-            yield from self.outbox.add(rows_added, again=True)
-            return
-        for one in rows_added:
-            marked = msgspec.structs.replace(one, given_id=one.given_id or not self.consumer.inbox)
-            try:
-                yield from self.outbox.add([marked], again=True)
-            except DuplicateEventId:
-                if one.given_id:
-                    _log.info("event_known", id=one.id, type=one.type, effect="it was added before, and is not added again")
+    @property
+    def silent_s(self) -> float:
+        """Seconds of silence after which either side gives up a connection by itself. It is the backstop for a frozen worker
+        that no other process ends, and for a network that swallows bytes."""
+        return self.consumer.timeout_s + self.lease_s
 
     @property
     def retry(self) -> Retry:

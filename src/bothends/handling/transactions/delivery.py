@@ -13,6 +13,7 @@ from bothends.codecs.cloudevents import from_record
 from bothends.codecs.json import codec_for
 from bothends.codecs.outbox_rows import sequence_of
 from bothends.core.consuming import Failure, OutcomeUnknown, describe_error, fingerprint_of_reason
+from bothends.core.error_texts import quote_error, text_of
 from bothends.core.hashing import content_hash
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.core.states import Outcome
@@ -70,6 +71,8 @@ class Delivery(msgspec.Struct, eq=False):
     company: int = 0
     """How many messages had run before it in the transaction in which it failed. It then runs again alone, which shows
     whether it is to blame."""
+    excused: bool = False
+    """Whether a timeout was not charged to it, because the database was silent meanwhile. The next one is."""
     unknown: dict[str, OutcomeUnknown] | None = None
     """The ``ctx.once`` calls of its latest run that an operator must decide on if no other run follows."""
     sequence: tuple[Entity, int] | None = None
@@ -171,7 +174,7 @@ def problem_with(consumer: Consumer | None, record: Record, body: bytes | None) 
     # Errors in the CloudEvents headers are not caused by the body.
     if delivery.problem is None or (delivery.message is None and consumer.format is None):
         return None
-    return delivery.hide(str(delivery.problem))
+    return delivery.hide(text_of(delivery.problem))
 
 
 def read(consumer: Consumer, record: Record) -> Delivery:
@@ -249,7 +252,7 @@ def _read_sequence(delivery: Delivery, handler: Handler) -> None:
     try:
         found = sequence_of(delivery.event, handler.event)
     except Exception as error:  # the key may be a function of the application
-        delivery.decoded, delivery.problem = DecodeResult.BROKEN, Undecodable(describe_error(error), reason="schema")
+        delivery.decoded, delivery.problem = DecodeResult.BROKEN, Undecodable(quote_error(error), reason="schema")
         return
     if found is not None:
         delivery.sequence = Entity(delivery.queue.topic, queue_key(found[0]).decode()), found[1]

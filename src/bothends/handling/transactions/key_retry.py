@@ -18,7 +18,9 @@ from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure, read_stored
 from bothends.handling.transactions.schemas import fetch_schemas
 from bothends.handling.transactions.sequences import out_of_turn
-from bothends.handling.transactions.transaction import Contended, HandlerTransaction, PendingWrites
+from bothends.handling.transactions.transaction import HandlerTransaction
+from bothends.handling.transactions.verdict import Contended
+from bothends.handling.transactions.writes import PendingWrites
 from bothends.stores.inbox_types import Entry, Lease
 from bothends.stores.rows import StoredMessage
 
@@ -62,17 +64,19 @@ class KeyRetry(HandlerTransaction):
         return self._waiting
 
     def commands(self) -> Commands[None]:
-        self._cut_off = self.config.watch()
         try:
             pace = self.config.pace
             until_s = pace.clock() + _TURN * pace.transaction_s
-            while not self._finished and len(self.done) < RETRIED_MAX and pace.clock() <= until_s:
+            while not self._finished and len(self.done) < RETRIED_MAX:
                 if not self._waiting:
                     yield from self._own_sql(self._fetch())
                     if not self._waiting:
                         break
                 yield from fetch_schemas(self.config.registry, self._waiting)
+                settled = len(self.done)
                 yield from self._part(self._next())
+                if len(self.done) > settled and pace.clock() > until_s:  # else a failed run's charge is not stored yet
+                    break
             yield from self._own_sql(self._leave())
         except Released:
             yield Control.ROLLBACK
@@ -139,7 +143,7 @@ class KeyRetry(HandlerTransaction):
         running = [d for d in part if d.decoded in (DecodeResult.RUN, DecodeResult.IGNORE) and d.failure is None]
         nameless = [Entry(*d.name, d.hash) for d in running if config.consumer.inbox and not _is_known(d)]
         admitted = yield from begin_with(
-            self.inbox.admit(config.number, nameless, lock_timeout_ms=self._lock_timeout(part), lease_s=config.lease_s),
+            self.inbox.admit(config.number, nameless, lock_timeout_ms=self._lock_timeout(part), lease_s=config.silent_s),
         )
         taken = {d.name for d in part}.difference(d.name for d in running) | admitted.fresh
         names = [d.name for d in running if _is_known(d)]
@@ -151,19 +155,19 @@ class KeyRetry(HandlerTransaction):
 
     def _in_turn(self, delivery: Delivery, settled: _Settled) -> Commands[bool]:
         """Returns whether the version of a message that was taken may be applied to its entity. If not, settles it."""
-        verdict = (yield from out_of_turn(self.config, [delivery])).get(delivery)
-        if verdict is None:
+        turn = (yield from out_of_turn(self.config, [delivery])).get(delivery)
+        if turn is None:
             return True
-        if verdict.stored is None:
+        if turn.stored is None:
             settled.redriven += _letters(delivery)
         elif self.config.consumer.inbox:
             undo = self.inbox.put_back if _is_known(delivery) else self.inbox.take_out
             yield from undo(self.config.number, [delivery.name])
-        if verdict.outcome is Outcome.PARKED and verdict.stored is not None and verdict.stored.queue == self.lease.key:
-            settled.postponed, settled.state, settled.delay_s = verdict.stored, KeyState.GAP, verdict.wait_s
+        if turn.outcome is Outcome.PARKED and turn.stored is not None and turn.stored.queue == self.lease.key:
+            settled.postponed, settled.state, settled.delay_s = turn.stored, KeyState.GAP, turn.wait_s
             settled.outcomes.append((delivery, Outcome.PARKED))
         else:
-            verdict.add_to(settled, delivery)
+            settled.set_aside(delivery, turn)
             settled.removed.append(_position(delivery))
         return False
 
@@ -205,7 +209,7 @@ class KeyRetry(HandlerTransaction):
         patience_s = self.config.consumer.schema_patience.total_seconds()
         if stored.parked_s >= patience_s:
             return self._fail(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), settled)
-        problem = describe_error(delivery.problem or Exception())
+        problem = describe_error(delivery.problem or Exception(), delivery.hide)
         settled.postponed = delivery.to_stored(reason="schema", error=problem, fingerprint="")
         settled.state, settled.delay_s = KeyState.SCHEMA, patience_s - stored.parked_s
         settled.outcomes.append((delivery, Outcome.PARKED))
@@ -227,7 +231,7 @@ class KeyRetry(HandlerTransaction):
 
     def _close(self, part: Sequence[Delivery], settled: _Settled, transaction: str | None) -> Commands[None]:
         """Updates the key's row, then commits."""
-        yield from self._at_end(self._write(settled))
+        yield from self._at_end(settled.write(self.config))
         freed = yield from self._at_end(self._settle_key(settled))
         yield from self._commit(transaction, last=True)
         for delivery, outcome in settled.outcomes:

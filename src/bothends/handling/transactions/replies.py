@@ -4,7 +4,7 @@ there into the outbox, for the first delivery and for each copy alike."""
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any
@@ -31,12 +31,12 @@ from bothends.events import describe, queue_of
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.ids import uuid7
 from bothends.service import Consumer, Handler
+from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
     from bothends.handling.transactions.consumer_config import ConsumerConfig
-    from bothends.handling.transactions.transaction import PendingWrites
 
 __all__ = ["EXPIRED", "ReplyRow", "expire", "expire_unless_begun", "send_replies", "store_replies", "waiting_commands"]
 
@@ -66,17 +66,20 @@ def store_replies(config: ConsumerConfig, rows: Sequence[OutboxRow]) -> Steps[li
     return [row for row in rows if not isinstance(row, ReplyRow)]
 
 
-def send_replies(config: ConsumerConfig, writes: PendingWrites) -> Steps[None]:
-    """Adds a reply to the outbox for each request that this transaction settles. Must run after its other writes."""
-    dead = {id(delivery): _failure(stored.reason, stored.error) for delivery, is_dead, stored in writes.stored if is_dead}
+def send_replies(
+    config: ConsumerConfig, outcomes: Sequence[tuple[Delivery, Outcome]], letters: Mapping[Delivery, StoredMessage],
+) -> Steps[None]:
+    """Adds a reply to the outbox for each request that this transaction settles. ``letters`` are its dead letters. Must run
+    after its other writes."""
+    dead = {delivery: _failure(stored.reason, stored.error) for delivery, stored in letters.items()}
     rows = []
-    for delivery, outcome in writes.outcomes:
+    for delivery, outcome in outcomes:
         headers = dict(delivery.record.headers)
         ignored = delivery.decoded is DecodeResult.IGNORE
         is_request = not ignored if delivery.handler is None else delivery.handler.event.command
         if REPLY_TO not in headers or not is_request or outcome is Outcome.PARKED:
             continue
-        reply = dead.get(id(delivery)) or (yield from _stored_reply(config, delivery))
+        reply = dead.get(delivery) or (yield from _stored_reply(config, delivery))
         if ignored and reply in (None, _NO_REPLY):
             reply = _DROPPED
         if reply is not None and (row := _row(config, delivery, headers, reply)) is not None:

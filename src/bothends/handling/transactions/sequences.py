@@ -10,16 +10,15 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from bothends.core.consuming import fingerprint_of_reason
-from bothends.core.states import KeyState, Outcome
+from bothends.core.states import Outcome
 from bothends.errors import Undecodable
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.common.sequences import Entity
-from bothends.stores.rows import BlockedKey, StoredMessage
+from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 
 if TYPE_CHECKING:
     from bothends.handling.transactions.consumer_config import ConsumerConfig
-    from bothends.handling.transactions.transaction import PendingWrites
 
 __all__ = ["OutOfTurn", "out_of_turn", "record_versions"]
 
@@ -32,13 +31,6 @@ class OutOfTurn(NamedTuple):
     outcome: Outcome
     stored: StoredMessage | None = None
     wait_s: float = 0.0
-
-    def add_to(self, writes: PendingWrites, delivery: Delivery) -> None:
-        writes.outcomes.append((delivery, self.outcome))
-        if self.stored is not None:
-            writes.stored.append((delivery, self.outcome is Outcome.DEAD, self.stored))
-            if self.outcome is Outcome.PARKED:
-                writes.blocks.append((delivery, BlockedKey(self.stored.queue, KeyState.GAP.value, self.wait_s)))
 
 
 def out_of_turn(config: ConsumerConfig, runs: Sequence[Delivery]) -> Steps[dict[Delivery, OutOfTurn]]:
@@ -74,7 +66,7 @@ def _gap(config: ConsumerConfig, delivery: Delivery, entity: Entity, version: in
     return OutOfTurn(Outcome.DEAD, stored)
 
 
-def record_versions(config: ConsumerConfig, writes: PendingWrites) -> Steps[None]:
+def record_versions(config: ConsumerConfig, outcomes: Sequence[tuple[Delivery, Outcome]]) -> Steps[None]:
     """Stores the versions that this transaction has applied. Must follow its parking, since it may wake those messages."""
     return config.store.sequences.advance(config.number, dict(
-        one.sequence for one, outcome in writes.outcomes if one.sequence is not None and outcome is Outcome.PROCESSED))
+        one.sequence for one, outcome in outcomes if one.sequence is not None and outcome is Outcome.PROCESSED))

@@ -1,6 +1,8 @@
 """Remembers the crash suspects: messages whose transaction was open when a process died.
 
-Each suspect runs exclusively in its process, so that the next death shows which one causes it.
+Each suspect runs exclusively in its process, so that the next death shows which one causes it. So that a slow suspect does
+not stop all other consumers, its exclusive run *lapses* after a few seconds, and a death after that is charged to no message.
+After ``LAPSES_MAX`` such deaths it is exclusive for its whole run.
 """
 
 from __future__ import annotations
@@ -22,6 +24,8 @@ class CrashSuspect:
 
     crashes: int = 0
     """Deaths that are charged to the message so far."""
+    lapses: int = 0
+    """Deaths that were charged to no message, because it was not exclusive at the time."""
     alone: list[int] = field(default_factory=list)
     """The start markers of runs in which it was the suspect."""
     shared: dict[int, set[Name]] = field(default_factory=dict)
@@ -46,9 +50,10 @@ class CrashSuspects:
             names = {(source, id) for source, id in json.loads(run.messages)}
             for name in names:
                 suspect = by_name.setdefault(name, CrashSuspect())
-                if run.alone:
+                if run.alone or run.lapses:  # the marker of a lapsed run counts a death in advance
                     suspect.alone.append(run.id)
-                    suspect.crashes = max(suspect.crashes, run.crashes + (not run.alive))
+                    suspect.crashes = max(suspect.crashes, run.crashes + (run.alone and not run.alive))
+                    suspect.lapses = max(suspect.lapses, run.lapses - (run.alive and not run.alone))
                 else:
                     suspect.shared[run.id] = names
         self._by_name = by_name

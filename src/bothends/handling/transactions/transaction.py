@@ -1,22 +1,14 @@
 """Contains the steps that transactions of new batches and of retried keys share: start markers, handler calls, failures,
 and the check before COMMIT.
-
-Four errors end a transaction without a commit. After ``HandlerFailed`` the error is charged to the call's message, or, if it
-had several, each of them gets a call of its own. After ``Contended`` the transaction runs again, in smaller parts; after
-``PipelineFailed``, without a pipeline. After ``Unattributed`` its messages run one by one, which shows the one to blame.
-``StoreUnavailable`` means that the database itself has failed, ``Released`` that this worker must not go on.
 """
 
 from __future__ import annotations
 
-import copy
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
 from functools import partial
-from itertools import groupby, repeat
-from operator import itemgetter
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Self, TypeVar
+from itertools import repeat
+from typing import Any, ClassVar, TypeVar
 
 import msgspec
 
@@ -24,37 +16,45 @@ from bothends.core.backoff import Backoff
 from bothends.core.consuming import HandlerTimeout, SwallowedError, describe_error, judge, judge_crash
 from bothends.core.grouping import grouped
 from bothends.core.states import Outcome
-from bothends.errors import HandlerEndedTransaction, StoreUnavailable, Undecodable
+from bothends.errors import StoreUnavailable, Undecodable
 from bothends.handling.transactions.commands import (
     Commands,
     Control,
+    Exclusive,
     HandlerCall,
     HandlerResult,
+    Lapse,
     Pause,
     Released,
     SendPipeline,
     Superseded,
+    Turn,
     commit_with,
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.dead_topics import copy_of
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.handling.transactions.replies import expire, expire_unless_begun, send_replies
-from bothends.handling.transactions.sequences import out_of_turn, record_versions
+from bothends.handling.transactions.replies import expire, expire_unless_begun
+from bothends.handling.transactions.sequences import out_of_turn
 from bothends.handling.transactions.suspects import CrashSuspect
-from bothends.stores.connection import CommitRefused, PipelineGivenUp, TransactionIs
-from bothends.stores.faults import StoreFault, cannot_work, fault_of, fault_within, sqlstate_of
-from bothends.stores.inbox_types import StartMarkerGone
-from bothends.stores.rows import BlockedKey, StoredMessage
+from bothends.handling.transactions.verdict import (
+    Contended,
+    HandlerFailed,
+    PipelineFailed,
+    Silence,
+    Unattributed,
+    caused,
+    verdict,
+    verdict_at_end,
+)
+from bothends.handling.transactions.writes import PendingWrites
+from bothends.stores.connection import CommitRefused, PipelineGivenUp
+from bothends.stores.faults import StoreFault, fault_of, sqlstate_of, within
+from bothends.stores.inbox_types import LAPSES_MAX, StartMarkerGone
 from bothends.telemetry import logs
 
-if TYPE_CHECKING:
-    from bothends.codecs.outbox_rows import OutboxRow
-
-__all__ = ["BATCH_LOCK_TIMEOUT_MS", "Contended", "HandlerFailed", "HandlerTransaction", "PendingWrites", "Unattributed"]
+__all__ = ["BATCH_LOCK_TIMEOUT_MS", "HandlerTransaction"]
 
 T = TypeVar("T")
-E = TypeVar("E", bound=BaseException)
 
 BATCH_LOCK_TIMEOUT_MS = 20
 """Milliseconds for which a statement of a batch waits for a lock. Then the batch is rolled back, which frees its own
@@ -69,47 +69,7 @@ CONTENTIONS_MAX = 50
 _PROCESSED = repeat(Outcome.PROCESSED)
 _CONTENDED_AGAIN = Backoff(0.001, 0.05)
 _log = logs.get("worker")
-TRANSACTION_ENDED = "BE001"
-"""SQLSTATE with which the database refuses a COMMIT that is not the worker's, and a commit check in a transaction that is
-not the worker's."""
-
-
-class NotCommitted(Exception):
-    """Ends a transaction without a commit. ``deliveries`` are the messages of a call that failed; ``early`` means that no
-    handler had run yet."""
-
-    def __init__(self, error: BaseException, deliveries: Sequence[Delivery] = (), *, early: bool = False) -> None:
-        super().__init__(str(error))
-        self.error, self.deliveries, self.early = error, deliveries, early
-
-
-class HandlerFailed(NotCommitted):
-    """A handler's call with ``deliveries`` failed."""
-
-
-class Contended(NotCommitted):
-    """The transaction lost against another one. It must run again, and no failed run is counted."""
-
-
-class PipelineFailed(NotCommitted):
-    """Something failed while writes were pipelined, so a handler may not have seen its own error. No failed run is counted."""
-
-
-class Unattributed(NotCommitted):
-    """The transaction failed as a whole, at its end. It is not known yet which of its messages is to blame."""
-
-
-@dataclass(slots=True)
-class PendingWrites:
-    """Collects what one transaction will write, besides what the handlers write themselves."""
-
-    outcomes: list[tuple[Delivery, Outcome]] = field(default_factory=list)
-    blocks: list[tuple[Delivery, BlockedKey]] = field(default_factory=list)
-    stored: list[tuple[Delivery, bool, StoredMessage]] = field(default_factory=list)
-    """Messages to park or dead-letter; the bool is True for dead letters. They must be in the order of their messages,
-    which becomes the order of their positions: a dead letter that is redriven goes before messages that were parked
-    behind it."""
-    rows_added: list[OutboxRow] = field(default_factory=list)
+_TURN_AGAIN = Backoff(0.001, 0.02)
 
 
 class HandlerTransaction(ABC):
@@ -139,17 +99,21 @@ class HandlerTransaction(ABC):
         """Whether the current transaction has several messages."""
         self._pipelined: list[Delivery] = []
         """The messages of the open transaction whose writes may not have been sent yet."""
-        self._cut_off: Callable[[], bool] = lambda: False
+        self._watched: Callable[[], Silence] = lambda: Silence.NONE
+        self._overran = False
+        """Whether a handler of the open transaction has returned after ``timeout_s``, as a coroutine that blocks can."""
 
-    def successor(self, culprits: Sequence[Delivery], error: BaseException) -> Self:
-        """Returns the rest of the work for another thread, since this one is stuck in a run of ``culprits``. A single
-        culprit is charged with a failed run, unless it may have waited for another message's pipelined write."""
-        left = copy.copy(self)
+    def time_out(self, culprits: Sequence[Delivery], error: BaseException) -> None:
+        """Notes that the run of ``culprits`` was abandoned. The thread that has taken over calls this, and then ``commands``.
+        A single culprit is charged, unless it may have waited for another message's pipelined write."""
         if self._pipelined:
-            left._most = 1
+            self._most = 1
         else:
-            left._blame(culprits, error)
-        return left
+            self._blame(culprits, error)
+
+    def _silence(self) -> Silence:
+        found = self._watched()
+        return Silence.PROCESS if found is Silence.NONE and self._overran else found
 
     def _next_part(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
         """Returns the first of these messages that may share one transaction."""
@@ -166,22 +130,36 @@ class HandlerTransaction(ABC):
         """Returns whether a parked message must have a transaction of its own."""
         return False
 
-    def _mark_start(self, deliveries: Sequence[Delivery]) -> Commands[None]:
+    def _mark_start(self, deliveries: Sequence[Delivery], *, alone: bool = False) -> Commands[None]:
         """Commits the start marker, once per run of these messages. A suspect's marker also stores its number of crashes."""
         if self.run is not None:
             return
         suspect = self._suspect
         self.run = yield from self.inbox.mark_start(
             self.config.number, self.config.worker, msgspec.json.encode([d.name for d in deliveries]).decode(),
-            alone=suspect is not None, crashes=suspect.crashes if suspect else 0, replaces=suspect.alone if suspect else (),
+            alone=alone, crashes=suspect.crashes if suspect else 0, replaces=suspect.alone if suspect else (),
         )
         if suspect is not None:
             suspect.alone.clear()
 
+    def _isolate(self, part: Sequence[Delivery], suspect: CrashSuspect) -> Commands[None]:
+        """Waits for a suspect's turn, and commits a start marker that says whether it is exclusive."""
+        whole, tries = suspect.lapses >= LAPSES_MAX, 0
+        while (turn := (yield Exclusive(whole))) is Turn.WAIT:
+            yield Pause(_TURN_AGAIN.after(tries := tries + 1))
+            yield Control.FENCE
+        alone = turn is Turn.EXCLUSIVE
+        yield from self._mark_start(part, alone=alone)
+        assert self.run is not None
+        if lapses := suspect.lapses + (not alone):
+            yield from self.inbox.mark_lapses(self.run, lapses, alone=alone)
+        if alone and not whole:
+            yield Lapse(self.run, lapses + 1)
+
     def _unmark_start(self) -> Commands[None]:
         if self.run is not None:
             yield from self.inbox.unmark_start([self.run])
-            self.run = None  # not before: an abandoned thread fails here, and leaves the marker to its successor or the stop
+            self.run = None
 
     def _lock_timeout(self, part: Sequence[Delivery]) -> int | None:
         return BATCH_LOCK_TIMEOUT_MS if len(part) > 1 else None
@@ -209,7 +187,7 @@ class HandlerTransaction(ABC):
         except CommitRefused as error:
             raise Unattributed(SwallowedError(str(error))) from error
         except Exception as error:
-            raise self._whole_failed(error) from error
+            raise verdict_at_end(error, self._silence()) from error
         if last and transaction is not None:
             self.run = None
 
@@ -238,59 +216,20 @@ class HandlerTransaction(ABC):
         pace.ran(head.handler.event.type, seconds, len(deliveries), called.error is not None)
         if enter is None and (self.slowest is None or seconds > self.slowest[0]):
             self.slowest = seconds, head
+        self._overran = self._overran or seconds > self.config.consumer.timeout_s
         if not called.is_good():
-            self._judge(deliveries, called)
+            self._obey(called, deliveries)
         self._ran += len(deliveries)
         return called
 
-    def _judge(self, deliveries: Sequence[Delivery], called: HandlerResult) -> None:
-        """Raises the error that a run means for the transaction. Returns if the run was good all the same."""
-        error = called.error
-        if isinstance(error, Superseded | Released | StoreUnavailable | Contended):
-            raise error
-        if self._pipelined and called.usable:
-            if called.contended is not None:
-                raise Contended(called.contended)
-            raise PipelineFailed(error or PipelineGivenUp("a handler has ended or failed the transaction"))
-        for delivery in self._pipelined:  # the connection is lost; only a run without a pipeline is sure to read why
-            delivery.by_itself = True
-        if called.ended_by_handler or (error is not None and sqlstate_of(error) == TRANSACTION_ENDED):
-            raise HandlerFailed(error if isinstance(error, HandlerEndedTransaction) else ended_by_handler(error), deliveries)
-        fault = fault_within(error) if error is not None else None
-        if not called.usable:
-            if fault is StoreFault.TIMED_OUT:
-                raise self._timed_out(error, partial(HandlerFailed, deliveries=deliveries)) from error
-            if fault is StoreFault.UNAVAILABLE or error is None:
-                raise StoreUnavailable(f"the database went away under a handler: {error}") from error
-            raise HandlerFailed(error, deliveries)
-        if called.contended is not None and self._together:
-            # The worker has set the short lock timeout of a batch, so a handler must not act on its error.
-            raise Contended(called.contended)
-        if called.rolled_back and (error is None or _says_over(error)):
-            raise HandlerFailed(_went_on(error), deliveries)
-        if error is not None:
-            self._judge_error(deliveries, called, error, fault)
-        if called.begun and called.transaction is TransactionIs.FAILED:
-            raise HandlerFailed(SwallowedError(
-                "the handler went on after a database error, which had failed its transaction; let the error out, or use a "
-                "savepoint"
-            ), deliveries)
-        if called.begun and called.transaction is TransactionIs.ENDED:
-            raise HandlerFailed(ended_by_handler(None), deliveries)
-
-    def _judge_error(
-        self, deliveries: Sequence[Delivery], called: HandlerResult, error: BaseException, fault: StoreFault | None,
-    ) -> NoReturn:
-        """Raises what a handler's error means for the transaction, if the connection still works."""
-        if fault is StoreFault.CONTENTION and (called.contended is not None or called.transaction is TransactionIs.FAILED):
-            raise Contended(error)
-        if fault is StoreFault.TIMED_OUT and called.transaction is TransactionIs.FAILED:
-            raise self._timed_out(error, partial(HandlerFailed, deliveries=deliveries)) from error
-        if cannot_work(error) and called.begun and called.transaction is not TransactionIs.OPEN:
-            # The database answers but cannot work: its disk is full, for example. A fault of another database would leave the
-            # transaction open.
-            raise StoreUnavailable(f"the database cannot do its work: {describe_error(error)}") from error
-        raise HandlerFailed(error, deliveries)
+    def _obey(self, run: HandlerResult, deliveries: Sequence[Delivery]) -> None:
+        """Raises the verdict on a run that was not simply good, if there is one."""
+        if not run.usable:
+            for delivery in self._pipelined:  # only a run without a pipeline is sure to read why the connection is lost
+                delivery.by_itself = True
+        found = verdict(run, deliveries, together=self._together, pipelined=bool(self._pipelined), silence=self._silence())
+        if found is not None:
+            raise found
 
     def _run(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
         """Calls the handlers of these messages. Returns those for which the transaction had no time left."""
@@ -319,7 +258,7 @@ class HandlerTransaction(ABC):
         began_s = pace.clock()
         sent: HandlerResult = yield SendPipeline(self._pipelined)
         if not sent.is_good():
-            self._judge(self._pipelined, sent)
+            self._obey(sent, self._pipelined)
         pace.sent(self._pipelined, pace.clock() - began_s)
         self._pipelined = []
 
@@ -390,15 +329,15 @@ class HandlerTransaction(ABC):
         if suspect is not None:
             self._charge_crashes(head, suspect)
             yield from self._own_sql(self._unmark_start())
-            yield Control.QUIET
         if self.config.consumer.at_most_once and head.begun and head.failure is None:
             self._charge(head, StoreUnavailable("the database ended the run; with at_most_once nothing is run twice"))
         self._ran, self._together, self._pipelined = 0, len(part) > 1, []
+        self._watched, self._overran = self.config.watch(), False
         try:
             if self.config.consumer.commands:
                 expire(self.config, part)
             if any(d.decoded is DecodeResult.RUN and d.failure is None for d in part):
-                yield from self._own_sql(self._mark_start(part))
+                yield from self._own_sql(self._mark_start(part) if suspect is None else self._isolate(part, suspect))
             yield from self._effects(head) if head.effects and head.failure is None else self._transaction(part)
             if head.company:  # it failed after others and succeeds alone: transactions get no more messages than those
                 self._most = min(head.company, self._most or head.company)
@@ -419,9 +358,10 @@ class HandlerTransaction(ABC):
         except Unattributed as unattributed:
             yield Control.ROLLBACK
             self._unattributed(part, unattributed.error)
-        if suspect is not None and head.outcome is not None:
-            yield from self._own_sql(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
-            yield Control.LOUD
+        if suspect is not None:
+            yield Control.SHARED
+            if head.outcome is not None:
+                yield from self._own_sql(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
 
     def _blame(self, deliveries: Sequence[Delivery], error: BaseException) -> None:
         """Charges a failed run to its message, if only that message can be to blame. Several messages of one call get
@@ -434,7 +374,17 @@ class HandlerTransaction(ABC):
         elif self._ran:
             deliveries[0].company = self._ran
         else:
-            self._charge(deliveries[0], error)
+            self._charge_or_excuse(deliveries[0], error)
+
+    def _charge_or_excuse(self, delivery: Delivery, error: BaseException) -> None:
+        """Excuses one timeout that the database may have caused: it was silent, or its backstop has struck although this
+        process was running, as it does when the server's clock jumps forward."""
+        silence = self._silence()
+        is_early = silence is Silence.NONE and any(sqlstate_of(one) == "25P03" for one in within(error))
+        if isinstance(error, HandlerTimeout) and (silence is Silence.DATABASE or is_early) and not delivery.excused:
+            delivery.excused = True
+        else:
+            self._charge(delivery, error)
 
     def _charge(self, delivery: Delivery, error: BaseException) -> None:
         judged = partial(
@@ -442,7 +392,7 @@ class HandlerTransaction(ABC):
             at=self.config.now(), jitter=self.config.random(), hide=delivery.hide)
         failure = judged(error)
         if failure.fate == "dead" and (unknown := list((delivery.unknown or {}).values())):  # no later run will notice it
-            failure = judged(_caused(unknown[0], error))
+            failure = judged(caused(unknown[0], error))
         delivery.charge(failure)
 
     def _charge_crashes(self, delivery: Delivery, suspect: CrashSuspect) -> None:
@@ -457,26 +407,6 @@ class HandlerTransaction(ABC):
         )
         if failure is not None:
             delivery.charge(failure)
-
-    def _whole_failed(self, error: BaseException) -> BaseException:
-        """Returns what an error at the end of a transaction means for the transaction."""
-        fault = fault_of(error)
-        if fault is StoreFault.CONTENTION:
-            return Contended(error)
-        if fault is StoreFault.UNAVAILABLE:
-            return StoreUnavailable(f"the database went away before it answered: {describe_error(error)}")
-        if sqlstate_of(error) == TRANSACTION_ENDED:
-            return Unattributed(ended_by_handler(error))
-        if fault is StoreFault.TIMED_OUT:
-            return self._timed_out(error, Unattributed)
-        return Unattributed(error)
-
-    def _timed_out(self, error: BaseException | None, blame: Callable[[BaseException], BaseException]) -> BaseException:
-        """Returns the error for a transaction that the server has ended because it was silent. That is the handler's
-        fault if it blocked this process, and an outage if this process was running but cut off."""
-        if self._cut_off():
-            return StoreUnavailable(f"the database did not hear this process in time: {error}")
-        return blame(_caused(HandlerTimeout(f"the database ended the transaction: {error}"), error))
 
     def _contention(self, part: Sequence[Delivery], contended: Contended) -> Commands[None]:
         """Prepares another try in smaller transactions. Counts a failed run only after ``CONTENTIONS_MAX`` tries, and
@@ -501,26 +431,9 @@ class HandlerTransaction(ABC):
         if len(part) > 1:
             self._most = 1
         elif part[0].failure is None and part[0].decoded is DecodeResult.RUN:
-            self._charge(part[0], error)
+            self._charge_or_excuse(part[0], error)
         else:
             raise StoreUnavailable(f"the outcome of a message cannot be stored: {describe_error(error)}") from error
-
-    def _write(self, writes: PendingWrites) -> Commands[None]:
-        yield from self.inbox.park(self.config.number, (), [block for _, block in writes.blocks])
-        for dead, some in groupby(writes.stored, key=itemgetter(1)):
-            messages = [stored for _, _, stored in some]
-            if dead:
-                yield from self.inbox.dead_letter(self.config.number, self.config.consumer.owner or "", messages)
-                if self.config.consumer.dead_letter_topic is not None:
-                    yield from self.config.outbox.add([copy_of(self.config, stored) for stored in messages])
-            else:
-                yield from self.inbox.park(self.config.number, messages, ())
-        if self.config.consumer.sequenced:
-            yield from record_versions(self.config, writes)
-        if writes.rows_added:
-            yield from self.config.add(writes.rows_added)
-        if self.config.consumer.commands:
-            yield from send_replies(self.config, writes)
 
     def _at_end(self, steps: Commands[T]) -> Commands[T]:
         """Runs the worker's own SQL after the handlers have run. Any message of the transaction may have caused an error
@@ -530,7 +443,7 @@ class HandlerTransaction(ABC):
         except Released:
             raise
         except Exception as error:
-            raise self._whole_failed(error) from error
+            raise verdict_at_end(error, self._silence()) from error
 
     def _own_sql(self, steps: Commands[Any]) -> Commands[Any]:
         """Runs the worker's own SQL while no handler has run in the transaction. An error is then an outage, never a
@@ -543,26 +456,3 @@ class HandlerTransaction(ABC):
             if fault_of(error) is StoreFault.CONTENTION:
                 raise Contended(error, early=True) from error
             raise StoreUnavailable(f"the inbox cannot be used: {describe_error(error)}") from error
-
-
-def _caused(made: E, cause: BaseException | None) -> E:
-    made.__cause__ = cause
-    return made
-
-
-def _says_over(error: BaseException) -> bool:
-    """Returns whether ``error`` only says that the transaction had failed before: PostgreSQL's 25P02, or SQLAlchemy's
-    error."""
-    return sqlstate_of(error) == "25P02" or type(error).__name__ == "PendingRollbackError"
-
-
-def _went_on(error: BaseException | None) -> HandlerEndedTransaction:
-    return _caused(HandlerEndedTransaction(
-        "the handler went on after a rollback, which undoes the worker's whole transaction (SQLAlchemy rolls back when a flush "
-        "fails): wrap what may fail in session.begin_nested(), a savepoint, or let the error out"), error)
-
-
-def ended_by_handler(error: BaseException | None) -> HandlerEndedTransaction:
-    return _caused(HandlerEndedTransaction(
-        "the handler ended the worker's transaction; remove its COMMIT or ROLLBACK: the worker commits after it has returned"),
-        error)

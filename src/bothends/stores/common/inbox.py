@@ -244,12 +244,6 @@ class InboxSteps(ParkingSteps):
         statement of ``admit`` that began the transaction; None: it was rolled back. Returns False if that cannot be done: the
         worker then goes on with a new connection."""
 
-    def end_frozen(self, waiting: Sequence[int], worker: str, lease_s: float) -> Steps[int]:
-        """Alone. Ends connections of other workers that were silent for ``lease_s`` seconds and have locks for which the
-        connections ``waiting`` (the database's numbers) wait. Returns how many. 0 where the database cannot tell."""
-        yield from ()
-        return 0
-
 
 def _names(names: Sequence[str], but: str) -> str:
     return json.dumps([one for one in dict.fromkeys(names) if one != but])

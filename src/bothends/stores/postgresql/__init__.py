@@ -19,6 +19,7 @@ from bothends.stores.postgresql.sessions import PostgresqlSessions
 from bothends.stores.steps import run
 
 if TYPE_CHECKING:
+    from bothends.stores.guard import Guard
     from bothends.stores.postgresql.wal.replication import Replication
 
 __all__ = ["PostgresqlStore"]
@@ -68,6 +69,11 @@ class PostgresqlStore(Store):
         from bothends.stores.postgresql.connection import UNANSWERED, connect
 
         return connect(self.url, name=name, options=UNANSWERED)
+
+    def guard_class(self, *, is_async: bool) -> type[Guard]:
+        from bothends.stores.postgresql.guard import GuardedAsyncPsycopg, GuardedPsycopg
+
+        return GuardedAsyncPsycopg if is_async else GuardedPsycopg
 
     def risks(self, connection: Connection) -> list[Risk]:
         return run(risks(connection.driver.info.backend_pid), connection) + run(self.sessions.risks(), connection)

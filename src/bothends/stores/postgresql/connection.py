@@ -5,16 +5,16 @@ They are in autocommit mode, with BEGIN and COMMIT as statements, since only the
 
 from __future__ import annotations
 
-import asyncio
 import re
 import shlex
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 from bothends.config.urls import mask
 from bothends.errors import ConfigError, MissingExtra, StoreUnavailable
 from bothends.stores.connection import CommitRefused
+from bothends.stores.guard import Guard
 from bothends.stores.postgresql.dialect import put_right
 from bothends.stores.steps import Result, Sql, numbered, run, run_async
 
@@ -36,8 +36,8 @@ __all__ = [
 CONNECT_TIMEOUT_S = 5
 UNANSWERED = {"keepalives_idle": 1, "keepalives_interval": 1, "keepalives_count": 3, "tcp_user_timeout": 3_000}
 """libpq options with which a connection breaks about three seconds after the network is cut, instead of many minutes."""
-REST_S = 1.0
-"""Seconds to wait for a sign of life that another thread sends on the connection: one round trip."""
+_KEEPALIVES = {"keepalives_idle": 5, "keepalives_interval": 2, "keepalives_count": 5}
+"""TCP keepalives of a worker's connections, which notice a dead host after 15 s. The URL may give others."""
 
 _NO_DATABASE = re.compile(r'database "(.+?)" does not exist')
 # Names the isolation level, since a role may have another default: each statement must see what was committed before it.
@@ -51,12 +51,14 @@ def dsn(url: str) -> str:
     return re.sub(r"^postgres(?:ql)?(?:\+\w+)?://", "postgresql://", url)
 
 
-def _arguments(url: str, name: str) -> dict[str, Any]:
+def _arguments(url: str, name: str, factory: type[Any] | None = None) -> dict[str, Any]:
     # Arrays and messages are written as UTF-8, so the connection must use it, whatever the role, the database or
     # PGCLIENTENCODING say.
     arguments: dict[str, Any] = {"autocommit": True, "application_name": name[:63], "client_encoding": "UTF8"}
     if "connect_timeout" not in url:
         arguments["connect_timeout"] = CONNECT_TIMEOUT_S
+    if factory is not None and issubclass(factory, Guard) and "keepalives" not in url:
+        arguments |= _KEEPALIVES
     return arguments
 
 
@@ -130,8 +132,6 @@ class _Base:
     pipeline mode, which psycopg builds on, halves the cost."""
 
     driver: Any
-    meanwhile: Callable[[], bool] | None = None
-    """Does a little other work, and returns whether there is more. It is called in place of waiting for BEGIN or COMMIT."""
 
     def __init__(self, driver: psycopg.Connection[Any] | psycopg.AsyncConnection[Any]) -> None:
         self.driver = driver
@@ -161,7 +161,8 @@ class _Base:
                 pgconn.send_query_params(query, values)
             pgconn.pipeline_sync()
             yield from generators.send(pgconn)
-            while self.meanwhile is not None and _is_busy(pgconn) and self.meanwhile():
+            meanwhile = self.driver.meanwhile if isinstance(self.driver, Guard) else None
+            while meanwhile is not None and _is_busy(pgconn) and meanwhile():
                 pass
             for _ in statements:
                 answers.append((yield from generators.fetch_many(pgconn))[-1])
@@ -208,7 +209,6 @@ class PostgresqlConnection(_Base):
         self._commit(check, COMMIT)
 
     def _commit(self, *statements: Sql) -> None:
-        self.come_to_rest()
         _check(self.driver.info.transaction_status)
         _check_tag(self._at_once(*statements)[-1].tag)
 
@@ -222,27 +222,6 @@ class PostgresqlConnection(_Base):
             self._cursor.execute("rollback")
         except psycopg.OperationalError:
             self.driver.close()  # the connection is lost: the server rolls back by itself
-
-    def send_if_free(self, query: str) -> None:
-        """Sends a statement from another thread and drops its result, unless the connection is busy. ``execute`` would wait for
-        as long as the owner's statement takes."""
-        def sending(query: str) -> Generator[Any, Any, None]:
-            driver.pgconn.send_query(query.encode())
-            yield from generators.execute(driver.pgconn)
-
-        driver = self.driver
-        if driver.lock.acquire(blocking=False):
-            try:
-                if not driver.pgconn.pipeline_status:
-                    driver.wait(sending(query))
-            finally:
-                driver.lock.release()
-
-    def come_to_rest(self) -> None:
-        """Waits for a statement that another thread runs on this connection: a sign of life. A statement that a handler has
-        left running does not end in time, and the caller notices it."""
-        if self.driver.info.transaction_status == TransactionStatus.ACTIVE and self.driver.lock.acquire(timeout=REST_S):
-            self.driver.lock.release()
 
     def cancel(self) -> None:
         self.driver.cancel_safe(timeout=2)
@@ -280,7 +259,6 @@ class PostgresqlAsyncConnection(_Base):
         await self._commit(check, COMMIT)
 
     async def _commit(self, *statements: Sql) -> None:
-        await self.come_to_rest()
         _check(self.driver.info.transaction_status)
         _check_tag((await self._at_once(*statements))[-1].tag)
 
@@ -294,14 +272,6 @@ class PostgresqlAsyncConnection(_Base):
             await self._cursor.execute("rollback")
         except psycopg.OperationalError:
             await self.driver.close()
-
-    async def come_to_rest(self) -> None:
-        if self.driver.info.transaction_status == TransactionStatus.ACTIVE:
-            try:
-                await asyncio.wait_for(self.driver.lock.acquire(), REST_S)
-            except TimeoutError:
-                return
-            self.driver.lock.release()
 
     async def close(self) -> None:
         await self.driver.close()
@@ -326,7 +296,8 @@ def connect(
     """Opens a connection of class ``factory``; ``options`` are libpq's. Raises StoreUnavailable within ``CONNECT_TIMEOUT_S``
     per address. Raises ConfigError for a URL that libpq cannot read, and for a role for which triggers do not fire."""
     with _explained(url):
-        connection = PostgresqlConnection((factory or psycopg.Connection).connect(dsn(url), **_arguments(url, name), **options))
+        driver = (factory or psycopg.Connection).connect(dsn(url), **_arguments(url, name, factory), **options)
+        connection = PostgresqlConnection(driver)
         try:
             run(put_right(), connection)
         except BaseException:
@@ -340,7 +311,7 @@ async def connect_async(
 ) -> PostgresqlAsyncConnection:
     """Does the same as ``connect`` for coroutines."""
     with _explained(url):
-        driver = await (factory or psycopg.AsyncConnection).connect(dsn(url), **_arguments(url, name))
+        driver = await (factory or psycopg.AsyncConnection).connect(dsn(url), **_arguments(url, name, factory))
         connection = PostgresqlAsyncConnection(driver)
         try:
             await run_async(put_right(), connection)

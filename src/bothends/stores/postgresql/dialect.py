@@ -15,7 +15,7 @@ __all__ = ["POSTGRESQL", "PostgresqlAdmin", "booleans", "byteas", "put_right", "
 
 POSTGRESQL = Dialect(
     name="postgresql", many_writers=True, has_server=True, has_schemas=True, has_log=True, check_with_commit=True,
-    keeps_published=True, begin_reading=(Sql("begin read only", rows=False),),
+    keeps_published=True, pipelines=True, begin_reading=(Sql("begin read only", rows=False),),
 )
 
 

@@ -8,7 +8,8 @@ written before each statement, which is slower but just as correct.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
@@ -18,8 +19,8 @@ from psycopg.adapt import AdaptersMap
 from psycopg.errors import DeadlockDetected, LockNotAvailable, SerializationFailure
 from psycopg.pq import ConnStatus, TransactionStatus
 
-from bothends.stores.connection import KEEP_ALIVE, PipelineGivenUp
-from bothends.stores.guard import Guard, flushes
+from bothends.stores.connection import PipelineGivenUp, TransactionIs
+from bothends.stores.guard import Guard, Phase, flushes
 
 if TYPE_CHECKING:
     from bothends.stores.postgresql.pipeline import Pipeline
@@ -28,6 +29,7 @@ __all__ = ["GuardedAsyncPsycopg", "GuardedPsycopg"]
 
 
 _CONTENTION = (DeadlockDetected, LockNotAvailable, SerializationFailure)
+_STATES: dict[int, TransactionIs] = {TransactionStatus.IDLE: TransactionIs.ENDED, TransactionStatus.INTRANS: TransactionIs.OPEN}
 _READ_CHARS = 2_000
 """Characters of a statement that are searched for changes of settings."""
 _SETTINGS = re.compile(
@@ -72,6 +74,28 @@ def _is_plain_write(text: str) -> bool:
     return _WRITE.match(text) is not None and not any(_leaves(text)) and not flushes(text)
 
 
+class _NoAnswer(Exception):
+    """The owner has stopped waiting for the server."""
+
+
+def _limited(sending: Generator[Any, Any, Any], may_wait: Callable[[float], bool]) -> Generator[Any, Any, Any]:
+    """Passes on the waits of a generator of psycopg, which wakes it ten times a second. Raises _NoAnswer if the server is
+    silent for longer than ``may_wait`` allows."""
+    silent_since = None
+    try:
+        wanted = next(sending)
+        while True:
+            if ready := (yield wanted):
+                silent_since = None
+            else:
+                silent_since = silent_since or time.monotonic()
+                if not may_wait(silent_s := time.monotonic() - silent_since):
+                    raise _NoAnswer(f"the connection was closed after {silent_s:.1f} s without an answer")
+            wanted = sending.send(ready)
+    except StopIteration as done:
+        return done.value
+
+
 class _Adapters(AdaptersMap):
     """Notices when a handler registers an adapter."""
 
@@ -92,6 +116,7 @@ class _Psycopg(Guard):
     _kept: _Adapters
     _unsent: Pipeline | None = None
     info: psycopg.ConnectionInfo
+    pgconn: psycopg.pq.abc.PGconn
 
     @property
     def adapters(self) -> _Adapters:
@@ -99,9 +124,14 @@ class _Psycopg(Guard):
             self._registered = _Adapters(psycopg.adapters)
         return self._registered
 
-    def keep(self, write: Any) -> None:
-        super().keep(write)
+    def keep(self, *arguments: Any, **options: Any) -> None:
+        super().keep(*arguments, **options)
         self._kept, self._registered = _Adapters(self.adapters), _Adapters(self.adapters)
+
+    def state(self) -> TransactionIs:
+        if self.pgconn.pipeline_status:  # a handler has left a pipeline open, in which statements may have failed unseen
+            return TransactionIs.FAILED
+        return _STATES.get(self.pgconn.transaction_status, TransactionIs.FAILED)
 
     def put_back(self) -> None:
         super().put_back()
@@ -132,8 +162,6 @@ class _Psycopg(Guard):
         if not self.pipelining and (self._unsent is None or not self._unsent.writes):
             return False
         text = _text_of(sending)
-        if text == KEEP_ALIVE:  # its thread must not wait for the writes, and its result does not depend on them
-            return False
         if text is None or flushes(text[:_READ_CHARS]):  # within a savepoint a handler expects to see errors
             self.pipelining = False
         return True
@@ -145,14 +173,17 @@ class _Psycopg(Guard):
             yield
         except BaseException as error:
             self.unwritten = error
-            if isinstance(error, _CONTENTION):
-                self.contended = error
             if isinstance(error, psycopg.Error) and self.info.status == ConnStatus.OK:
                 raise PipelineGivenUp("a pipelined write has failed") from None
             raise
 
+    def _hang_up(self, silence: _NoAnswer) -> psycopg.OperationalError:
+        """Closes the connection, and returns the error of one that is lost."""
+        self.pgconn.finish()
+        return psycopg.OperationalError(*silence.args)
+
     def _must_write(self, sending: Any) -> bool:
-        if not self.watching:
+        if self.phase is not Phase.HANDLER:
             return False
         if self.info.transaction_status == TransactionStatus.IDLE:
             self.refuse_after_the_end()
@@ -186,7 +217,7 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
     def _send(self) -> None:
         if self._unsent is not None and self._unsent.writes:
             with self._pipeline_errors():
-                super().wait(self._unsent.sending())
+                self._wait(self._unsent.sending())
 
     def wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         self.admit()
@@ -198,11 +229,16 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
                 self.write()
             finally:
                 self.lock.acquire()
+        return self._wait(gen, *arguments, **options)
+
+    def _wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         try:
-            return super().wait(gen, *arguments, **options)
+            return super().wait(gen if self.may_wait is None else _limited(gen, self.may_wait), *arguments, **options)
         except _CONTENTION as error:
             self.contended = error
             raise
+        except _NoAnswer as silence:
+            raise self._hang_up(silence) from None
 
     def rollback(self) -> None:
         if not self.holds_back():
@@ -228,7 +264,7 @@ class GuardedAsyncPsycopg(_Psycopg, psycopg.AsyncConnection[Any]):
     async def _send(self) -> None:
         if self._unsent is not None and self._unsent.writes:
             with self._pipeline_errors():
-                await super().wait(self._unsent.sending())
+                await self._wait(self._unsent.sending())
 
     async def wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         self.admit()
@@ -240,11 +276,16 @@ class GuardedAsyncPsycopg(_Psycopg, psycopg.AsyncConnection[Any]):
                 await self.write()
             finally:
                 await self.lock.acquire()
+        return await self._wait(gen, *arguments, **options)
+
+    async def _wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         try:
-            return await super().wait(gen, *arguments, **options)
+            return await super().wait(gen if self.may_wait is None else _limited(gen, self.may_wait), *arguments, **options)
         except _CONTENTION as error:
             self.contended = error
             raise
+        except _NoAnswer as silence:
+            raise self._hang_up(silence) from None
 
     async def rollback(self) -> None:
         if not self.holds_back():

@@ -118,18 +118,6 @@ class PostgresqlInbox(InboxSteps):
                 raise StartMarkerGone(f"start marker {run} is gone: another process took this worker for dead") from error
             raise
 
-    def end_frozen(self, waiting: Sequence[int], worker: str, lease_s: float) -> Steps[int]:
-        result = yield self._texts.sql(
-            """
-            select pg_terminate_backend(a.pid)
-            from unnest(:waiting::int[]) w (pid), unnest(pg_blocking_pids(w.pid)) b (pid)
-            join pg_stat_activity a on a.pid = b.pid
-            where exists (select 1 from {s}.runs r where r.backend_pid = a.pid and r.worker <> :worker)
-            and a.state_change < clock_timestamp() - make_interval(secs => :lease_s)
-            and (a.state like 'idle in transaction%' or a.wait_event in ('ClientRead', 'ClientWrite'))""",
-            waiting=list(waiting), worker=worker, lease_s=float(lease_s))
-        return len(result.rows)
-
     # Parked messages and dead letters
 
     def park(self, consumer: int, messages: Sequence[StoredMessage], blocks: Sequence[BlockedKey]) -> Steps[None]:

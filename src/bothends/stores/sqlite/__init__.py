@@ -7,11 +7,14 @@ from typing import Any
 
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.contract import Store
+from bothends.stores.guard import Guard
 from bothends.stores.sqlite.connection import connect, connect_async, connect_groups
 from bothends.stores.sqlite.dialect import SQLITE, SqliteAdmin
+from bothends.stores.sqlite.guard import GuardedSqlite
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.outbox import SqliteOutbox
 from bothends.stores.sqlite.relay import SqliteRelay
+from bothends.stores.sqlite.sessions import SqliteSessions
 
 __all__ = ["SqliteStore"]
 
@@ -26,6 +29,7 @@ class SqliteStore(Store):
         super().__init__(url, schema, admin)
         self.outbox = SqliteOutbox()
         self.inbox = SqliteInbox(admin)
+        self.sessions = SqliteSessions()
 
     @cached_property
     def relay(self) -> SqliteRelay:
@@ -36,6 +40,9 @@ class SqliteStore(Store):
 
     async def connect_async(self, *, name: str = "bothends", factory: type[Any] | None = None) -> AsyncConnection:
         return await connect_async(self.url, factory)
+
+    def guard_class(self, *, is_async: bool) -> type[Guard]:
+        return GuardedSqlite
 
     def connect_groups(self, *, name: str = "bothends") -> Connection:
         """Opens a connection to a file beside the database, which is created if it is missing."""

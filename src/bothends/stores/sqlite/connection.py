@@ -68,9 +68,6 @@ class SqliteConnection:
     def in_transaction(self) -> bool:
         return self.driver.in_transaction
 
-    def come_to_rest(self) -> None:
-        """Does nothing: no other thread runs statements here."""
-
     def usable(self) -> bool:
         return not self._closed
 
@@ -113,9 +110,6 @@ class SqliteAsyncConnection:
 
     def in_transaction(self) -> bool:
         return bool(self.driver.in_transaction)
-
-    async def come_to_rest(self) -> None:
-        """Does nothing: no other thread runs statements here."""
 
     def usable(self) -> bool:
         return not self._closed

@@ -19,8 +19,9 @@ from bothends.explorer.world.clock import lend_to_sqlite
 from bothends.explorer.world.statements import kind_of, writes
 from bothends.stores import Store
 from bothends.stores.connection import AsyncConnection, Connection
-from bothends.stores.guard import Guard, GuardedSqlite
+from bothends.stores.guard import Guard, Phase
 from bothends.stores.sqlite.connection import BUSY_TIMEOUT_MS
+from bothends.stores.sqlite.guard import GuardedSqlite
 
 __all__ = ["ExploredSqliteStore", "broken_sqlite", "probed_sqlite", "without_waiting"]
 
@@ -176,7 +177,7 @@ class ExploredSqlite(_Sqlite, ExploredConnection):
         driver = self.driver
         _close_cursors(driver)
         if isinstance(driver, GuardedSqlite):
-            driver.guarded = driver.tripped = False
+            driver.phase = Phase.FREE
             driver.set_authorizer(None)
         sqlite3.Connection.rollback(driver)
 
@@ -223,7 +224,7 @@ class ExploredSqliteStore:
                 one.close()
                 sqlite3.Connection.close(one.driver)
             elif not one.ended:
-                one.underneath.guarded = False
+                one.underneath.phase = Phase.FREE
                 with contextlib.suppress(ValueError):  # aiosqlite has dropped its reference
                     run_async(one.inner.close())
                 _close_cursors(one.underneath)

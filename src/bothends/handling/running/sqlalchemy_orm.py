@@ -1,4 +1,4 @@
-"""Makes sessions of the user's session factory on the worker's own database connection.
+"""Implements the ORM seam for SQLAlchemy: makes sessions of the user's factory on the worker's own connection.
 
 SQLAlchemy gets the worker's connection, on which a transaction is already open. A session joins that transaction, so its
 ``commit`` only flushes; the worker commits.
@@ -15,11 +15,18 @@ from typing import TYPE_CHECKING, Any
 
 from bothends.contexts import RUNNING
 from bothends.errors import ConfigError, MissingExtra
+from bothends.handling.running.orm import Orm
+from bothends.handling.running.unawaited import SESSION, Unawaited
+from bothends.stores.dialect import Dialect
 
 if TYPE_CHECKING:
+    from sqlalchemy import Connection, Engine
+    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession
+    from sqlalchemy.orm import Session, SessionTransaction
+
     from bothends.service import Consumer
 
-__all__ = ["AsyncSessions", "Sessions", "check_factory", "close", "finish", "listen"]
+__all__ = ["check_factory", "listen", "orm_of"]
 
 _URLS = {"postgresql": "postgresql+psycopg://", "sqlite": "sqlite://"}
 _ASYNC_URLS = {"postgresql": "postgresql+psycopg://", "sqlite": "sqlite+aiosqlite://"}
@@ -56,7 +63,7 @@ def check_factory(consumer: Consumer) -> None:
         raise ConfigError(f"consumer {consumer.name}: its handlers are coroutines; give the service an async_sessionmaker()")
 
 
-def finish(session: Any) -> None:
+def _finish(session: Session) -> None:
     """Does what ``commit`` does before it commits: calls the ``before_commit`` hooks, releases open savepoints, and flushes
     until hooks add nothing more. Closing the session would drop all that."""
     session.info["bothends_finishing"] = True
@@ -71,27 +78,21 @@ def finish(session: Any) -> None:
     raise ConfigError(f"the session still has changes after {_FLUSHES_MAX} flushes: find the hook that adds one each time")
 
 
-def close(session: Any) -> Any:
-    """Closes a handler's session, or returns a coroutine that does."""
-    del getattr(session, "sync_session", session).close
-    return session.close()
-
-
-def _refuse_other_connections(session: Any, transaction: Any, connection: Any) -> None:
+def _refuse_other_connections(session: Session, transaction: SessionTransaction, connection: Connection) -> None:
     if session.info.get("bothends_handler", connection) is not connection:
         raise ConfigError(
             "ctx.session uses another connection than the worker's, where nothing would be committed: session_factory must "
             "pass bind= on, and get_bind() must return that bind")
 
 
-def _savepoint_at_once(session: Any, transaction: Any) -> None:
+def _savepoint_at_once(session: Session, transaction: SessionTransaction) -> None:
     """Sends SAVEPOINT when ``begin_nested`` is called. SQLAlchemy sends it with the next statement, so an event that is emitted
     before that would not belong to it."""
     if transaction.nested and session.info.get("bothends_handler", False):
         session.connection()
 
 
-def _warn_own_commit(_connection: Any) -> None:
+def _warn_own_commit(_connection: Connection) -> None:
     """Warns, once per line of code, if a handler commits beside the worker's transaction. ``ctx.session`` never commits."""
     run = RUNNING.get()
     if run is not None and run.begun:
@@ -137,53 +138,36 @@ def _before_greenlet() -> FrameType | None:
     return None if parent is None else parent.gr_frame
 
 
-class Sessions:
-    """Makes sessions on one synchronous connection. ``make`` joins the worker's transaction, ``end`` leaves it. Warns once when
-    a handler calls ``session.commit()``, which only flushes there."""
+def orm_of(consumer: Consumer, dialect: Dialect, unawaited: Unawaited | None) -> Orm:
+    """Returns the ORM for one connection of this consumer. ``unawaited`` must be given if its handlers are coroutines."""
+    factory = consumer.service.session_factory
+    if factory is None or consumer.built_in:
+        return Orm()
+    _listen()
+    if unawaited is None:
+        return Sqlalchemy(consumer.name, factory, _URLS[dialect.name])
+    return AsyncSqlalchemy(consumer.name, factory, _ASYNC_URLS[dialect.name], unawaited)
 
-    def __init__(self, consumer: str, factory: Callable[..., Any], dialect: str, driver: Any) -> None:
-        from bothends.integrations.sqlalchemy import explicit_begin
 
-        _listen()
-        self._consumer, self._factory, self._warned = consumer, factory, False
-        self._engine = self._engine_on(dialect, driver)
-        explicit_begin(self._engine)
-        self._connection: Any = None
+class _Sessions(Orm):
+    """Makes sessions on one connection. Warns once when a handler calls ``session.commit()``, which only flushes there."""
 
-    def _engine_on(self, dialect: str, driver: Any) -> Any:
-        from sqlalchemy import StaticPool, create_engine
+    def __init__(self, consumer: str, factory: Callable[..., Any], url: str) -> None:
+        self._consumer, self._factory, self._url, self._warned = consumer, factory, url, False
 
-        return create_engine(_URLS[dialect], creator=lambda: driver, poolclass=StaticPool)
+    def given(self, driver: object) -> object:
+        return self.session()
 
-    def prepare(self) -> Any:
-        """Lets SQLAlchemy ask the server for its version and settings, outside of any transaction."""
-        self._engine.connect().close()
-
-    def make(self) -> Any:
-        """Returns a session in the transaction that the worker has begun."""
-        if self._connection is None:
-            self._connection = self._engine.connect()
-            self._connection.begin()
-        session = self._factory(bind=self._connection)
-        self._watch(session, self._connection)
-        return session
-
-    def end(self) -> Any:
-        """Ends the transaction for SQLAlchemy. Must be called after the worker has ended it."""
-        if self._connection is not None:
-            connection, self._connection = self._connection, None
-            connection.close()
-
-    def _watch(self, session: Any, connection: Any) -> None:
+    def _watch(self, session: Session, connection: Connection | None) -> None:
         session.info["bothends_handler"] = connection
         session.join_transaction_mode = "rollback_only"  # in the other modes, closing the session rolls its writes back
-        session.close = lambda: None  # `with session:` must not drop the changes that are not flushed yet
+        vars(session)["close"] = lambda: None  # `with session:` must not drop the changes that are not flushed yet
         if not self._warned:
             from sqlalchemy import event
 
             event.listen(session, "before_commit", self._on_commit)
 
-    def _on_commit(self, session: Any) -> None:
+    def _on_commit(self, session: Session) -> None:
         if not (self._warned or session.in_nested_transaction() or "bothends_finishing" in session.info):
             self._warned = True
             warnings.warn_explicit(
@@ -193,32 +177,97 @@ class Sessions:
             )
 
 
-class AsyncSessions(Sessions):
-    """Makes sessions on one asynchronous connection. ``join`` must be called after BEGIN and before ``make``."""
+class Sqlalchemy(_Sessions):
+    """Gives synchronous handlers a ``Session``. It joins the transaction when a handler first asks for it."""
 
-    def _engine_on(self, dialect: str, driver: Any) -> Any:
+    _engine: Engine
+    _joined: Connection | None = None
+    _session: Session | None = None
+
+    def attach(self, driver: object) -> None:
+        from sqlalchemy import StaticPool, create_engine
+
+        from bothends.integrations.sqlalchemy import explicit_begin
+
+        self._engine = create_engine(self._url, creator=lambda: driver, poolclass=StaticPool)
+        explicit_begin(self._engine)
+        self._engine.connect().close()  # SQLAlchemy asks for the server's version and settings, outside of any transaction
+
+    def session(self) -> Session:
+        if self._session is None:
+            if self._joined is None:
+                self._joined = self._engine.connect()
+                self._joined.begin()
+            session: Session = self._factory(bind=self._joined)
+            self._watch(session, self._joined)
+            self._session = session
+        return self._session
+
+    def finish(self) -> None:
+        if self._session is not None:
+            _finish(self._session)
+
+    def release(self) -> None:
+        session, self._session = self._session, None
+        if session is not None:
+            del session.close
+            session.close()
+
+    def leave(self, *, committed: bool) -> None:
+        joined, self._joined = self._joined, None
+        if joined is not None:
+            joined.close()
+
+
+class AsyncSqlalchemy(_Sessions):
+    """Gives coroutines an ``AsyncSession``. It joins the transaction in ``enter``, since ``ctx.session`` cannot wait."""
+
+    _engine: AsyncEngine
+    _joined: AsyncConnection | None = None
+    _session: AsyncSession | None = None
+
+    def __init__(self, consumer: str, factory: Callable[..., Any], url: str, unawaited: Unawaited) -> None:
+        super().__init__(consumer, factory, url)
+        self._unawaited = unawaited
+
+    async def attach(self, driver: object) -> None:
         from sqlalchemy import StaticPool
         from sqlalchemy.ext.asyncio import create_async_engine
 
-        async def creator() -> Any:
+        from bothends.integrations.sqlalchemy import explicit_begin
+
+        async def creator() -> object:
             return driver
 
-        return create_async_engine(_ASYNC_URLS[dialect], async_creator=creator, poolclass=StaticPool)
-
-    async def prepare(self) -> None:
+        self._engine = create_async_engine(self._url, async_creator=creator, poolclass=StaticPool)
+        explicit_begin(self._engine)
         await (await self._engine.connect()).close()
 
-    async def join(self) -> None:
-        if self._connection is None:
-            self._connection = await self._engine.connect()
-            await self._connection.begin()
+    async def enter(self) -> None:
+        if self._joined is None:
+            self._joined = await self._engine.connect()
+            await self._joined.begin()
 
-    def make(self) -> Any:
-        session = self._factory(bind=self._connection)
-        self._watch(session.sync_session, self._connection.sync_connection)
-        return session
+    def session(self) -> AsyncSession:
+        if self._session is None:
+            assert self._joined is not None
+            session: AsyncSession = self._factory(bind=self._joined)
+            self._watch(session.sync_session, self._joined.sync_connection)
+            self._unawaited.watch(session, "ctx.session", SESSION)
+            self._session = session
+        return self._session
 
-    async def end(self) -> None:
-        if self._connection is not None:
-            connection, self._connection = self._connection, None
-            await connection.close()
+    async def finish(self) -> None:
+        if self._session is not None:
+            await self._session.run_sync(_finish)
+
+    async def release(self) -> None:
+        session, self._session = self._session, None
+        if session is not None:
+            del session.sync_session.close
+            await session.close()
+
+    async def leave(self, *, committed: bool) -> None:
+        joined, self._joined = self._joined, None
+        if joined is not None:
+            await joined.close()

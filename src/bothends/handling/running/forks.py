@@ -1,0 +1,28 @@
+"""Ends a child process that a handler has forked and not ended."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+import traceback
+
+__all__ = ["end_if_forked"]
+
+
+def end_if_forked(process: int) -> None:
+    """Ends this process if it is a child that a handler has forked and not ended. Must be called while an error of the
+    handler, if any, is being raised. The child must neither go on as a worker nor close connections, which belong to the
+    parent."""
+    if os.getpid() == process:
+        return
+    error = sys.exception()
+    code = 0 if error is None else 1
+    if isinstance(error, SystemExit):
+        code = error.code if isinstance(error.code, int) else int(error.code is not None)
+    elif error is not None:
+        traceback.print_exception(error)
+    with contextlib.suppress(Exception):  # a closed stream must not keep the child alive
+        sys.stdout.flush()
+        sys.stderr.flush()
+    os._exit(code & 0xFF)

@@ -1,0 +1,56 @@
+"""Defines how an ORM works on the worker's connection, inside the worker's transaction.
+
+    connection_class ─▶ attach ─▶ BEGIN ─▶ enter ─▶ handler ─▶ finish ─▶ release ─▶ COMMIT or ROLLBACK ─▶ leave
+                                             └──────── for each handler ────────┘
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from typing import TypeAlias
+
+from bothends.errors import ConfigError
+from bothends.stores.guard import Guard
+
+__all__ = ["Done", "Orm"]
+
+Done: TypeAlias = Awaitable[None] | None
+"""The result of a method that may wait: a coroutine if the handlers are coroutines, else None."""
+
+
+class Orm:
+    """Stands for no ORM: handlers use the driver's connection. Each connection has an object of its own.
+
+    An implementation must never commit, roll back or close the connection."""
+
+    def connection_class(self, guarded: type[Guard]) -> type[Guard]:
+        """Returns the class of the connection. A subclass of ``guarded`` may open it with options that the ORM needs."""
+        return guarded
+
+    def attach(self, driver: object) -> Done:
+        """Takes the new connection. No transaction is open. Each handler finds the connection as this leaves it."""
+        return None
+
+    def enter(self) -> Done:
+        """Joins the open transaction before a handler uses it. May be repeated within one transaction."""
+        return None
+
+    def session(self) -> object:
+        """Returns ``ctx.session``, the same until ``release``."""
+        raise ConfigError("ctx.session needs Service(session_factory=sessionmaker()); without one use ctx.connection")
+
+    def given(self, driver: object) -> object:
+        """Returns what ``ctx.begin()`` and ``ctx.reading()`` give to a handler."""
+        return driver
+
+    def finish(self) -> Done:
+        """Writes what a handler has left pending. Called only if it has returned; this is part of its run, and may fail it."""
+        return None
+
+    def release(self) -> Done:
+        """Drops what belongs to one handler's run, or to one ``ctx.reading()``, however that has ended."""
+        return None
+
+    def leave(self, *, committed: bool) -> Done:
+        """Leaves the transaction, which the worker has ended."""
+        return None

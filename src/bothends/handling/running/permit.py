@@ -1,0 +1,54 @@
+"""Defines what a runner asks of the thread that has given it work. Nothing else reaches a runner from outside."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from bothends.handling.transactions.commands import Exclusive, Lapse, Turn
+from bothends.handling.transactions.delivery import Delivery
+from bothends.stores.guard import Guard
+from bothends.stores.rows import EffectKey
+from bothends.stores.steps import Steps
+
+__all__ = ["Permit"]
+
+
+class Permit:
+    """Allows everything, as the test kit and the explorer need. A worker's is ``worker.permit.ThreadPermit``.
+
+    No method may block, since a coroutine's runner calls them on its event loop."""
+
+    def connected(self, guard: Guard, driver: object) -> Steps[None]:
+        """Runs on each new connection, before any transaction."""
+        yield from ()
+
+    def disconnected(self) -> None:
+        """Notes that the runner closes its connection."""
+
+    def enter(self, culprits: Sequence[Delivery]) -> bool:
+        """Notes that user code begins to run for these messages. Returns False if it must not, since the time to stop is
+        over."""
+        return True
+
+    def leave(self) -> bool:
+        """Notes that the user code has returned. Returns False if that is too late: the work has gone to another thread."""
+        return True
+
+    def may_commit(self) -> bool:
+        """Returns False if a partition of the work was taken away, or the time to stop is over."""
+        return True
+
+    @contextmanager
+    def calling(self, effect: EffectKey) -> Iterator[None]:
+        """Surrounds a call of ``ctx.once``, whose lease must be renewed meanwhile."""
+        yield
+
+    def exclude(self, wanted: Exclusive) -> Turn:
+        return Turn.EXCLUSIVE
+
+    def lapse_later(self, lapse: Lapse) -> None:
+        """Lets the exclusive run lapse after a few seconds."""
+
+    def share(self) -> None:
+        """Ends the exclusive run, if there is one."""

@@ -1,0 +1,168 @@
+"""Decides what a handler's run, or an error at the end of a transaction, means for that transaction.
+
+Four verdicts end it without a commit. After ``HandlerFailed`` the error is charged to the call's message, or, if it had
+several, each of them gets a call of its own. After ``Contended`` the transaction runs again, in smaller parts; after
+``PipelineFailed``, without a pipeline. After ``Unattributed`` its messages run one by one, which shows the one to blame.
+``StoreUnavailable`` means that the database itself has failed, ``Released`` that this worker must not go on.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TypeVar
+
+from bothends.core.consuming import HandlerTimeout, SwallowedError, describe_error
+from bothends.errors import HandlerEndedTransaction, StoreUnavailable
+from bothends.handling.transactions.commands import HandlerResult, Released, Superseded
+from bothends.handling.transactions.delivery import Delivery
+from bothends.stores.connection import PipelineGivenUp, TransactionIs
+from bothends.stores.faults import StoreFault, cannot_work, fault_of, fault_within, sqlstate_of, within
+
+__all__ = [
+    "TRANSACTION_ENDED", "Contended", "HandlerFailed", "PipelineFailed", "Silence", "Unattributed", "caused", "verdict",
+    "verdict_at_end",
+]
+
+E = TypeVar("E", bound=BaseException)
+
+TRANSACTION_ENDED = "BE001"
+"""SQLSTATE with which the database refuses a COMMIT that is not the worker's, and a commit check in a transaction that is
+not the worker's."""
+_SESSION_ENDED = (None, "57P01")
+"""SQLSTATEs of a session that was ended from outside. The driver does not always get to read the reason."""
+
+
+class Silence(enum.Enum):
+    """Says which side of the connection has stood still for half a lease or more during a transaction."""
+
+    NONE = "none"
+    PROCESS = "process"
+    """This process was frozen, or a coroutine blocked its event loop for longer than ``timeout_s``."""
+    DATABASE = "database"
+    """The database did not answer while this process was running."""
+
+
+class NotCommitted(Exception):
+    """Ends a transaction without a commit. ``deliveries`` are the messages of a call that failed; ``early`` means that no
+    handler had run yet."""
+
+    def __init__(self, error: BaseException, deliveries: Sequence[Delivery] = (), *, early: bool = False) -> None:
+        super().__init__(type(error).__name__)  # a handler's text may be huge, or fail to be read
+        self.error, self.deliveries, self.early = error, deliveries, early
+
+
+class HandlerFailed(NotCommitted):
+    """A handler's call with ``deliveries`` failed."""
+
+
+class Contended(NotCommitted):
+    """The transaction lost against another one. It must run again, and no failed run is counted."""
+
+
+class PipelineFailed(NotCommitted):
+    """Something failed while writes were pipelined, so a handler may not have seen its own error. No failed run is counted."""
+
+
+class Unattributed(NotCommitted):
+    """The transaction failed as a whole, at its end. It is not known yet which of its messages is to blame."""
+
+
+def verdict(
+    run: HandlerResult, deliveries: Sequence[Delivery], *, together: bool, pipelined: bool, silence: Silence,
+) -> BaseException | None:
+    """Returns the error that ends the transaction after this run, or None if it goes on. ``together`` says that the
+    transaction has several messages, ``pipelined`` that writes may still wait in its pipeline."""
+    error, failed = run.error, partial(HandlerFailed, deliveries=deliveries)
+    if isinstance(error, Superseded | Released | StoreUnavailable | Contended):
+        return error
+    if pipelined and run.usable:
+        if run.contended is not None:
+            return Contended(run.contended)
+        return PipelineFailed(error or PipelineGivenUp("a handler has ended or failed the transaction"))
+    if run.ended_by_handler or (error is not None and sqlstate_of(error) == TRANSACTION_ENDED):
+        return failed(error if isinstance(error, HandlerEndedTransaction) else _ended_by_handler(error))
+    fault = fault_within(error) if error is not None else None
+    if not run.usable:
+        if fault is StoreFault.TIMED_OUT:
+            return _timed_out(error, silence, failed)
+        return _lost(error, silence, failed) if fault is StoreFault.UNAVAILABLE or error is None else failed(error)
+    if run.contended is not None and together:
+        return Contended(run.contended)  # the worker has set a batch's short lock timeout, so a handler must not act on it
+    if run.rolled_back and (error is None or _says_over(error)):
+        return failed(_went_on(error))
+    if error is not None:
+        if fault is StoreFault.CONTENTION and (run.contended is not None or run.transaction is TransactionIs.FAILED):
+            return Contended(error)
+        if fault is StoreFault.TIMED_OUT and run.transaction is TransactionIs.FAILED:
+            return _timed_out(error, silence, failed)
+        if cannot_work(error) and run.begun and run.transaction is not TransactionIs.OPEN:
+            # Its disk is full, for example. A fault of another database would leave the transaction open.
+            return caused(StoreUnavailable(f"the database cannot do its work: {_said(error)}"), error)
+        return failed(error)
+    if run.begun and run.transaction is TransactionIs.FAILED:
+        return failed(SwallowedError(
+            "the handler went on after a database error, which had failed its transaction; let the error out, or use a "
+            "savepoint"))
+    if run.begun and run.transaction is TransactionIs.ENDED:
+        return failed(_ended_by_handler(None))
+    return None
+
+
+def verdict_at_end(error: BaseException, silence: Silence) -> BaseException:
+    """Returns what an error of the worker's own statements means after handlers have run. Any of them may have caused it."""
+    fault = fault_of(error)
+    if fault is StoreFault.CONTENTION:
+        return Contended(error)
+    if fault is StoreFault.UNAVAILABLE:
+        return _lost(error, silence, Unattributed)
+    if sqlstate_of(error) == TRANSACTION_ENDED:
+        return Unattributed(_ended_by_handler(error))
+    if fault is StoreFault.TIMED_OUT:
+        return _timed_out(error, silence, Unattributed)
+    return Unattributed(error)
+
+
+def _lost(error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]) -> BaseException:
+    """Takes a lost connection for an outage, unless this process was frozen: others have then ended its session, and a
+    handler that always freezes it would run for ever."""
+    if silence is Silence.PROCESS and (error is None or all(sqlstate_of(one) in _SESSION_ENDED for one in within(error))):
+        return blame(caused(HandlerTimeout("this process stood still, so its transaction was ended"), error))
+    return caused(StoreUnavailable(f"the database went away before it answered: {_said(error)}"), error)
+
+
+def _timed_out(error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]) -> BaseException:
+    """Blames the handler for a statement or transaction that the server found too slow, unless this process was cut off."""
+    if silence is Silence.DATABASE:
+        return caused(StoreUnavailable(f"the database did not hear this process in time: {_said(error)}"), error)
+    return blame(caused(HandlerTimeout(f"the database ended the transaction: {_said(error)}"), error))
+
+
+def _said(error: BaseException | None) -> str:
+    """Returns the driver's words. The errors that handlers raise from it may quote a message."""
+    found = None if error is None else next((one for one in within(error) if fault_of(one) is not None), None)
+    return "its connection is closed" if found is None else describe_error(getattr(found, "orig", None) or found)
+
+
+def caused(made: E, cause: BaseException | None) -> E:
+    made.__cause__ = cause
+    return made
+
+
+def _says_over(error: BaseException) -> bool:
+    """Returns whether ``error`` only says that the transaction had failed before: PostgreSQL's 25P02, or SQLAlchemy's
+    error."""
+    return sqlstate_of(error) == "25P02" or type(error).__name__ == "PendingRollbackError"
+
+
+def _went_on(error: BaseException | None) -> HandlerEndedTransaction:
+    return caused(HandlerEndedTransaction(
+        "the handler went on after a rollback, which undoes the worker's whole transaction (SQLAlchemy rolls back when a flush "
+        "fails): wrap what may fail in session.begin_nested(), a savepoint, or let the error out"), error)
+
+
+def _ended_by_handler(error: BaseException | None) -> HandlerEndedTransaction:
+    return caused(HandlerEndedTransaction(
+        "the handler ended the worker's transaction; remove its COMMIT or ROLLBACK: the worker commits after it has returned"),
+        error)

@@ -1,0 +1,87 @@
+"""Collects and writes what a transaction stores besides its handlers' own rows: parked messages, dead letters, versions,
+emitted events and replies."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from itertools import groupby
+from operator import itemgetter
+
+import msgspec
+
+from bothends.codecs.outbox_rows import OutboxRow
+from bothends.core.states import KeyState, Outcome
+from bothends.errors import DuplicateEventId
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.dead_topics import copy_of
+from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.replies import send_replies, store_replies
+from bothends.handling.transactions.sequences import OutOfTurn, record_versions
+from bothends.stores.rows import BlockedKey, StoredMessage
+from bothends.stores.steps import Steps
+from bothends.telemetry import logs
+
+__all__ = ["PendingWrites", "add_emitted"]
+
+_log = logs.get("worker")
+
+
+@dataclass(slots=True)
+class PendingWrites:
+    """What one transaction will write at its end."""
+
+    outcomes: list[tuple[Delivery, Outcome]] = field(default_factory=list)
+    blocks: list[tuple[Delivery, BlockedKey]] = field(default_factory=list)
+    stored: list[tuple[Delivery, bool, StoredMessage]] = field(default_factory=list)
+    """Messages to park or dead-letter; the bool is True for dead letters. They must be in the order of their messages,
+    which becomes the order of their positions: a dead letter that is redriven goes before messages that were parked
+    behind it."""
+    rows_added: list[OutboxRow] = field(default_factory=list)
+
+    def set_aside(self, delivery: Delivery, turn: OutOfTurn) -> None:
+        """Ignores, parks or dead-letters a message whose version is out of turn."""
+        self.outcomes.append((delivery, turn.outcome))
+        if turn.stored is not None:
+            self.stored.append((delivery, turn.outcome is Outcome.DEAD, turn.stored))
+            if turn.outcome is Outcome.PARKED:
+                self.blocks.append((delivery, BlockedKey(turn.stored.queue, KeyState.GAP.value, turn.wait_s)))
+
+    def write(self, config: ConsumerConfig) -> Steps[None]:
+        inbox, consumer = config.store.inbox, config.consumer
+        yield from inbox.park(config.number, (), [block for _, block in self.blocks])
+        for dead, some in groupby(self.stored, key=itemgetter(1)):
+            messages = [stored for _, _, stored in some]
+            if dead:
+                yield from inbox.dead_letter(config.number, consumer.owner or "", messages)
+                if consumer.dead_letter_topic is not None:
+                    yield from config.outbox.add([copy_of(config, stored) for stored in messages])
+            else:
+                yield from inbox.park(config.number, messages, ())
+        if consumer.sequenced:
+            yield from record_versions(config, self.outcomes)
+        if self.rows_added:
+            yield from add_emitted(config, self.rows_added)
+        if consumer.commands:
+            yield from send_replies(config, self.outcomes, {one: stored for one, dead, stored in self.stored if dead})
+
+
+def add_emitted(config: ConsumerConfig, rows_added: Sequence[OutboxRow]) -> Steps[None]:
+    """Adds emitted events. A message that is handled again emits them again with the same ids, and those that exist stay as
+    they are. Without an inbox messages are often handled again, so the ids are then remembered for longer than the rows."""
+    consumer, outbox = config.consumer, config.outbox
+    if consumer.commands and not (rows_added := (yield from store_replies(config, rows_added))):
+        return
+    if config.by_message:
+        yield from outbox.add(rows_added)
+        return
+    if consumer.inbox and not any(one.given_id for one in rows_added):
+        yield from outbox.add(rows_added, again=True)
+        return
+    for one in rows_added:
+        marked = msgspec.structs.replace(one, given_id=one.given_id or not consumer.inbox)
+        try:
+            yield from outbox.add([marked], again=True)
+        except DuplicateEventId:
+            if one.given_id:
+                _log.info("event_known", id=one.id, type=one.type, effect="it was added before, and is not added again")

@@ -1,0 +1,209 @@
+"""Protects the worker's transaction on SQLite's connections, and ends it for a handler that is stuck."""
+
+from __future__ import annotations
+
+import sqlite3
+import threading
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any
+from weakref import WeakSet
+
+from bothends.errors import StoreUnavailable
+from bothends.stores.connection import TransactionIs
+from bothends.stores.executors import SqliteExecutor
+from bothends.stores.guard import Guard, Phase, refusal
+from bothends.stores.steps import run
+
+__all__ = ["GuardedSqlite"]
+
+_INTERRUPTED_S = 1.0
+"""Seconds to wait for the end of a statement that was interrupted. Python code within it may be stuck."""
+_QUESTIONS = frozenset({
+    "foreign_key_check", "foreign_key_list", "index_info", "index_list", "index_xinfo", "integrity_check", "quick_check",
+    "table_info", "table_list", "table_xinfo",
+})
+"""Pragmas that have an argument but change nothing."""
+
+
+def _read_only(name: str) -> property:
+    """Makes an attribute of SQLite's connections read-only, because changing it commits, or begins transactions that are
+    never ended."""
+    plain: Any = getattr(sqlite3.Connection, name)
+
+    def change(connection: GuardedSqlite, value: Any) -> None:
+        connection.refuse(f"set {name}")
+        if value != getattr(connection, name):  # recipes in SQLAlchemy's documentation set the value that is set already
+            raise refusal(f"set {name}")
+
+    return property(plain.__get__, change)
+
+
+class GuardedSqlite(Guard, sqlite3.Connection):
+    """A guarded ``sqlite3.Connection``. aiosqlite's connections wrap one."""
+
+    _names = ("row_factory", "text_factory")
+    isolation_level = _read_only("isolation_level")
+    if hasattr(sqlite3.Connection, "autocommit"):  # from Python 3.12 on
+        autocommit = _read_only("autocommit")
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self.results: WeakSet[sqlite3.Cursor] = WeakSet()
+        """Cursors that may have unread rows. They must be closed when the transaction ends: else each later
+        write or COMMIT fails as if the file were locked."""
+        self.turn = threading.RLock()
+        """Held from the check of a statement until it has run, and while rows are read."""
+        self._cutting = threading.RLock()
+        """Keeps the owner from closing the connection while another thread cuts it."""
+        self._cut = False
+        self._wrapper: Any = None
+        """aiosqlite's connection, if handlers get that."""
+
+    def keep(self, driver: Any, *arguments: Any, **options: Any) -> None:
+        """Also checks each call of aiosqlite's connection in the caller's task, which aiosqlite's thread cannot see."""
+        super().keep(driver, *arguments, **options)
+        if driver is self:
+            return
+        self._wrapper, execute = driver, driver._execute
+
+        def checked(*arguments: Any, **options: Any) -> Any:
+            self.stay()
+            return execute(*arguments, **options)
+
+        driver._execute = checked
+
+    def state(self) -> TransactionIs:
+        return TransactionIs.OPEN if self.in_transaction else TransactionIs.ENDED
+
+    def is_forgotten(self) -> bool:
+        return self._wrapper is not None and self._wrapper._connection is None
+
+    def discard(self) -> None:
+        if self._wrapper is not None:  # aiosqlite forgets its connection even if closing it was refused
+            self.close()
+
+    def write(self) -> None:
+        """Writes at once, since aiosqlite's thread, which calls this, cannot await a coroutine."""
+        run(self._adding(), SqliteExecutor(self))
+
+    def cut(self) -> None:
+        """Rolls back and closes, from another thread than the owner's: there is no server that could do it. All further
+        statements are refused first, since a write after the rollback would be committed at once."""
+        with self._cutting, suppress(sqlite3.ProgrammingError):  # the owner has closed it
+            self._cut = True
+            self.interrupt()
+            if not self.turn.acquire(timeout=_INTERRUPTED_S):
+                return  # a rollback would hang and closing would crash; the owner closes it when the statement has failed
+            try:
+                self._close_results()  # while one has unread rows, the interruption lasts and would hit the rollback
+                self.move(Phase.FREE)
+                self.rollback()
+                self.close()
+            finally:
+                self.turn.release()
+
+    def close(self) -> None:
+        with self._cutting:
+            super().close()
+
+    def _close_results(self) -> None:
+        for cursor in list(self.results):
+            cursor.close()
+
+    def move(self, to: Phase) -> None:
+        # An authorizer is asked when a statement is prepared, and setting one makes every statement be prepared again.
+        before = self.guarded
+        super().move(to)
+        if self.guarded != before:
+            if self.rolled_back:  # removing an authorizer alone would leave a cached ROLLBACK without effect
+                super().set_authorizer(lambda *_: sqlite3.SQLITE_OK)
+            super().set_authorizer(None if before else self._authorize)
+
+    def set_authorizer(self, *_: Any, **__: Any) -> None:
+        self.refuse("called set_authorizer()")
+
+    def _authorize(self, action: int, name: str | None, value: str | None, *_: str | None) -> int:
+        if action == sqlite3.SQLITE_TRANSACTION:
+            if name == "ROLLBACK":
+                self.rolled_back = True
+                return sqlite3.SQLITE_IGNORE  # the statement succeeds and does nothing
+            self.tripped = True
+            return sqlite3.SQLITE_DENY
+        if action == sqlite3.SQLITE_PRAGMA:
+            self.altered = self.altered or (value is not None and name not in _QUESTIONS)
+        elif action in (sqlite3.SQLITE_ATTACH, sqlite3.SQLITE_CREATE_TEMP_TABLE):
+            self.altered = True
+        return sqlite3.SQLITE_OK
+
+    def before(self, text: str) -> None:
+        if self._cut:
+            raise StoreUnavailable("the connection was given up")
+        self.admit()
+        if self.phase is Phase.HANDLER:
+            if not self.in_transaction:
+                self.refuse_after_the_end()
+            if self.must_write(text):
+                self.write()
+        elif text in ("commit", "rollback"):
+            self._close_results()
+
+    def execute(self, sql: str, *parameters: Any) -> Any:
+        return self.cursor().execute(sql, *parameters)
+
+    def executemany(self, sql: str, *parameters: Any) -> Any:
+        return self.cursor().executemany(sql, *parameters)
+
+    def executescript(self, sql: str) -> Any:
+        return self.cursor().executescript(sql)
+
+    def cursor(self, factory: Any = sqlite3.Cursor) -> Any:
+        return super().cursor(_watched(factory) if isinstance(factory, type) else factory)
+
+    def __exit__(self, *reason: Any) -> Any:
+        if reason[0] is None:  # `with connection:` commits, or rolls back for an error
+            self.refuse("left `with connection:`")
+        return super().__exit__(*reason)
+
+
+@lru_cache(maxsize=64)
+def _watched(base: Any) -> type[sqlite3.Cursor]:
+    """Returns a class of cursors whose statements the connection checks first."""
+
+    class Watched(base):  # type: ignore[misc]
+        def execute(self, sql: str, *parameters: Any) -> Any:
+            with self.connection.turn:
+                self.connection.before(sql)
+                done = super().execute(sql, *parameters)
+                if self.description:
+                    self.connection.results.add(self)
+            return done
+
+        def executemany(self, sql: str, rows: Any) -> Any:
+            rows = list(rows)  # a generator that hangs inside the statement would keep the file locked
+            with self.connection.turn:
+                self.connection.before(sql)
+                return super().executemany(sql, rows)
+
+        def executescript(self, sql: str) -> Any:
+            with self.connection.turn:
+                self.connection.before(sql)
+                return super().executescript(sql)
+
+        def __next__(self) -> Any:
+            with self.connection.turn:
+                return super().__next__()
+
+        def fetchone(self) -> Any:
+            with self.connection.turn:
+                return super().fetchone()
+
+        def fetchmany(self, *arguments: Any, **options: Any) -> Any:
+            with self.connection.turn:
+                return super().fetchmany(*arguments, **options)
+
+        def fetchall(self) -> Any:
+            with self.connection.turn:
+                return super().fetchall()
+
+    return Watched

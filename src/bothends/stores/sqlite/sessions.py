@@ -1,0 +1,34 @@
+"""Ends the transaction of a stuck handler on SQLite. Its session is its connection, which only this process knows."""
+
+from __future__ import annotations
+
+import itertools
+from weakref import WeakValueDictionary
+
+from bothends.stores.common.sessions import Session, SessionSteps
+from bothends.stores.sqlite.guard import GuardedSqlite
+from bothends.stores.steps import Steps
+
+__all__ = ["SqliteSessions"]
+
+
+class SqliteSessions(SessionSteps):
+    """Has no heartbeats: another process cannot end a frozen one's transaction."""
+
+    def __init__(self) -> None:
+        self._numbers = itertools.count()
+        self._open: WeakValueDictionary[Session, GuardedSqlite] = WeakValueDictionary()
+
+    def open(self, driver: object, lease_s: float) -> Steps[Session | None]:
+        """Returns None for aiosqlite's connection: a coroutine is cancelled, and rolls back by itself."""
+        yield from ()
+        if not isinstance(driver, GuardedSqlite):
+            return None
+        session = Session(str(next(self._numbers)))
+        self._open[session] = driver
+        return session
+
+    def end(self, session: Session) -> Steps[None]:
+        yield from ()
+        if (driver := self._open.pop(session, None)) is not None:
+            driver.cut()

@@ -1,0 +1,71 @@
+"""Limits the records that a worker has fetched and not finished."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from bothends.brokers.contract import Partition
+from bothends.message import Record
+
+__all__ = ["BYTES_MAX", "FetchedRecords", "size_of"]
+
+BYTES_MAX = 32 * 1024 * 1024
+"""Most bytes of records over all partitions. One more poll may exceed it."""
+_POLL_MAX = 500
+_RECORD_BYTES = 64 * 1024
+"""Expected size of a record before any was fetched."""
+_WEIGHT = 0.2
+"""Weight of the newest record in the average size."""
+
+
+class FetchedRecords:
+    """Counts records and their bytes. ``records_max`` is for all partitions together, but each may have ``partition_max``."""
+
+    def __init__(self, records_max: int, partition_max: int) -> None:
+        self._records_max, self._partition_max = records_max, partition_max
+        self._records: dict[Partition, int] = {}
+        self._bytes: dict[Partition, int] = {}
+        self._record_bytes = float(_RECORD_BYTES)
+
+    def __len__(self) -> int:
+        return sum(self._records.values())
+
+    def add(self, partition: Partition, *sizes: int) -> None:
+        self._records[partition] = self._records.get(partition, 0) + len(sizes)
+        self._bytes[partition] = self._bytes.get(partition, 0) + sum(sizes)
+        for size in sizes:
+            self._record_bytes += _WEIGHT * (size - self._record_bytes)
+
+    def done(self, partition: Partition, *sizes: int) -> None:
+        left = self._records.get(partition, 0) - len(sizes)
+        if left > 0:
+            self._records[partition] = left
+            self._bytes[partition] -= sum(sizes)
+        else:
+            self.forget([partition])
+
+    def forget(self, partitions: Iterable[Partition]) -> None:
+        """Drops the counts of partitions that were taken away or assigned again."""
+        for partition in partitions:
+            self._records.pop(partition, None)
+            self._bytes.pop(partition, None)
+
+    def poll_max(self) -> int:
+        """Returns how many records may be fetched now."""
+        room = BYTES_MAX - sum(self._bytes.values())
+        return max(1, min(_POLL_MAX, int(room / max(1.0, self._record_bytes))))
+
+    def fill(self, partition: Partition, partitions: int) -> float:
+        """Returns how full one of ``partitions`` partitions is. It must pause at 1, and may go on at 0.5."""
+        if partition not in self._records:
+            return 0.0
+        records = max(self._partition_max, self._records_max // partitions)
+        return max(self._records[partition] / records, self._bytes[partition] * partitions / BYTES_MAX)
+
+
+def size_of(record: Record) -> int:
+    """Returns the bytes of a record's body, key and headers."""
+    size = len(record.value or b"") + len(record.key or b"")
+    for name, value in record.headers:
+        size += len(name) + len(value)
+    return size

@@ -1,0 +1,47 @@
+"""Puts the one lock around ``InFlight``. All threads of a worker reach it only through here."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+from bothends.worker.in_flight import InFlight
+
+__all__ = ["Monitor"]
+
+T = TypeVar("T")
+
+
+class Monitor:
+    """``with monitor as in_flight:`` makes a block of calls atomic. The block must not wait, do I/O or run user code."""
+
+    def __init__(self, in_flight: InFlight) -> None:
+        self._in_flight = in_flight
+        self._lock = threading.Lock()
+        self._changed = threading.Condition(self._lock)
+
+    def __enter__(self) -> InFlight:
+        self._lock.acquire()
+        return self._in_flight
+
+    def __exit__(self, *_: object) -> None:
+        try:
+            if self._in_flight.news:
+                self._in_flight.news = False
+                self._changed.notify_all()
+        finally:
+            self._lock.release()
+
+    def wait_for(self, ask: Callable[[InFlight], T], timeout_s: float | None = None) -> T:
+        """Calls ``ask`` under the lock, again whenever there is news, until its answer is true or the time is over. Returns
+        its last answer."""
+        until_s = None if timeout_s is None else time.monotonic() + timeout_s
+        with self._changed:
+            while not (answer := ask(self._in_flight)):
+                left_s = None if until_s is None else until_s - time.monotonic()
+                if left_s is not None and left_s <= 0:
+                    break
+                self._changed.wait(left_s)
+            return answer

@@ -1,0 +1,121 @@
+"""Checks a consumer and records it in its database and at its broker, before its worker reads anything.
+
+The poll thread does this, on a connection that it closes again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+
+from bothends.brokers.contract import Broker, DatabaseId, StartAt
+from bothends.config.urls import address_of, mask
+from bothends.deprecated.retry_mode import asks_to_block
+from bothends.errors import ConfigError, PositionLost
+from bothends.events import queue_of
+from bothends.handling.running.sqlalchemy_orm import check_factory
+from bothends.registry import Registry
+from bothends.service import Consumer
+from bothends.stores import Store, schema
+from bothends.stores.carried_over import Carried
+from bothends.stores.consumers import recorded
+from bothends.stores.inbox_types import RegisteredConsumer
+from bothends.stores.steps import run
+from bothends.telemetry import logs
+from bothends.worker.carrying_over import CarryOver
+from bothends.worker.renaming import row_of
+
+__all__ = ["Registration", "check", "claim", "register"]
+
+_PING_S = 5.0
+_log = logs.get("worker")
+
+
+@dataclass(frozen=True)
+class Registration:
+    row: RegisteredConsumer
+    database: DatabaseId
+    carried: Carried | None
+    """Set if the consumer was carried over from the release ``deacb9c``."""
+    now_s: float
+    """The database's time, in Unix seconds."""
+
+
+def check(consumer: Consumer, broker: Broker, registry: Registry | None, *, has_loop: bool) -> None:
+    """Raises ConfigError for a consumer that can never work."""
+    if not consumer.handlers:
+        raise ConfigError(f"consumer {consumer.name} has no handler; is its module named in include=?")
+    if consumer.is_async and not has_loop:
+        raise ConfigError(f"consumer {consumer.name} has coroutine handlers; give the worker the event loop they run on")
+    if consumer.dead_letter_topic in consumer.topics:
+        raise ConfigError(f"consumer {consumer.name} reads its own dead letters; give dead_letter_topic= another topic")
+    if not broker.features.queues and any(queue_of(topic) is not None for topic in consumer.topics):
+        raise ConfigError(f"consumer {consumer.name} reads {', '.join(consumer.topics)}, and bothends reads no queues at "
+                          f"{mask(broker.url)}, only at RabbitMQ (amqp://)")
+    if registry is not None and not registry.url:
+        raise ConfigError(f"consumer {consumer.name} reads Avro, which needs a schema registry; set BOTHENDS_REGISTRY_URL")
+    check_factory(consumer)
+    consumer.check_versions()
+    if asks_to_block(consumer.retry):
+        _log.warning("retry_mode_ignored", consumer=consumer.name, mode="block",
+                     effect="a failed message holds only its own key, not its partition",
+                     do="give messages that must stay in order the same key, and remove mode=")
+
+
+def register(
+    consumer: Consumer, store: Store, broker: Broker, *, prefix: str, adopt: bool, services: Sequence[str] | None,
+    go_on: Callable[[], bool],
+) -> Registration | None:
+    """Finds or makes the consumer's row. Returns None if ``go_on()`` is false while the consumer is taken over from an earlier
+    release."""
+    inbox, name, carried = store.inbox, prefix + consumer.name, None
+    start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start
+    connection = store.connect(name=f"bothends {consumer.name} start")
+    try:
+        schema.need(store, connection=connection)
+        database = DatabaseId(run(inbox.database(), connection), address_of(store.url))
+        find = partial(row_of, consumer, prefix, database.id, services=services)
+        known = find(run(recorded(store.admin.table), connection))
+        group = name if known is None else known.group_for(name, database.id, adopt=adopt)
+        if consumer.topics and (adopt or known is None or not known.topics or group != known.group):
+            broker.claim(group, database, adopt=adopt)  # before anything is recorded, since the group may be taken
+        if known is not None:  # before its topics are recorded: until then ``status`` counts the lag of retry topics
+            carry_over = CarryOver(consumer, name, known, store, connection, broker)
+            if not all(go_on() for _ in carry_over.steps()):
+                return None
+            carried = carry_over.note
+        connection.begin()
+        run(store.markers.lock_consumer(consumer.name), connection)
+        row = run(inbox.register(
+            name=name, service=consumer.service.name, owner=consumer.owner or "", start_at=start, topics=consumer.topics,
+            former=consumer.former_names(prefix, own=True), database=database.id, adopt=adopt, find=find,
+        ), connection)
+        connection.commit()
+        run(inbox.wake_schema(row.id), connection)
+        return Registration(row, database, carried, run(inbox.consumed(row.id, 0), connection).now_s)
+    finally:
+        connection.rollback()
+        connection.close()
+
+
+def claim(registration: Registration, topics: Sequence[str], broker: Broker) -> tuple[str, StartAt]:
+    """Claims the consumer group. Returns the id of the broker's cluster, and where partitions without a position begin.
+    Raises PositionLost if the broker has forgotten the positions of a consumer that has run."""
+    row = registration.row
+    broker.ping(_PING_S)  # a client subscribes to a broker that is away without an error
+    broker.claim(row.group, registration.database)
+    cluster = broker.cluster_id()
+    if row.processed and not row.first:
+        lags = broker.lag(row.group, topics)
+        if lags and all(lag.position < 0 for lag in lags):
+            # Deleting a topic deletes its positions. If it is still the same topic, the reason for their loss is unknown.
+            before, now = row.topic_ids, broker.topic_ids(topics)
+            for lag in lags:
+                if row.broker not in ("", cluster) or not before or before.get(lag.topic) == now.get(lag.topic):
+                    raise PositionLost(lag.topic, lag.partition, position=-1, low=lag.low, high=lag.high)
+    known = frozenset(() if row.first else row.topic_ids)
+    if row.start_at in ("earliest", "latest"):
+        return cluster, StartAt("earliest" if row.start_at == "earliest" else "latest", known)
+    return cluster, StartAt(datetime.fromisoformat(row.start_at), known)

@@ -1,0 +1,55 @@
+"""Tells the observer, the traces and the log what a handler thread has finished."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from functools import partial
+
+from bothends.core.states import Outcome
+from bothends.handling.running.tracing import trace_outcomes
+from bothends.handling.transactions.delivery import Delivery, log_fields
+from bothends.handling.transactions.transaction import HandlerTransaction
+from bothends.service import name_of
+from bothends.telemetry import logs, traces
+from bothends.worker.events import Delivered, failed_of, failed_together
+from bothends.worker.shared_state import SharedState
+
+__all__ = ["tell"]
+
+_FAILED = Outcome.PARKED, Outcome.DEAD
+_HOLDS_S = 0.5
+"""Seconds for which a handler may hold a SQLite file before a warning is logged: a tenth of the time that other writers
+wait by default."""
+_log = logs.get("worker")
+
+
+def tell(
+    shared: SharedState, transaction: HandlerTransaction, deliveries: Sequence[Delivery], counts: Counter[str], seconds: float,
+) -> None:
+    """``counts`` has the number of ``deliveries`` by outcome."""
+    group = shared.group
+    if counts:
+        shared.observe(Delivered(group, dict(counts), seconds, deliveries))
+    if (spans := traces.active()) is not None:
+        trace_outcomes(spans, group, deliveries)
+    for parted, error in transaction.parted:
+        shared.observe(failed_together(group, parted, error))
+    for delivery in deliveries:
+        if delivery.outcome in _FAILED and (failed := failed_of(group, delivery)) is not None:
+            with logs.about(partial(log_fields, group, [delivery], failed.attempts)):
+                shared.observe(failed)
+    slowest = transaction.slowest
+    if slowest is not None and slowest[0] > _HOLDS_S and not shared.config.store.dialect.many_writers:
+        _tell_slow(shared, *slowest)
+
+
+def _tell_slow(shared: SharedState, seconds: float, delivery: Delivery) -> None:
+    assert delivery.handler is not None
+    name = name_of(delivery.handler.function)
+    if shared.config.pace.warns(name):
+        _log.warning(
+            "handler_holds_sqlite", **log_fields(shared.group, [delivery]), handler=name, seconds=round(seconds, 3),
+            effect="meanwhile nothing else can write to the file",
+            do="use effects=True and do what is slow before ctx.begin(), or use PostgreSQL",
+        )

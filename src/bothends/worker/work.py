@@ -1,0 +1,78 @@
+"""Defines what ``InFlight`` hands to threads."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from bothends.brokers.contract import Partition
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.message import Record
+from bothends.stores.common.sessions import Session
+from bothends.stores.inbox_types import Lease
+from bothends.stores.rows import EffectKey
+from bothends.worker.dispatcher import DispatchKey
+
+__all__ = ["Duties", "Item", "Stall", "TimedOut", "Work"]
+
+
+class Item(Struct, frozen=True, eq=False):
+    """A record in flight. ``assignment`` is the number of the assignment of its partition under which it came."""
+
+    record: Record
+    partition: Partition
+    assignment: int
+    key: DispatchKey | None
+    """The key within which the record must keep its order."""
+    size: int
+
+
+class Stall(NamedTuple):
+    """Says since when (monotonic seconds) work fails at no message's cost, and with which error last."""
+
+    since_s: float
+    error: str
+
+
+@dataclass(eq=False, slots=True)
+class Work:
+    """One thread's claim on records, or on a leased key. Only ``InFlight`` changes it, except for ``transaction``."""
+
+    thread: int
+    items: Sequence[Item] = ()
+    lease: Lease | None = None
+    assignments: frozenset[tuple[Partition, int]] = frozenset()
+    """The partitions of ``items``, with their assignments."""
+    transaction: Batch | KeyRetry | None = None
+    """Set by the thread before it runs anything. Only the thread that has the claim may change that object."""
+    culprits: Sequence[Delivery] = ()
+    """The messages whose synchronous handler runs now."""
+    deadline_s: float = math.inf
+    effects: set[EffectKey] = field(default_factory=set)
+    """The calls of ``ctx.once`` that run now."""
+    stall: Stall | None = None
+    taken: bool = False
+    """Whether ``time_out`` has ended this claim. It never becomes False again, so its thread reads it without the lock."""
+
+
+class TimedOut(NamedTuple):
+    """Work for a new thread. ``culprits`` were running on the old one, whose connection has ``session``."""
+
+    work: Work
+    culprits: Sequence[Delivery]
+    session: Session | None
+
+
+class Duties(NamedTuple):
+    """What the maintenance thread must keep alive or report, as of one moment."""
+
+    sessions: tuple[Session, ...]
+    leases: tuple[Lease, ...]
+    effects: tuple[EffectKey, ...]
+    stalls: tuple[Stall, ...]
