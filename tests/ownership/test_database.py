@@ -1,0 +1,91 @@
+"""The database or the way to it misbehaves under correct handlers. One attempt is allowed, so any charge is a dead letter."""
+
+import psycopg
+import pytest
+
+from tests.ownership.conftest import BOTH, Site, let_pass
+from tests.ownership.network import Network
+
+ONCE = [(id, 1) for id in BOTH], []
+"""Each task took effect once, in its first attempt, and none is dead."""
+
+
+def test_a_handler_that_returns_while_an_answer_is_delayed_is_not_charged(site: Site, network: Network) -> None:
+    site.start(*BOTH, through=network)
+    site.begin(*BOTH)
+    network.flows_to_handlers.clear()
+    let_pass(2.0)  # half a lease: time for any other thread that sends on a handler's connection
+    site.open_gates(*BOTH)
+    site.until(network.holds_an_answer.is_set)
+    let_pass(1.5)
+    network.flows_to_handlers.set()
+    assert site.settled(2) == ONCE, site.dead()
+
+
+def slow_handlers_in_two_workers_beside_a_relay(site: Site, **options: object) -> None:
+    for consumer in BOTH:
+        site.start(consumer, **options)
+    site.start(relay=True, **options)
+    site.begin(*BOTH)
+
+
+def test_a_stall_of_the_database_ends_no_session(site: Site, network: Network) -> None:
+    slow_handlers_in_two_workers_beside_a_relay(site, through=network)
+    let_pass(1.0)  # everybody sees the open transactions
+    network.flows.clear()
+    let_pass(10.0)
+    network.flows.set()
+    let_pass(5.0)  # more than a lease
+    assert site.unlocked() == []
+    site.open_gates(*BOTH)
+    assert site.settled(2) == ONCE
+    assert site.ended_sessions() == (0, 0)
+
+
+@pytest.fixture
+def _movable_clock(pg_database: str) -> None:
+    """Puts functions before PostgreSQL's own that add the hours of the sequence ``moved.hours``. No snapshot hides those."""
+    with psycopg.connect(pg_database, autocommit=True) as connection:
+        connection.execute("create schema moved; create sequence moved.hours minvalue -24 start 0")
+        for clock in ("clock_timestamp", "statement_timestamp", "transaction_timestamp", "now"):
+            connection.execute(
+                f"create function moved.{clock}() returns timestamptz language sql as "
+                f"$$ select pg_catalog.{clock}() + last_value * interval '1 hour' from moved.hours $$")
+        connection.execute(f"alter database {connection.info.dbname} set search_path = public, moved, pg_catalog")
+
+
+@pytest.mark.usefixtures("_movable_clock")
+def test_a_jump_of_the_databases_clock_ends_no_session(site: Site) -> None:
+    slow_handlers_in_two_workers_beside_a_relay(site)
+    for hours in (5, -5):
+        site.sql(f"select setval('moved.hours', {hours})")
+        site.until(lambda hours=hours: site.sql(
+            "select distinct round(extract(epoch from seen_at - pg_catalog.now()) / 3600) from bothends.consumers",
+        ) == [(hours,)])
+        let_pass(5.0)  # more than a lease
+    assert site.unlocked() == []
+    site.open_gates(*BOTH)
+    assert site.settled(2) == ONCE
+    assert site.ended_sessions() == (0, 0)
+
+
+def test_a_backstop_that_strikes_early_costs_no_attempt(site: Site) -> None:
+    """PostgreSQL's own timeouts go by its wall clock, so a real jump forward has this effect. ``_movable_clock`` has not."""
+    site.start(*BOTH, lease_s=60.0)
+    for consumer in BOTH:
+        site.send(consumer, "wait for the backstop")
+    site.until(lambda: site.ended_sessions() == (0, 2))
+    site.open_gates(*BOTH)
+    assert site.settled(2) == ONCE
+
+
+@pytest.mark.parametrize(("first", "runs"), [("commit", 2), ("answer", 1)])
+def test_a_commit_that_is_never_answered_ends(site: Site, network: Network, first: str, runs: int) -> None:
+    site.start(*BOTH, through=network, timeout_s=5.0, lease_s=2.0)
+    site.begin(*BOTH)
+    network.swallow(first)
+    site.open_gates(*BOTH)
+    site.until(lambda: network.swallowed() == 2)
+    site.until(lambda: site.acknowledged() == 2)
+    assert site.settled(2) == ONCE
+    assert [site.runs(id) for id in BOTH] == [runs, runs]
