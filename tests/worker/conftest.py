@@ -16,6 +16,7 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.backoff import Backoff
+from bothends.handling.running.permit import Permit
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Command, Commands
@@ -109,6 +110,16 @@ def go_on(commands: Commands[None], command: Command, runner: Runner) -> None:
         return
 
 
+class Fenced(Permit):
+    """Forbids commits while ``fence()`` is true, as a worker's permit does when a partition was taken away."""
+
+    def __init__(self, fence: Callable[[], bool]) -> None:
+        self._fence = fence
+
+    def may_commit(self) -> bool:
+        return not self._fence()
+
+
 class Desk:
     """``handle(fn)`` declares the handler; ``deliver`` and ``retry_keys`` do what a worker's thread does, on this thread."""
 
@@ -149,7 +160,9 @@ class Desk:
             lambda: "2026-01-01T00:00:00Z", lambda: 0.0, pipeline=self.store.dialect.pipelines,
         )
 
-    def runner(self, config: ConsumerConfig | None = None, **options: Any) -> Runner:
+    def runner(self, config: ConsumerConfig | None = None, *, fence: Callable[[], bool] | None = None, **options: Any) -> Runner:
+        if fence is not None:
+            options["permit"] = Fenced(fence)
         return Runner(config or self.config, **options)
 
     def record(

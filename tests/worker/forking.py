@@ -58,8 +58,7 @@ def main(url: str, how: str, kind: str) -> None:
 
 async def _drive(desk: Desk, deliveries: Any) -> None:
     runner = AsyncRunner(desk.config)
-    with runner.sharing():
-        await runner.drive(Batch(desk.config, deliveries).commands())
+    await runner.drive(Batch(desk.config, deliveries).commands())
     await runner.close()
 
 
