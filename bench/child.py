@@ -209,7 +209,8 @@ def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
 
     def watch() -> None:
         while not over.wait(_SAY_S):
-            state.assigned = len(member.in_flight.partitions)
+            with member.monitor as in_flight:
+                state.assigned = len(in_flight.partitions)
 
     watching = threading.Thread(target=watch, daemon=True)
     watching.start()

@@ -87,10 +87,10 @@ def until(what: Callable[[], bool], *children: Child, timeout_s: float = WAIT_S)
 @contextlib.contextmanager
 def child(role: str, *, code: Path | None = None, **task: Any) -> Iterator[Child]:
     """A process that plays ``role`` (see ``child.py``); killed on the way out, if it is still there. ``code`` is a folder
-    with another version of bothends."""
+    with another version of bothends, whose own ``bench`` is beside it."""
     process = subprocess.Popen(
         [sys.executable, "-m", "bench.child", json.dumps({"role": role, **task})],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=ROOT,
+        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=ROOT if code is None else code.parent,
         env=None if code is None else os.environ | {"PYTHONPATH": str(code)},
     )
     started = Child(process)

@@ -165,7 +165,7 @@ With {inbox_rows} inbox rows, `schema apply` carries over [the first release's t
 
 AGAINST = """\
 The last table compares this version with commit COMMIT, measured in the same run (`ARGS="--against COMMIT"`).
-`pipeline=True` is compared with that commit's ordinary handler, and the batch handler with its batch handler.
+Each kind of handler is compared with the same kind there.
 
 | Times as fast as before | Processes | Kafka | RabbitMQ | Redis |
 |---|---|---|---|---|

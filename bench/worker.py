@@ -37,6 +37,7 @@ KINDS = {
     "worker": Kind("worker", {}, 20_000),
     "before": Kind("worker", {}, 20_000),
     "worker_pipeline": Kind("worker", {"pipeline": True}, 20_000),
+    "before_pipeline": Kind("worker", {"pipeline": True}, 20_000),
     "worker_batch": Kind("worker", {"batch": True}, 20_000),
     "before_batch": Kind("worker", {"batch": True}, 20_000),
     "read": Kind("one-by-one", {"read_only": True}, 20_000),
@@ -88,8 +89,8 @@ def measure(rounds: int | None = None, quick: bool = False, against: str | None 
 def _figures(rates: dict[str, list[float]], members: int) -> Iterator[tuple[str, dict[str, Any]]]:
     for kind, values in rates.items():
         yield f"{kind}_{members}_per_s", figure(values, "events/s")
-    for suffix, before in (("", "before"), ("_pipeline", "before"), ("_batch", "before_batch")):
-        ours = rates[f"worker{suffix}"]
+    for suffix in ("", "_pipeline", "_batch"):
+        ours, before = rates[f"worker{suffix}"], f"before{suffix}"
         yield f"ratio{suffix}_{members}", figure(ratios(ours, rates["one_by_one"]), "times one by one", 2)
         if before in rates:
             yield f"gain{suffix}_{members}", figure(ratios(ours, rates[before]), "times the older commit", 2)
@@ -98,8 +99,8 @@ def _figures(rates: dict[str, list[float]], members: int) -> Iterator[tuple[str,
 
 @contextlib.contextmanager
 def code_of(commit: str) -> Iterator[Path]:
-    """A folder with the package as it was at ``commit``."""
-    packed = subprocess.run(["git", "archive", "--end-of-options", commit, "src"], cwd=ROOT, capture_output=True)
+    """A folder with the package as it was at ``commit``, beside that commit's own ``bench``."""
+    packed = subprocess.run(["git", "archive", "--end-of-options", commit, "src", "bench"], cwd=ROOT, capture_output=True)
     if packed.returncode:
         raise SystemExit(f"--against {commit}: {packed.stderr.decode().strip()}")
     with tempfile.TemporaryDirectory() as folder:

@@ -324,7 +324,7 @@ def _without_error(plain: Any) -> Any:
 def _not_emitted(plain: Any) -> Any:
     def emit(self: HandlerScope, event: object, arguments: dict[str, Any]) -> str:
         made: str = plain(self, event, arguments)
-        self._runner.guard.emitted.pop()
+        self._link.guard.emitted.pop()
         return made
 
     return emit
@@ -391,7 +391,7 @@ MUTANTS = [
     Mutant("a rewind is forgotten", LogSubscription, "rewind", nothing),
     Mutant("the position is stored before anything is done", LogBroker, "subscribe", _acknowledging_first),
     Mutant("the client drops what does not fit", LogPublisher, "send", _only_the_first),
-    Mutant("a handler's error is lost", Runner, "_calling", _without_error),
+    Mutant("a handler's error is lost", Runner, "_handle_traced", _without_error),
     Mutant("an emitted event is forgotten on the way", HandlerScope, "emit", _not_emitted),
 ]
 

@@ -6,6 +6,7 @@ import asyncio
 import threading
 import uuid
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -285,19 +286,26 @@ def test_a_call_that_another_live_worker_makes_is_waited_for(store: Store, conne
 
 
 def test_a_lease_that_is_renewed_does_not_run_out(store: Store, connection: Connection, message: str) -> None:
-    running = effects(store, message)
+    running, calling = effects(store, message), []
+
+    @contextmanager
+    def note(effect):
+        calling.append(effect)
+        yield
+        calling.remove(effect)
 
     def call(key: str) -> Receipt:
         expire(store, connection, message)
-        run(running.renewals(), connection)
-        seen.append(run(store.effects.read((effect := running._running), worker="w2", lease_s=LEASE_S), connection).leased)
-        assert effect is not None
+        [effect] = calling
+        run(store.effects.renew(effect, worker=running.worker, lease_s=LEASE_S), connection)
+        seen.append(run(store.effects.read(effect, worker="w2", lease_s=LEASE_S), connection).leased)
         return Receipt("r")
 
     seen: list[bool] = []
+    running.calling = note
     once(running, connection, call)
     assert seen == [True]
-    assert list(running.renewals()) == []  # nothing runs any more
+    assert calling == []  # nothing runs any more
 
 
 def test_a_lease_from_before_the_clock_stepped_back_is_expired(store: Store, connection: Connection, message: str) -> None:
