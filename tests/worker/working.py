@@ -14,6 +14,7 @@ from bothends.brokers.contract import Broker, Outgoing
 from bothends.explorer.world.clock import lend_to_sqlite
 from bothends.message import RecordPosition
 from bothends.worker import Worker
+from bothends.worker.crew import Crew
 from bothends.worker.isolation import Isolation
 from tests.models.simulation import SimulatedStore
 from tests.waiting import HANG_S, until
@@ -33,6 +34,27 @@ def join(thread: threading.Thread) -> None:
 
 def session_is_over(desk: Desk, pid: int) -> bool:
     return not desk.sql("select pid from pg_stat_activity where pid = :pid", pid=pid)
+
+
+def time_out(worker: Worker) -> None:
+    """Makes the deadline of each running synchronous handler due."""
+    with worker.monitor as in_flight:
+        for work in in_flight.unsettled():
+            work.deadline_s = 0.0
+
+
+def return_when_abandoned(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
+    """Returns an event that is set when a handler's work was taken from it. Its thread ends before the next one begins."""
+    may_return, replace = threading.Event(), Crew.replace
+
+    def replace_late(crew: Crew, late: Sequence[Any]) -> None:
+        for one in late:
+            may_return.set()
+            assert crew.threads[one.work.thread].join(HANG_S)
+        replace(crew, late)
+
+    monkeypatch.setattr(Crew, "replace", replace_late)
+    return may_return
 
 
 def move_loop_clock(seconds: float) -> None:
