@@ -309,7 +309,14 @@ class SimulatedConnection:
             simulation.wait(PAUSE_S)
 
     def in_transaction(self) -> bool:
-        return not self._closed and bool(self.inner.in_transaction())
+        return self._is_open() and bool(self.inner.in_transaction())
+
+    def _is_open(self) -> bool:
+        """The thread that takes over after a timeout closes the old thread's connection to SQLite."""
+        try:
+            return not self._closed and (not isinstance(self.driver, sqlite3.Connection) or self.driver.total_changes >= 0)
+        except sqlite3.ProgrammingError:
+            return False
 
     def usable(self) -> bool:
         return not self._closed and bool(self.inner.usable())
@@ -321,9 +328,9 @@ class SimulatedConnection:
         self.drop()
 
     def drop(self) -> None:
-        if self._closed:
+        is_open, self._closed = self._is_open(), True
+        if not is_open:
             return
-        self._closed = True
         driver = self.driver
         if isinstance(driver, sqlite3.Connection):
             sqlite3.Connection.set_authorizer(driver, None)  # a guarded one refuses it

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Callable
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -41,16 +42,26 @@ def go_on(model: Workers, until: Callable[[], Any], only: Process | None = None)
     raise AssertionError("it does not come to that")
 
 
+def with_a_key_retry_of_anothers() -> Workers:
+    """Returns two workers of which one drains what came in at the other. Not every seed leads there."""
+    for seed in range(40):
+        with ExitStack() as stack:
+            model = Workers()
+            stack.callback(model.teardown)
+            model.begin(seed=seed, then="pass", batch=100, slots=1, workers=2, if_unknown="", events=[])
+            model.send(KEYS[seed % len(KEYS)], fails=1, doomed=False)
+            go_on(model, lambda model=model: key_retry_of_anothers(model) or model.ground.rows("select 1 from model_effects"))
+            if key_retry_of_anothers(model):
+                stack.pop_all()
+                return model
+    raise AssertionError("no worker drains what came in at another")
+
+
 def late_key_retry() -> None:
     """A key retry is frozen with its key's head, which others run; the key is free, waits again for another message, and
     its new lease has the old number, as after a clock was set back. Only the inbox row says then that the head is done."""
-    model = Workers()
+    model = with_a_key_retry_of_anothers()
     try:
-        # Of the seeds 0 to 11 nine let a worker drain what came in at the other.
-        model.begin(seed=0, then="pass", batch=100, slots=1, workers=2, if_unknown="", events=[])
-        for key in KEYS:
-            model.send(key, fails=1, doomed=False)
-        go_on(model, lambda: key_retry_of_anothers(model))
         key, late = key_retry_of_anothers(model) or ("", None)
         go_on(model, lambda: model.ground.rows("select 1 from bothends_runs where worker = :name", name=late.name), only=late)
         assert not late.writes
