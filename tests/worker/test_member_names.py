@@ -11,6 +11,7 @@ from bothends.errors import Blame, PublishError
 from bothends.message import Record
 from tests.waiting import until
 from tests.worker.conftest import Desk
+from tests.worker.looking import assigned
 from tests.worker.working import Run, fast_time, publish
 
 pytestmark = fast_time
@@ -22,7 +23,7 @@ def test_two_workers_with_one_member_name_share_the_work(desk: Desk, each_broker
     topic = f"{topic_prefix}orders"
     desk.declare(lambda event, ctx: desk.note(ctx), topic=topic)
     runs = [Run(desk, each_broker, member="host-0") for _ in range(2)]
-    until(lambda: [len(run.worker.in_flight.partitions) for run in runs] == [2, 2])
+    until(lambda: [len(assigned(run.worker)) for run in runs] == [2, 2])
     publish(each_broker, desk, [(str(n), f"k{n}") for n in range(40)], topic)
     until(lambda: len(desk.effects()) == 40)
     for run in runs:
@@ -49,7 +50,7 @@ def test_a_worker_that_is_thrown_out_before_it_has_a_position_begins_where_its_c
 
     monkeypatch.setattr(LogSubscription, "poll", throw_out)
     run = Run(desk, broker, member="host-0")
-    until(lambda: len(run.worker.in_flight.partitions) == 2)
+    until(lambda: len(assigned(run.worker)) == 2)
     publish(broker, desk, [(f"new{n}", f"k{n}") for n in range(20)], topic)
     until(lambda: len([id for id in desk.effects() if id.startswith("new")]) == 20)
     run.stop()

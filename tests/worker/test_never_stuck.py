@@ -39,7 +39,7 @@ def broker() -> Iterator[Broker]:
 @SQLITE
 @fast_time
 def test_a_slow_handler_may_be_a_partial(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.worker.handler_thread._HOLDS_S", 0.0)
+    monkeypatch.setattr("bothends.worker.telling._HOLDS_S", 0.0)
     desk.declare(functools.partial(lambda at, placed, ctx: at.note(ctx), desk), batch_max=1)
     publish(broker, desk, [("1", "a"), ("2", "b")])
     with working(desk, broker):
@@ -149,9 +149,11 @@ def test_a_newer_event_runs_when_the_old_release_has_left(desk: Desk, broker: Br
 
 
 def test_the_end_of_an_old_lease_leaves_the_keys_new_lease_to_be_renewed() -> None:
-    in_flight, key = InFlight(1, 10, lambda record: None), OrderingKey(TOPIC, True, b"a")
+    in_flight, key = InFlight(1, 10), OrderingKey(TOPIC, True, b"a")
     old, new = Lease(key, "retrying", 1), Lease(key, "retrying", 2)
-    in_flight.take_in_key(old)
-    in_flight.take_in_key(new)
-    in_flight.settle_key(0, old)
-    assert in_flight.leases() == [new]
+    in_flight.checked(0)
+    in_flight.take_in_key(old, 0.0)
+    work = in_flight.hand_out(0, 10, 0.0)
+    in_flight.take_in_key(new, 0.0)
+    in_flight.settle(work, [], [], 0.0)
+    assert in_flight.duties().leases == (new,)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import ctypes
+import math
 import threading
 import time
 import uuid
@@ -22,11 +22,15 @@ from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Commit
 from bothends.stores import open_store
-from bothends.stores.steps import Sql, run
+from bothends.stores.inbox_types import Lease
+from bothends.stores.rows import OrderingKey
+from bothends.stores.steps import Sql
+from bothends.worker.in_flight import InFlight
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed, go_on
-from tests.worker.working import fast_time, join, lag, publish, real_time, session_is_over, working
+from tests.worker.looking import assigned
+from tests.worker.working import fast_time, lag, publish, real_time, session_is_over, working
 
 pytestmark = fast_time
 
@@ -71,8 +75,8 @@ def test_connections_ended_again_and_again_cost_nothing(desk: Desk, broker: Brok
 def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys_fault(
     desk: Desk, broker: Broker, broker_too: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Requests do not get through for longer than a lease, in the middle of a handler: the server ends its transaction for
-    silence, as it would for a handler that lets nobody speak. If the broker is cut off too, one poll lasts all that time."""
+    """Requests do not get through in the middle of a handler: it runs out of time, and after ``timeout_s + lease_s`` the
+    server ends its transaction for silence. If the broker is cut off too, one poll lasts all that time."""
     parts = urlsplit(desk.store.url)
     proxies = Proxies({"database": Address(str(parts.hostname), parts.port or 5432)})
     there = proxies.addresses["database"]
@@ -98,7 +102,7 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
         return poll(*arguments)
 
     monkeypatch.setattr(LogSubscription, "poll", poll_behind_the_cut)
-    desk.declare(handler, retry=Retry(attempts=1))
+    desk.declare(handler, timeout_s=1.5, retry=Retry(attempts=1))
     direct, desk.store = desk.store, open_store(url)
     try:
         with working(desk, broker, lease_s=1.0):
@@ -116,20 +120,6 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
     assert desk.effects() == ["1"]
     assert desk.attempts() == [("1", 1)]
     assert desk.rows("id", "dead_letters") == desk.rows("id", "parked") == []
-
-
-@only_postgresql
-@real_time
-def test_a_handler_that_freezes_the_whole_process_is_charged(desk: Desk, broker: Broker) -> None:
-    def handler(event: Placed, ctx: Any) -> None:
-        ctypes.PyDLL(None).sleep(2)  # the work itself: a C function that keeps the interpreter's lock for two leases
-        desk.note(ctx)
-
-    desk.declare(handler, retry=Retry(attempts=1))
-    publish(broker, desk, [("1", "a")])
-    with working(desk, broker, lease_s=1.0):
-        until(lambda: lag(desk, broker) == 0)
-    assert (desk.effects(), len(desk.rows("id", "dead_letters"))) == ([], 1)
 
 
 def full_disk(desk: Desk, ctx: Any) -> None:
@@ -185,7 +175,7 @@ def test_a_database_that_lets_nobody_in_pauses_consumption(desk: Desk, broker: B
         server.execute(f'alter database "{name}" allow_connections false')
         server.execute("select pg_terminate_backend(pid) from pg_stat_activity where datname = %s", [name])
         publish(broker, desk, [(str(n), f"k{n}") for n in range(2, 30)])
-        until(lambda: any(thread.stall is not None for thread in worker._threads))
+        until(lambda: worker.monitor.wait_for(lambda in_flight: in_flight.duties().stalls, 0))
         assert lag(desk, broker) == 28
         server.execute(f'alter database "{name}" allow_connections true')
         until(lambda: lag(desk, broker) == 0)
@@ -221,16 +211,19 @@ def test_a_broker_that_is_away_at_the_start_is_waited_for(
 
 
 @only_sqlite
-def test_a_handler_that_has_come_to_its_end_is_not_abandoned_any_more(desk: Desk, broker: Broker) -> None:
-    """Between the look at the clock and the replacement it may return: the work would be finished twice."""
+def test_a_handler_that_has_come_to_its_end_is_not_abandoned_any_more(desk: Desk) -> None:
+    """It may return after its deadline, but before the poll thread looks: the work would be finished twice."""
     desk.declare(lambda event, ctx: desk.note(ctx))
-    with working(desk, broker) as worker:
-        [thread] = worker._threads
-        assert thread.replace(desk.read(desk.record("x"))[0]) is None
-        publish(broker, desk, [("1", "a")])
-        until(lambda: lag(desk, broker) == 0)
-    assert desk.effects() == ["1"]
-    assert (worker.in_flight._dispatcher._loads, len(worker.in_flight._dispatcher._keys)) == ([0], 0)
+    in_flight = InFlight(1, 10)
+    in_flight.checked(0)
+    in_flight.take_in_key(Lease(OrderingKey(TOPIC, True, b"a"), "retrying", 1), 0.0)
+    work = in_flight.hand_out(0, 10, 0.0)
+    assert in_flight.enter(work, desk.read(desk.record("1", "a")), 1.0)
+    assert in_flight.leave(work)
+    assert in_flight.time_out(math.inf) == []
+    assert in_flight.may_commit(work)
+    in_flight.settle(work, [], [], 2.0)
+    assert (in_flight._dispatcher._loads, len(in_flight._dispatcher._keys)) == ([0], 0)
 
 
 @only_sqlite
@@ -241,7 +234,7 @@ def test_a_locked_file_pauses_consumption(desk: Desk, broker: Broker) -> None:
         until(lambda: lag(desk, broker) == 0)
         desk.connection.begin()
         publish(broker, desk, [(str(n), f"k{n}") for n in range(2, 10)])
-        until(lambda: any(thread._work is not None for thread in worker._threads))
+        until(lambda: worker.monitor.wait_for(InFlight.unsettled, 0))
         assert lag(desk, broker) == 8
         desk.connection.rollback()
         until(lambda: lag(desk, broker) == 0)
@@ -252,7 +245,7 @@ def test_a_locked_file_pauses_consumption(desk: Desk, broker: Broker) -> None:
 @only_postgresql
 def test_the_server_ends_a_transaction_whose_worker_says_nothing(desk: Desk) -> None:
     """The settings of each work transaction, and what a zombie finds when it wakes up."""
-    desk.declare(lambda event, ctx: desk.note(ctx))
+    desk.declare(lambda event, ctx: desk.note(ctx), timeout_s=7)
     runner = desk.runner()
     runner.connect()
     assert runner.connection is not None
@@ -263,8 +256,8 @@ def test_the_server_ends_a_transaction_whose_worker_says_nothing(desk: Desk) -> 
     found = runner.connection.execute(Sql(
         "select current_setting('idle_in_transaction_session_timeout'), current_setting('tcp_user_timeout')"
     ))
-    lease = f"{LEASE_S:.0f}"
-    assert found.rows in ([(f"{lease}s", f"{lease}s")], [(f"{lease}s", f"{lease}000")])
+    limit = f"{7 + LEASE_S:.0f}"
+    assert found.rows in ([(f"{limit}s", f"{limit}s")], [(f"{limit}s", f"{limit}000")])
     runner.connection.execute(Sql("select set_config('idle_in_transaction_session_timeout', '100ms', true)"))
     pid = runner.connection.driver.info.backend_pid
     until(lambda: session_is_over(desk, pid))
@@ -273,30 +266,6 @@ def test_the_server_ends_a_transaction_whose_worker_says_nothing(desk: Desk) -> 
         go_on(commands, command, runner)
     runner.close()
     assert desk.effects() == ["1"]
-
-
-@only_postgresql
-def test_who_waits_for_a_frozen_worker_ends_its_transaction(desk: Desk) -> None:
-    inbox = desk.store.inbox
-    number = desk.config.number
-    frozen, waiting = desk.store.connect(), desk.store.connect()
-    run(inbox.mark_start(number, "elsewhere:1:1", '[["s","1"]]'), frozen)
-    frozen.begin()
-    frozen.execute(Sql("insert into stock values (:sku, 1) returning 1", {"sku": desk.service.name}))
-    pid = waiting.driver.info.backend_pid
-
-    def wait() -> None:
-        waiting.execute(Sql("insert into stock values (:sku, 1) on conflict do nothing", {"sku": desk.service.name}))
-
-    thread = threading.Thread(target=wait)
-    thread.start()
-    until(lambda: desk.sql("select cardinality(pg_blocking_pids(:pid))", pid=pid) == [(1,)])
-    assert desk.run(inbox.end_frozen([pid], "me", HANG_S)) == 0  # not silent for long enough
-    assert desk.run(inbox.end_frozen([pid], "elsewhere:1:1", 0.0)) == 0  # never our own
-    until(lambda: desk.run(inbox.end_frozen([pid], "me", 0.05)) == 1)
-    join(thread)
-    waiting.close()
-    frozen.close()
 
 
 @only_postgresql
@@ -319,7 +288,7 @@ def test_a_member_that_was_taken_for_dead_begins_anew(desk: Desk, broker: Broker
     with working(desk, broker) as worker:
         subscription = worker._subscription
         assert subscription is not None
-        until(lambda: len(worker.in_flight.partitions) == 2)
+        until(lambda: len(assigned(worker)) == 2)
 
         def poll(max_records: int, timeout_s: float) -> list[Any]:
             raise PublishError("taken for dead", blame=Blame.BROKER, reason="fenced")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -10,6 +12,7 @@ from bothends import Retry
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Released
 from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.pace import Pace
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql
@@ -147,6 +150,16 @@ def test_a_drain_takes_what_waited_behind_together(desk: Desk) -> None:
     runner.close()
     assert len(sizes) <= 3
     assert desk.effects() == [str(n) for n in range(50)]
+
+
+def test_a_retry_that_fails_after_its_keys_turn_is_over_is_charged(desk: Desk) -> None:
+    failing_once(desk, "1", attempts=3)
+    desk._config = replace(desk.config, pace=Pace(0.05, itertools.count(0.0, 60.0).__next__))  # each run outlasts a turn
+    assert desk.deliver(desk.record("1", "k")) == ["parked"]
+    assert desk.retry_keys() == [("1", "parked")]
+    assert desk.rows("attempts", "parked") == [(2,)]
+    assert desk.retry_keys() == [("1", "dead")]
+    assert desk.rows("attempts", "dead_letters") == [(3,)]
 
 
 def test_a_failure_in_the_middle_of_a_drain_stops_it_there(desk: Desk) -> None:

@@ -192,12 +192,11 @@ async def test_coroutines(pg: Desk, slow: bool) -> None:
 
     declare(pg, handler, timeout_s=HANG_S)
     runner, timed_out = AsyncRunner(pg.config), set[Any]()
-    with runner.sharing():
-        driving = asyncio.create_task(runner.drive(Batch(pg.config, pg.read(*[pg.record(id, id) for id in IDS])).commands()))
-        while (found := await asyncio.to_thread(until, lambda: sleeping() - timed_out or driving.done())) is not True:
-            timed_out.update(found)
-            move_loop_clock(HANG_S)
-        await driving
+    driving = asyncio.create_task(runner.drive(Batch(pg.config, pg.read(*[pg.record(id, id) for id in IDS])).commands()))
+    while (found := await asyncio.to_thread(until, lambda: sleeping() - timed_out or driving.done())) is not True:
+        timed_out.update(found)
+        move_loop_clock(HANG_S)
+    await driving
     await runner.close()
     assert went_on[:len(IDS)] == IDS
     assert pg.effects() == [id for id in IDS if id != BAD]
@@ -214,6 +213,8 @@ def test_a_write_that_hangs_is_charged_to_its_own_message(pg: Desk) -> None:
         publish(broker, pg, [(id, id) for id in IDS])
         with working(pg, broker, transaction_s=1000):
             until(lambda: len(pg.effects()) == len(IDS) - 1)
+            until(lambda: not pg.sql(  # the server does not go on with the abandoned statement
+                "select pid from pg_stat_activity where wait_event = 'PgSleep' and datname = current_database()"))
     assert pg.rows("message_id, attempts", "dead_letters") == [(BAD, 1)]
 
 

@@ -2,7 +2,6 @@
 
 import contextlib
 from collections.abc import Iterator
-from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
@@ -18,7 +17,7 @@ from bothends.stores.postgresql.pipeline import Pipeline
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.test_pipeline import BAD, DIVIDE, IDS, SLEEP, declare, deliver, fails
-from tests.worker.working import publish, working
+from tests.worker.working import lag, publish, working
 
 
 @pytest.fixture
@@ -75,20 +74,21 @@ def test_a_connection_that_is_lost_amid_the_writes_costs_no_attempt(pg: Desk) ->
 
 
 def test_a_handler_that_is_silent_for_too_long_is_charged_even_after_many_writes(pg: Desk) -> None:
-    """Sending them to a server that has hung up fails before its reason is read, which looks like an outage."""
+    """Its session is ended while the writes still wait to be sent, which must not pass for an outage."""
     def handler(event: Placed, ctx: Any) -> None:
         ctx.connection.execute(
             "insert into log (consumer, id, attempt) values (%s, trim(%s), 1)", (pg.service.name, event.order.ljust(5000)))
         if event.order == BAD:
-            until(lambda: not pg.sql("select pid from pg_stat_activity where pid = :pid", pid=ctx.connection.info.backend_pid))
+            pid = ctx.connection.info.backend_pid
+            with psycopg.connect(pg.store.url, autocommit=True) as own:
+                until(lambda: not own.execute("select pid from pg_stat_activity where pid = %s", [pid]).fetchall())
 
-    declare(pg, handler)
-    config = replace(pg.config, lease_s=2.0)
-    batch = Batch(config, pg.read(*[pg.record(id, id) for id in IDS]))
-    with contextlib.closing(pg.runner(config)) as runner:
-        for _ in range(5):
-            with contextlib.suppress(StoreUnavailable):
-                runner.drive(batch.commands())
+    declare(pg, handler, timeout_s=1, concurrency=1)
+    with contextlib.closing(open_broker(f"memory://{pg.service.name}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, pg, [(id, id) for id in IDS])
+        with working(pg, broker, transaction_s=1000):
+            until(lambda: lag(pg, broker) == 0)
     assert pg.effects() == [id for id in IDS if id != BAD]
     assert pg.rows("message_id, attempts, reason", "dead_letters") == [(BAD, 1, "handler_timeout")]
 
@@ -102,7 +102,7 @@ def test_writes_that_are_only_too_slow_together_do_not_end_the_process(
         if reads and event.order == IDS[-1]:
             ctx.connection.execute("select count(*) from log")
 
-    monkeypatch.setattr("bothends.worker.worker.ABANDONED_MAX", 1)
+    monkeypatch.setattr("bothends.worker.crew.ABANDONED_MAX", 1)
     exits: list[int] = []
     declare(pg, handler, timeout_s=1, concurrency=1)
     with contextlib.closing(open_broker(f"memory://{pg.service.name}")) as broker:
@@ -111,7 +111,7 @@ def test_writes_that_are_only_too_slow_together_do_not_end_the_process(
         with working(pg, broker, transaction_s=1000, exit=exits.append) as worker:
             until(lambda: pg.effects() == IDS)
             assert exits == []
-            until(lambda: not worker._abandoned)
+            until(lambda: not worker._crew._abandoned)
 
 
 def test_messages_that_waited_behind_a_retry(pg: Desk) -> None:
@@ -132,14 +132,3 @@ def test_an_ordinary_handler_between_pipelined_ones(pg: Desk) -> None:
     pg.deliver(*[pg.record(id, id, type="order.placed" if n % 4 else "order.booked", version=1) for n, id in enumerate(IDS)])
     assert pg.effects() == [id for id in IDS if id != BAD]
     assert pg.rows("message_id, attempts", "dead_letters") == [(BAD, 1)]
-
-
-def test_an_abandoned_statement_is_cancelled_even_if_its_thread_looks_first(pg: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    with contextlib.closing(pg.runner()) as runner:
-        runner.connect()
-        pgconn, cancel, (pid,) = runner.connection.driver.pgconn, runner.connection.cancel, runner.backend()
-        monkeypatch.setattr(runner.connection, "cancel", lambda: (pgconn.consume_input(), cancel()))
-        pgconn.send_query(b"select pg_sleep(100)")
-        until(lambda: pg.sql("select wait_event from pg_stat_activity where pid = :pid", pid=pid) == [("PgSleep",)])
-        runner.abandon()
-        until(lambda: not pg.sql("select pid from pg_stat_activity where pid = :pid", pid=pid))

@@ -24,6 +24,7 @@ from bothends.stores import Store
 from bothends.worker.events import Delivered
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk
+from tests.worker.looking import assigned
 from tests.worker.working import Run, working
 
 WORKER = """
@@ -230,7 +231,7 @@ def test_a_queue_that_is_deleted_and_made_again_is_read_on(
         send(channel, queue, [1])
         until(lambda: len(desk.effects()) == 1)
         channel.queue_delete(queue)
-        until(lambda: not worker.in_flight.partitions)
+        until(lambda: not assigned(worker))
         declare(channel, queue, kind)
         send(channel, queue, [2, 3])
         until(lambda: len(desk.effects()) == 3)

@@ -23,8 +23,7 @@ def deliver(desk: Desk, *records: Any) -> list[str]:
 
     async def drive() -> None:
         runner = AsyncRunner(desk.config)
-        with runner.sharing():
-            await runner.drive(Batch(desk.config, deliveries).commands())
+        await runner.drive(Batch(desk.config, deliveries).commands())
         await runner.close()
 
     asyncio.run(drive())
@@ -131,8 +130,7 @@ async def test_middleware_that_does_not_await_the_handler_is_an_error_that_says_
     tasks: list[asyncio.Future[Any]] = []
     runner = AsyncRunner(desk.config, resources=tasks)
     deliveries = desk.read(desk.record("1", "a"))
-    with runner.sharing():
-        await runner.drive(Batch(desk.config, deliveries).commands())
+    await runner.drive(Batch(desk.config, deliveries).commands())
     await runner.close()
     assert [d.outcome.value for d in deliveries if d.outcome] == ["parked"]
     ((error,),) = desk.rows("error", "parked")

@@ -16,6 +16,7 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.core.capacity import Room
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk
+from tests.worker.looking import assigned, paused, unacknowledged
 from tests.worker.working import fast_time, lag, publish, working
 
 pytestmark = fast_time
@@ -49,9 +50,9 @@ def test_a_consumer_pauses_while_too_much_is_parked_and_goes_on_by_itself(
     desk.declare(handler, retry=Retry(attempts=None, first_s=0.05, cap_s=0.2), concurrency=1)
     publish(broker, desk, [(str(n), f"k{n}") for n in range(25)])
     with working(desk, broker, room=room) as worker:
-        until(lambda: worker.in_flight.partitions == worker.in_flight._paused != set())
+        until(lambda: assigned(worker) == paused(worker) != set())
         assert findings()
-        until(lambda: not worker.in_flight)
+        until(lambda: not unacknowledged(worker))
         taken = len(desk.rows("id", "parked"))
         until(lambda: lag(desk, broker) == 25 - taken)
         publish(broker, desk, [(str(n), f"k{n}") for n in range(25, 60)])
@@ -61,7 +62,7 @@ def test_a_consumer_pauses_while_too_much_is_parked_and_goes_on_by_itself(
 
         broken[0] = False
         until(lambda: lag(desk, broker) == 0 and not desk.rows("id", "parked"))
-        assert not worker.in_flight._paused
+        assert not paused(worker)
         assert not findings()
     assert sorted(map(int, desk.effects())) == list(range(60))
     told = [getattr(record, "event", "") for record in caplog.records]

@@ -224,8 +224,7 @@ ASYNC_WAYS: dict[str, Callable[[Any], Any]] = {"text": async_text, "a session": 
 async def run(desk: Desk, *records: Any) -> list[str]:
     runner = AsyncRunner(desk.config)
     deliveries = desk.read(*records)
-    with runner.sharing():
-        await runner.drive(Batch(desk.config, deliveries).commands())
+    await runner.drive(Batch(desk.config, deliveries).commands())
     await runner.close()
     return [d.outcome.value for d in deliveries if d.outcome]
 

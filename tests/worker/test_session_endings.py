@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from bothends.handling.running.sessions import check_factory
+from bothends.handling.running.sqlalchemy_orm import check_factory
 from sqlalchemy import create_engine, event
 from sqlalchemy.ext.asyncio import async_sessionmaker
 from sqlalchemy.orm import Session, scoped_session, sessionmaker

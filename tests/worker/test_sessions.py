@@ -213,8 +213,7 @@ def test_middleware_wraps_each_run_the_first_one_outermost(desk: Desk) -> None:
 async def deliver_async(desk: Desk, *records: Any, runner: AsyncRunner | None = None) -> list[str]:
     at = runner or AsyncRunner(desk.config)
     deliveries = desk.read(*records)
-    with at.sharing():
-        await at.drive(Batch(desk.config, deliveries).commands())
+    await at.drive(Batch(desk.config, deliveries).commands())
     if runner is None:
         await at.close()
     return [d.outcome.value if d.outcome else "open" for d in deliveries]

@@ -8,12 +8,10 @@ from typing import Any
 from bothends import Retry
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Control
 from bothends.handling.transactions.suspects import CrashSuspects
 from bothends.stores.inbox_types import OpenRun
 from bothends.system import processes
-from bothends.worker.isolation import Isolation
-from tests.worker.conftest import Desk, Placed
+from tests.worker.conftest import Desk
 
 
 class Killed(BaseException):
@@ -31,8 +29,8 @@ def _die(ctx: Any) -> None:
 class Life(Runner):
     """A process: it dies with its first ``Killed``, and nothing that it had begun is cleaned up."""
 
-    def _calling(self, command: Any, connection: Any) -> Any:
-        called = yield from super()._calling(command, connection)
+    def _handle(self, command: Any, link: Any) -> Any:
+        called = yield from super()._handle(command, link)
         if isinstance(called.error, Killed):
             raise called.error
         return called
@@ -42,20 +40,19 @@ def live(desk: Desk, records: list[Any], worker: str) -> list[str] | None:
     """One process that reads the marks of dead ones and works; None where it died."""
     config = desk.new_config(desk.config.number, worker)
     config.suspects.load(desk.run(desk.store.inbox.open_runs(config.number, worker)))
-    runner = Life(config, isolation=Isolation())
+    runner = Life(config)
     deliveries = desk.read(*records)
     commands = Batch(config, deliveries).commands()
     try:
-        with runner.sharing():
-            runner.connect()
-            command = next(commands)
-            while True:
-                try:
-                    answer = runner.perform(command)
-                except Exception as error:
-                    command = commands.throw(error)
-                else:
-                    command = commands.send(answer)
+        runner.connect()
+        command = next(commands)
+        while True:
+            try:
+                answer = runner.perform(command)
+            except Exception as error:
+                command = commands.throw(error)
+            else:
+                command = commands.send(answer)
     except StopIteration:
         return [d.outcome.value if d.outcome else "open" for d in deliveries]
     except Killed:
@@ -146,22 +143,3 @@ def test_a_process_knows_itself_and_the_dead_of_its_host() -> None:
     assert processes.lives(processes.this_process() + "1") is False
     assert processes.lives(dead(1)) is False
     assert processes.lives("elsewhere:1:1") is None
-
-
-def test_a_suspect_runs_while_nothing_else_does(desk: Desk) -> None:
-    quiet: list[bool] = []
-    isolation = Isolation()
-
-    def handler(event: Placed, ctx: Any) -> None:
-        quiet.append(not isolation.share(lambda: True))
-        desk.note(ctx)
-
-    desk.declare(handler)
-    config = desk.config
-    records = [desk.record("1", "a"), desk.record("2", "b")]
-    config.suspects.load([OpenRun(10**9, "dead", '[["orders","1"]]', False, 0, False)])
-    runner = Runner(config, isolation=isolation)
-    assert desk.deliver(*records, runner=runner) == ["processed", "processed"]
-    runner.close()
-    assert quiet == [True, False]
-    assert Control.QUIET is not Control.LOUD

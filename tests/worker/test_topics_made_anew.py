@@ -14,6 +14,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk, attentive
+from tests.worker.looking import assigned
 from tests.worker.working import fast_time, publish, working
 
 pytestmark = fast_time
@@ -57,7 +58,7 @@ def test_every_event_of_a_topic_made_anew_is_handled_in_order(
         publish(broker, desk, messages(300, 900), topic)
 
     with working(desk, broker) as worker:
-        until(lambda: bool(worker.in_flight.partitions))
+        until(lambda: bool(assigned(worker)))
         publish(broker, desk, messages(0, 300), topic)
         until(lambda: len(desk.effects()) == 300)
         if not restarted:

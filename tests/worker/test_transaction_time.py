@@ -235,7 +235,7 @@ def test_a_worker_commits_what_a_slow_handler_has_done_before_the_next_one(desk:
 def test_a_handler_that_holds_the_sqlite_file_for_long_is_named(
     desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(threads, "_HOLDS_S", 0.0)
+    monkeypatch.setattr("bothends.worker.telling._HOLDS_S", 0.0)
 
     def reserve(event: Placed, ctx: Any) -> None:
         desk.note(ctx)

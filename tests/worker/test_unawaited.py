@@ -26,8 +26,7 @@ CALLS: dict[str, Callable[[Desk, Any], Any]] = {
 async def deliver(desk: Desk, *records: Any) -> list[str]:
     deliveries = desk.read(*records)
     runner = AsyncRunner(desk.config)
-    with runner.sharing():
-        await runner.drive(Batch(desk.config, deliveries).commands())
+    await runner.drive(Batch(desk.config, deliveries).commands())
     await runner.close()
     return [d.outcome.value for d in deliveries if d.outcome]
 

@@ -18,9 +18,11 @@ from bothends.errors import PositionLost
 from bothends.worker import Worker
 from bothends.worker.crew import ABANDONED_MAX, EXIT_STUCK
 from bothends.worker.events import Failed
-from bothends.worker.handler_thread import HandlerThread
+from bothends.worker.in_flight import InFlight, Phase
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
+from tests.worker.looking import assigned, paused, unacknowledged
+from tests.worker.simulated import Stage
 from tests.worker.working import Run, fast_time, join, lag, publish, real_time, set_back, working
 
 pytestmark = fast_time
@@ -146,13 +148,13 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
     with working(desk, broker, exit=exits.append, observe=told.append) as worker:
         until(lambda: lag(desk, broker) == 0)
         assert exits == []
-        until(lambda: not worker._abandoned)
+        until(lambda: not worker._crew._abandoned)
     assert desk.rows("reason", "dead_letters") == [("handler_timeout",)] * (ABANDONED_MAX + 1)
 
 
 @real_time
 def test_with_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.worker.worker._ENDS_WITHIN_S", 0.1)
+    monkeypatch.setattr("bothends.worker.crew._ENDS_WITHIN_S", 0.1)
     release = threading.Event()
     exits: list[int] = []
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
@@ -168,8 +170,8 @@ def test_with_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker, m
 def test_many_timeouts_in_a_row_end_the_process_before_their_threads_count_as_stuck(
     desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("bothends.worker.worker._ENDS_WITHIN_S", 1000.0)
-    monkeypatch.setattr("bothends.worker.worker._ENDING_MAX", 2)
+    monkeypatch.setattr("bothends.worker.crew._ENDS_WITHIN_S", 1000.0)
+    monkeypatch.setattr("bothends.worker.crew._ENDING_MAX", 2)
     release = threading.Event()
     exits: list[int] = []
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
@@ -178,6 +180,32 @@ def test_many_timeouts_in_a_row_end_the_process_before_their_threads_count_as_st
         until(lambda: bool(exits))
     release.set()
     assert exits == [EXIT_STUCK]
+
+
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+def test_without_an_exit_stuck_handlers_stop_the_intake_until_they_end(desk: Desk, broker: Broker) -> None:
+    release = threading.Event()
+
+    def handler(event: Placed, ctx: Any) -> None:
+        if event.order == "stuck":
+            assert release.wait(2 * HANG_S)
+        desk.note(ctx)
+
+    desk.declare(handler, timeout_s=0.1, batch_max=1, retry=Retry(attempts=1))
+    publish(broker, desk, [(str(n), "stuck") for n in range(ABANDONED_MAX)])
+    with working(desk, broker) as worker:
+        assert until(worker.problem).startswith(f"{ABANDONED_MAX} handlers are stuck")
+        publish(broker, desk, [("later", "a")])
+        turn = worker.turns
+        until(lambda: worker.turns > turn + 10)
+        assert paused(worker) == assigned(worker) != set()
+        assert (desk.effects(), lag(desk, broker)) == ([], 1)
+        release.set()
+        until(lambda: lag(desk, broker) == 0)
+        assert worker.problem() is None
+    assert desk.effects() == ["later"]
+    assert desk.rows("reason", "dead_letters") == [("handler_timeout",)] * ABANDONED_MAX
+    assert Stage.current.errors.pop().startswith("too_many_handlers_stuck")  # the stage allows no other critical line
 
 
 def test_stopping_finishes_what_runs_and_leaves_the_rest(desk: Desk, broker: Broker) -> None:
@@ -193,7 +221,7 @@ def test_stopping_finishes_what_runs_and_leaves_the_rest(desk: Desk, broker: Bro
     run_ = Run(desk, broker)
     assert entered.wait(HANG_S)
     run_.ask_to_stop()
-    assert run_.worker._shared.stopping.wait(HANG_S)
+    until(lambda: run_.worker.monitor.wait_for(lambda in_flight: in_flight.phase is Phase.STOPPING, 0))
     release.set()
     run_.stop()
     assert desk.effects() == ["1"]
@@ -219,7 +247,7 @@ def test_a_handler_longer_than_the_stop_is_released_uncounted_and_never_commits(
     run_.stop()
     release.set()
     assert desk.effects() == []
-    assert [bool(voided) for (voided,) in desk.rows("voided", "runs")] == [True]  # a stop is no crash
+    assert desk.run(desk.store.inbox.open_runs(desk.config.number, "next")) == []  # a stop is no crash
     with working(desk, broker):
         until(lambda: lag(desk, broker) == 0)
     assert desk.attempts() == [("1", 1)]
@@ -312,24 +340,23 @@ def test_nothing_runs_before_the_start_markers_of_dead_workers_are_read(
     """Meanwhile a thread looks for work by itself, and must not find the message that ended the last process."""
     ran: list[str] = []
     early: list[bool] = []
-    looking: list[HandlerThread] = []
+    looks: list[tuple[InFlight, int, object]] = []
     inbox = type(desk.store.inbox)
-    read, over = inbox.open_runs, HandlerThread._over
+    read, hand_out = inbox.open_runs, InFlight.hand_out
 
-    def look(thread: HandlerThread) -> bool:
-        looking.append(thread)
-        return over(thread)
+    def look(in_flight: InFlight, *arguments: Any) -> Any:
+        work = hand_out(in_flight, *arguments)
+        looks.append((in_flight, len(in_flight), work))
+        return work
 
     def open_runs(self: Any, *arguments: Any) -> Any:
-        until(lambda: bool(looking))  # the thread connects first
-        if looking[0]._in_flight.partitions:
-            until(lambda: len(looking[0]._in_flight) == 1)
-            looks = len(looking)
-            until(lambda: len(looking) > looks + 1)
-            early.append(bool(ran))
+        until(lambda: bool(looks))  # the thread connects first
+        if looks[0][0].partitions:
+            until(lambda: any(waiting for _, waiting, _ in looks))
+            early.append(any(work for _, _, work in looks))
         return (yield from read(self, *arguments))
 
-    monkeypatch.setattr(HandlerThread, "_over", look)
+    monkeypatch.setattr(InFlight, "hand_out", look)
     monkeypatch.setattr(inbox, "open_runs", open_runs)
     desk.declare(lambda event, ctx: ran.append(ctx.message.id), concurrency=1)
     publish(broker, desk, [("1", "a")])
@@ -344,7 +371,7 @@ def test_a_consumer_that_an_operator_paused_takes_nothing(desk: Desk, broker: Br
     true = "true" if desk.store.dialect.name == "postgresql" else "1"
     desk.sql(f"update {desk.table('consumers')} set paused = {true} where id = :id returning id", id=number)
     with working(desk, broker) as worker:
-        until(lambda: worker.in_flight.partitions == worker.in_flight._paused != set())
+        until(lambda: assigned(worker) == paused(worker) != set())
         publish(broker, desk, [("1", "a")])
         false = "false" if desk.store.dialect.name == "postgresql" else "0"
         assert desk.effects() == []
@@ -363,10 +390,10 @@ def test_a_restart_does_not_let_a_paused_consumer_take_its_backlog(
     if not reports:
         monkeypatch.setattr("bothends.worker.maintenance.Maintenance._report", lambda *_, **__: None)
     with working(desk, broker) as worker:
-        until(lambda: bool(worker.in_flight.partitions))
+        until(lambda: bool(assigned(worker)))
         turn = worker.turns
         until(lambda: worker.turns > turn)
-        assert (len(worker.in_flight), desk.effects()) == (0, [])
+        assert (unacknowledged(worker), desk.effects()) == (0, [])
 
 
 def test_a_position_that_the_broker_forgot_stops_the_consumer(desk: Desk, broker: Broker) -> None:
@@ -415,7 +442,7 @@ def test_a_batch_handler_that_is_stuck_or_fails_with_several_goes_on_one_by_one(
     with working(desk, broker, observe=told.append, transaction_s=60) as worker:
         until(lambda: len(desk.effects()) == 4)
         until(lambda: lag(desk, broker) == 0)
-        assert len(worker._abandoned) == stuck
+        assert len(worker._crew._abandoned) == stuck
         release.set()
     assert calls == [1, 3, 1, 1, 1]
     assert desk.attempts() == [("0", 1), ("1", 1), ("2", 1), ("3", 1)]

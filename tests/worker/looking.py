@@ -1,0 +1,21 @@
+"""Looks at what a running worker has in flight, under its lock."""
+
+from __future__ import annotations
+
+from bothends.brokers.contract import Partition
+from bothends.worker import Worker
+
+
+def assigned(worker: Worker) -> set[Partition]:
+    with worker.monitor as in_flight:
+        return in_flight.partitions
+
+
+def paused(worker: Worker) -> set[Partition]:
+    with worker.monitor as in_flight:
+        return set(in_flight._paused)
+
+
+def unacknowledged(worker: Worker) -> int:
+    with worker.monitor as in_flight:
+        return len(in_flight)
