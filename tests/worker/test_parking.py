@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from dataclasses import replace
 from typing import Any
 
@@ -153,8 +152,14 @@ def test_a_drain_takes_what_waited_behind_together(desk: Desk) -> None:
 
 
 def test_a_retry_that_fails_after_its_keys_turn_is_over_is_charged(desk: Desk) -> None:
-    failing_once(desk, "1", attempts=3)
-    desk._config = replace(desk.config, pace=Pace(0.05, itertools.count(0.0, 60.0).__next__))  # each run outlasts a turn
+    now_s = [0.0]
+
+    def handler(event: Placed, ctx: Any) -> None:
+        now_s[0] += 60.0  # each run outlasts a turn
+        raise ValueError
+
+    desk.declare(handler, timeout_s=HANG_S, retry=Retry(attempts=3))
+    desk._config = replace(desk.config, pace=Pace(0.05, lambda: now_s[0]))
     assert desk.deliver(desk.record("1", "k")) == ["parked"]
     assert desk.retry_keys() == [("1", "parked")]
     assert desk.rows("attempts", "parked") == [(2,)]

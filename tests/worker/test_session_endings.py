@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from bothends.handling.running.sqlalchemy_orm import check_factory
 from sqlalchemy import create_engine, event
 from sqlalchemy.ext.asyncio import async_sessionmaker
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from bothends import ConfigError, Service
+from bothends.handling.running.sqlalchemy_orm import check_factory
 from tests.worker.conftest import Desk, Placed
 from tests.worker.test_sessions import Stock, amount, deliver_async, with_factory
 
