@@ -351,6 +351,8 @@ class InFlight:
 
     def take_in_key(self, lease: Lease, now_s: float) -> None:
         """Gives a leased key whose retry is due to the thread that has its messages in flight, or to any."""
+        if self._jam is not None:  # it began after ``room_for_keys``; the lease runs out, like those that ``jam`` ends
+            return
         self._leases[lease.key] = lease
         [index] = self._dispatcher.dispatch([(lease.key.topic, lease.key.key)], now_s)
         self._threads[index].keys.append(lease)
