@@ -11,6 +11,7 @@ from bothends.relay.retries import Retries
 from bothends.stores.sqlite import relay as sqlite_relay
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.relay import SqliteHeld, SqliteLeases
+from bothends.stores.sqlite.sessions import SqliteSessions
 from bothends.worker.dispatcher import Dispatcher
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
 from tests.models.grounds import Ground
@@ -88,6 +89,7 @@ def _in_turn(dispatcher: Any) -> int:
 
 OF_WORKERS = [
     Mutant("a key retry does not look whether the key is still its own", SqliteInbox, "hold", answers(True)),
+    Mutant("a handler that hangs keeps its transaction", SqliteSessions, "end", answers(None)),
     Mutant("messages of one key go to any slot", Dispatcher, "dispatch",
            lambda plain: lambda self, keys, now_s: [_in_turn(self) for _ in keys]),
     *_the_explorers(

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -11,9 +14,10 @@ from tests.models.simulation import here
 if TYPE_CHECKING:
     from tests.models.workers import Workers
 
-__all__ = ["TOPIC", "Noted", "Outside", "Sent", "service_of"]
+__all__ = ["TIMEOUT_S", "TOPIC", "Noted", "Outside", "Sent", "service_of"]
 
 TOPIC = "model.notes"
+TIMEOUT_S = 10.0
 
 
 @event("model.noted", key="key", topic=TOPIC)
@@ -56,6 +60,39 @@ class Outside:
         self.answer = "yes"
         self.calling = ""
         """The process that waits for the bank."""
+        self.hang: tuple[str, float] | None = None
+        """Where the next handler that comes there hangs, and for how many seconds."""
+        self._runs: dict[object, tuple[Sent, float]] = {}
+        """The runs that were not late yet, with their deadlines."""
+
+    @contextmanager
+    def running(self, number: int) -> Iterator[None]:
+        self.count_late_runs()
+        run = object()
+        self._runs[run] = self.model.sent[number], self.model.simulation.clock.peek_s() + TIMEOUT_S - 0.001
+        try:
+            yield
+        finally:
+            self.count_late_runs()
+            self._runs.pop(run, None)
+
+    def count_late_runs(self) -> None:
+        """A run that is past its deadline may be charged, whether it hangs or its process stands still."""
+        for run, (sent, deadline_s) in list(self._runs.items()):
+            if deadline_s <= self.model.simulation.clock.peek_s():
+                del self._runs[run]
+                sent.failed += 1
+                self.model.disturbances += 1
+
+    def pass_by(self, place: str) -> None:
+        """Lets others go on, and hangs if it is told to."""
+        simulation = self.model.simulation
+        simulation.point()
+        if self.hang is not None and self.hang[0] == place:
+            seconds, self.hang = self.hang[1], None
+            simulation.wait(seconds)
+            while seconds == math.inf:  # the simulation wakes a thread if all of its process wait for ever
+                simulation.wait(seconds)
 
     def fail_as_told(self, number: int, attempt: int) -> None:
         sent = self.model.sent[number]
@@ -78,7 +115,7 @@ class Outside:
         if answer != "lost before":
             self.bank.setdefault(key, f"receipt {len(self.bank) + 1} for {number}")
         self.calling = here().process.name
-        self.model.simulation.point()
+        self.pass_by("in the call")
         self.calling = ""
         if answer != "yes":
             sent.failed += 1
@@ -92,15 +129,20 @@ class Outside:
 
 def service_of(outside: Outside, *, effects: bool, if_unknown: Any, **options: Any) -> Service:
     service = Service("model")
-    consumer = service.consumer("notes", owner="model", timeout_s=3600, **options)
+    consumer = service.consumer("notes", owner="model", timeout_s=TIMEOUT_S, **options)
 
     def write(ctx: Context[Any], db: Any, noted: Noted, receipt: str) -> None:
         db.execute("insert into model_effects (number, note, receipt) values (?, ?, ?)", [noted.number, noted.note, receipt])
-        outside.model.simulation.point()
+        outside.pass_by("after its write")
 
     @consumer.handle(Noted, effects=effects)
     def handle(noted: Noted, ctx: Context[Any]) -> None:
+        with outside.running(noted.number):
+            run(noted, ctx)
+
+    def run(noted: Noted, ctx: Context[Any]) -> None:
         outside.fail_as_told(noted.number, ctx.attempt)
+        outside.pass_by("at its start")
         if not effects:
             write(ctx, ctx.connection, noted, "")
             return

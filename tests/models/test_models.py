@@ -6,9 +6,14 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from tests.conftest import fresh_database
 from tests.models.grounds import PostgresqlGround
+from tests.models.in_flight import Threads
 from tests.models.relays import Relays, RelaysOnPostgresql
 from tests.models.running import settings_for
 from tests.models.workers import Workers
+
+
+def test_each_message_in_flight_has_one_thread() -> None:
+    run_state_machine_as_test(Threads, settings=settings_for(60))
 
 
 def test_several_relays_keep_the_promises() -> None:

@@ -21,7 +21,7 @@ from bothends.message import Record
 from bothends.worker import Worker
 from bothends.worker.isolation import Isolation
 from tests.models.brokers import number_of
-from tests.models.outside import TOPIC, Outside, Sent, service_of
+from tests.models.outside import TIMEOUT_S, TOPIC, Outside, Sent, service_of
 from tests.models.several import LEASE_S, PROCESSES_MAX, SESSION_S, After, Several, adds, afters, keys
 from tests.models.simulation import Dead, Process
 
@@ -60,6 +60,8 @@ class Workers(Several):
         def main(process: Process) -> None:
             def leave(code: int) -> None:
                 process.gone = True
+                for connection in process.connections:
+                    connection.drop()
                 raise Dead
 
             # Here time passes in the midst of handlers: with a limit for transactions each message would have its own.
@@ -67,6 +69,7 @@ class Workers(Several):
                 self.consumer, self.store, self.broker, member=process.name, lease_s=LEASE_S, isolation=Isolation(), exit=leave,
                 transaction_s=math.inf)
             worker.run(process.stopping, process.stopping.__class__())
+            leave(0)  # handlers that hang do not keep a process
 
         return self.simulation.start("worker", main)
 
@@ -171,6 +174,21 @@ class Workers(Several):
                     self.after(replace(after, rounds=after.rounds + 10))
                     return
 
+    @rule(place=st.sampled_from(["at its start", "in the call", "after its write"]), key=keys,
+          seconds=st.sampled_from([TIMEOUT_S, TIMEOUT_S + 0.5, 2 * TIMEOUT_S, math.inf]), after=afters)
+    def a_handler_hangs(self, place: str, key: str, seconds: float, after: After) -> None:
+        """Past its deadline. It returns just then, while its message runs again, long after that, or never."""
+        self.outside.hang = place if self.effects or place != "in the call" else "after its write", seconds
+        self.add_all([(key, 0)])
+        for _ in range(60):
+            for process in self.moving:
+                process.step(2)
+                if self.outside.hang is None:
+                    self.forward(TIMEOUT_S)
+                    self.after(after)
+                    return
+        self.outside.hang = None
+
     def _drainer(self) -> tuple[str, Process] | None:
         """A key that is leased, and who has it; things go on until there is one."""
         for _ in range(60):
@@ -261,6 +279,7 @@ class Workers(Several):
 
     def check(self) -> None:
         assert not self.wrongs, self.wrongs[0]
+        self.outside.count_late_runs()
         for id, number, note, receipt in self.ground.rows(
                 "select seq, number, note, receipt from model_effects where seq > :seen order by seq", seen=self.seen):
             self.seen = id
@@ -307,6 +326,8 @@ class Workers(Several):
 
     def help_on(self) -> None:
         self.expel()
+        if not self.moving:  # too many of its handlers were stuck
+            self.start()
         for letter, number, _ in self._letters():
             self._redrive(letter, number)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 import uuid
 from contextlib import closing
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,9 +16,9 @@ from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
-from bothends.worker import handler_thread
-from bothends.worker import in_flight as inflight
+from bothends.worker import fetched, handler_thread
 from bothends.worker.fetched import FetchedRecords
+from bothends.worker.in_flight import InFlight
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import fast_time, publish, working
@@ -28,7 +27,7 @@ A, B, C = Partition("t", 0), Partition("t", 1), Partition("u", 0)
 
 
 def test_a_partition_is_full_by_number_or_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(inflight, "BYTES_MAX", 1000)
+    monkeypatch.setattr(fetched, "BYTES_MAX", 1000)
     flight = FetchedRecords(records_max=20, partition_max=5)
     for _ in range(5):
         flight.add(A, 1)
@@ -42,7 +41,7 @@ def test_a_partition_is_full_by_number_or_by_bytes(monkeypatch: pytest.MonkeyPat
 
 
 def test_a_poll_asks_for_what_there_is_room_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(inflight, "BYTES_MAX", 1_000_000)
+    monkeypatch.setattr(fetched, "BYTES_MAX", 1_000_000)
     flight = FetchedRecords(10_000, 10_000)
     assert flight.poll_max() == 15
     for _ in range(50):
@@ -55,7 +54,7 @@ def test_a_poll_asks_for_what_there_is_room_for(monkeypatch: pytest.MonkeyPatch)
 
 @fast_time
 def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(inflight, "BYTES_MAX", 1024 * 1024)
+    monkeypatch.setattr(fetched, "BYTES_MAX", 1024 * 1024)
     broker = MemoryBroker(f"memory://{uuid.uuid4().hex}")
     broker.create_topic(TOPIC, 1)
     publisher = broker.publisher("test")
@@ -70,8 +69,9 @@ def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.Monkey
 
     desk.declare(handler, concurrency=1, timeout_s=HANG_S)
     with working(desk, broker) as worker:
-        until(lambda: bool(worker.in_flight._paused))
-        assert len(worker.in_flight) == 16
+        until(lambda: bool(worker.monitor._in_flight._paused))
+        with worker.monitor as in_flight:
+            assert len(in_flight) == 16
         go_on.set()
         until(lambda: len(desk.effects()) == 100)
     broker.close()
@@ -79,14 +79,15 @@ def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.Monkey
 
 def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed() -> None:
     """Otherwise the lease of a job's next run would end while it runs, and a second worker would start it too."""
-    flight = inflight.InFlight(1, 1, lambda record: None, acknowledged_first=False)
+    flight = InFlight(1, 1)
     old, new = (Lease(OrderingKey("t", True, b"k"), "retrying", 1) for _ in range(2))
     flight.checked(0)
-    flight.take_in_key(old)
-    assert flight.hand_out(0, 1, lambda: False) is old
-    flight.take_in_key(new)
-    flight.settle_key(0, old)
-    assert flight.leases() == [new]
+    flight.take_in_key(old, 0.0)
+    work = flight.hand_out(0, 1, 0.0)
+    assert work.lease is old
+    flight.take_in_key(new, 0.0)
+    flight.settle(work, [], [], 0.0)
+    assert flight.duties().leases == (new,)
 
 
 @pytest.mark.needs("postgresql")
@@ -110,78 +111,58 @@ def test_records_that_are_read_ahead_run_once_and_in_order(pg_store: Store, monk
     assert max(ahead) == 19, "its own batch, and the next"
 
 
-def flight_with(*partitions: Partition) -> inflight.InFlight:
+def flight_with(*partitions: Partition) -> InFlight:
     """One thread, with a record of each of ``partitions``. A record's offset is its place among them."""
-    flight = inflight.InFlight(1, 100, lambda record: None)
+    flight = InFlight(1, 100)
     flight.assign(set(partitions))
     flight.checked(1)
-    flight.take_in([Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in enumerate(partitions)])
+    flight.take_in([Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in enumerate(partitions)],
+                   [None] * len(partitions), 0.0)
     return flight
 
 
-def run_next(flight: inflight.InFlight) -> int:
+def run_next(flight: InFlight, now_s: float) -> int:
     """Runs one of three records and hands the others back, as a thread with a slow handler does."""
-    items = flight.hand_out(0, 3, lambda: False)
-    assert isinstance(items, list)
-    flight.settle(0, items[:1], items[1:])
-    return items[0].record.origin.offset
+    work = flight.hand_out(0, 3, now_s)
+    flight.settle(work, work.items[:1], work.items[1:], now_s)
+    return work.items[0].record.origin.offset
 
 
-def test_a_key_stays_on_its_thread_if_its_partition_goes_while_records_are_handed_out() -> None:
-    """The poll thread takes the partition away just after a worker thread has found that it is still there."""
-    flight = inflight.InFlight(2, 100, lambda record: ("t", record.key or b""))
-    going = [B]
-
-    class Owned(dict[Partition, int]):
-        def get(self, partition: Any, default: Any = None) -> Any:
-            found = super().get(partition, default)
-            if partition in going and flight._threads[0].turn is not None:
-                flight.expire([going.pop()])
-            return found
+def test_a_key_stays_on_its_thread_if_its_partition_goes_while_its_records_run() -> None:
+    flight = InFlight(2, 100)
 
     def take_in(partition: Partition, offset: int, key: bytes) -> None:
-        flight.take_in([Record(RecordPosition(*partition, offset), key, b"", (), 0)])
+        flight.take_in([Record(RecordPosition(*partition, offset), key, b"", (), 0)], [("t", key)], 0.0)
 
-    flight._owned = Owned()
     flight.assign([A, B])
     flight.checked(1)
     take_in(A, 0, b"key")
     take_in(B, 0, b"key")
     flight.expire([A])
-    running = flight.hand_out(0, 2, lambda: False)
-    assert isinstance(running, list)
-    assert flight.lost(0)
+    running = flight.hand_out(0, 2, 0.0)
+    flight.expire([B])
+    assert not flight.may_commit(running)
     flight.assign([B])
+    flight.checked(2)
     take_in(B, 0, b"key")
-    flight.settle(0, [], running)
+    flight.settle(running, [], running.items, 0.0)
     take_in(B, 1, b"other")
     take_in(B, 2, b"key")
-    assert [[item.record.origin.offset for item in flight.queued(thread, 3)] for thread in (0, 1)] == [[0, 2], [1]]
-
-
-@pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
-    made = SimpleNamespace(now_s=0.0, monotonic=lambda: made.now_s)
-    monkeypatch.setattr(inflight, "time", made)
-    return made
+    assert [[item.record.origin.offset for item in flight.hand_out(thread, 3, 0.0).items] for thread in (0, 1)] == [[0, 2], [1]]
 
 
 @pytest.mark.parametrize(("each_s", "order"), [
     (0.001, [0, 1, 2, 3, 4, 5, 6, 7, 8]), (0.06, [0, 1, 4, 5, 7, 8, 2, 3, 6]), (1.0, [0, 4, 7, 1, 5, 8, 2, 6, 3])])
-def test_partitions_with_a_backlog_take_turns(clock: SimpleNamespace, each_s: float, order: list[int]) -> None:
-    flight, ran = flight_with(A, A, A, A, B, B, B, C, C), []
-    for _ in order:
-        ran.append(run_next(flight))
-        clock.now_s += each_s
-    assert ran == order
+def test_partitions_with_a_backlog_take_turns(each_s: float, order: list[int]) -> None:
+    flight = flight_with(A, A, A, A, B, B, B, C, C)
+    assert [run_next(flight, n * each_s) for n in range(len(order))] == order
 
 
-def test_time_without_work_does_not_use_up_a_turn(clock: SimpleNamespace) -> None:
+def test_time_without_work_does_not_use_up_a_turn() -> None:
     flight = flight_with(B, A)
-    assert [run_next(flight), run_next(flight)] == [0, 1]
-    clock.now_s += 60
-    flight.take_in([Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in ((2, A), (3, B))])
-    assert [run_next(flight), run_next(flight)] == [2, 3]
+    assert [run_next(flight, 0.0), run_next(flight, 0.0)] == [0, 1]
+    flight.take_in([Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in ((2, A), (3, B))], [None, None], 60.0)
+    assert [run_next(flight, 60.0), run_next(flight, 60.0)] == [2, 3]
 
 
 @pytest.mark.needs("postgresql")
@@ -192,18 +173,17 @@ def test_one_thread_connects_before_the_first_message(pg_store: Store) -> None:
         desk.declare(lambda event, ctx: backends.append(ctx.connection.info.backend_pid), concurrency=3)
         broker.create_topic(TOPIC, 1)
         with working(desk, broker) as worker:
-            until(lambda: bool(worker._threads[0].runner.backend()))
-            before = [thread.runner.backend() for thread in worker._threads]
+            runners = [thread._runner for thread in worker._crew.threads]
+            until(lambda: runners[0].link is not None)
+            before = [[runner.link.connection.driver.info.backend_pid] if runner.link else [] for runner in runners]
             publish(broker, desk, [("1", "key")])
             until(lambda: bool(backends))
     assert before == [backends, [], []]
 
 
-def test_no_partition_waits_for_the_whole_backlog_of_others_that_alternate(clock: SimpleNamespace) -> None:
+def test_no_partition_waits_for_the_whole_backlog_of_others_that_alternate() -> None:
     came = [A] + [A, B, C] * 20
-    flight, ran = flight_with(*came), []
-    for _ in came:
-        ran.append(run_next(flight))
-        clock.now_s += 1
+    flight = flight_with(*came)
+    ran = [run_next(flight, now_s) for now_s in range(len(came))]
     assert [came[offset] for offset in ran] == [A, B, C] * 20 + [A]
     assert sorted(ran, key=came.__getitem__) == sorted(range(len(came)), key=came.__getitem__), "each keeps its order"

@@ -1,0 +1,308 @@
+"""The pure ``InFlight`` as a state machine. Each call of it is one hold of the monitor's lock, and they come in any order."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from dataclasses import dataclass
+from typing import Any
+
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+
+from bothends.brokers.contract import Partition
+from bothends.message import Record, RecordPosition
+from bothends.stores.inbox_types import Lease
+from bothends.stores.rows import OrderingKey
+from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.work import Item, Stall, TimedOut, Work
+
+__all__ = ["Threads"]
+
+PARTITIONS = (Partition("t", 0), Partition("t", 1))
+TIMEOUT_S = 1.0
+CULPRITS: Any = ("a delivery",)
+
+partitions = st.sampled_from(PARTITIONS)
+polls = st.lists(st.tuples(partitions, st.sampled_from([b"a", b"b", b"c", None])), min_size=1, max_size=5)
+moves = st.lists(st.integers(0, 35), max_size=6)
+"""Each says which thread makes its next call, and how many records that call is about."""
+
+
+@dataclass
+class Claim:
+    """What a handler thread knows of its work. ``next`` names its next call."""
+
+    work: Work
+    next: str
+    deadline_s: float = math.inf
+    committed: int = 0
+
+
+@dataclass
+class Fate:
+    """What has become of a record: "open", "given up", "settled" or "acknowledged"."""
+
+    partition: Partition
+    assignment: int
+    key: bytes | None
+    state: str = "open"
+
+
+class Threads(RuleBasedStateMachine):
+    """Hypothesis leaves whole rules out of an example, so handler threads go on after each rule."""
+
+    @initialize(threads=st.integers(1, 3), acknowledged_first=st.sampled_from([False, False, True]), poll=polls)
+    def begin(self, threads: int, acknowledged_first: bool, poll: Any) -> None:
+        self.flight = InFlight(threads, 3, acknowledged_first=acknowledged_first)
+        self.size, self.acknowledged_first, self.now_s = threads, acknowledged_first, 0.0
+        self.fates: list[Fate] = []
+        """By offset. A record that is delivered again counts as another one."""
+        self.owned: dict[Partition, int] = {}
+        self.revoked: set[Partition] = set()
+        self.assignment, self.last_checked, self.jammed = 0, -1, False
+        self.claims: dict[int, Claim] = {}
+        self.abandoned: list[Work] = []
+        self.waiting: set[int] = set()
+        for partition in PARTITIONS:
+            self.assign(partition, True, [])
+        self.take_in(poll, [])
+
+    def is_owned(self, fate: Fate) -> bool:
+        return self.owned.get(fate.partition) == fate.assignment
+
+    def may_run(self, fate: Fate) -> bool:
+        return self.acknowledged_first or self.is_owned(fate)
+
+    def fate(self, item: Item) -> Fate:
+        return self.fates[item.record.origin.offset]
+
+    @property
+    def is_running(self) -> bool:
+        return self.flight.phase is Phase.RUNNING
+
+    # The poll thread
+
+    @rule(partition=partitions, checked=st.booleans(), then=moves)
+    def assign(self, partition: Partition, checked: bool, then: list[int]) -> None:
+        self.flight.assign([partition])
+        self.assignment += 1
+        self.owned[partition] = self.assignment
+        self.revoked.discard(partition)
+        self.go_on(then)
+        if checked:
+            self.check(0, [])
+
+    @precondition(lambda self: self.is_running)
+    @rule(poll=polls, then=moves)
+    def take_in(self, poll: Any, then: list[int]) -> None:
+        records = []
+        for partition, key in poll:
+            if partition not in self.revoked:  # the poll thread is within the broker's callback
+                records.append(Record(RecordPosition(*partition, len(self.fates)), key, b"", (), 0))
+                state = "open" if partition in self.owned else "given up"
+                self.fates.append(Fate(partition, self.owned.get(partition, -1), key, state))
+        self.flight.take_in(records, [one.key and ("t", one.key) for one in records], self.now_s)
+        self.go_on(then)
+
+    @rule(partition=partitions, lost=st.booleans(), then=moves)
+    def revoke(self, partition: Partition, lost: bool, then: list[int]) -> None:
+        """Begins a revocation, in which running work may finish, or ends it."""
+        if partition not in self.revoked:
+            self.flight.give_up({partition})
+            self.note_given_up(set() if self.acknowledged_first else {partition})
+        if lost or partition in self.revoked:
+            self.flight.expire([partition])
+            self.owned.pop(partition, None)
+            self.revoked.discard(partition)
+        else:
+            self.revoked.add(partition)
+        self.go_on(then)
+
+    def note_given_up(self, gone: set[Partition]) -> None:
+        begun = {item.record.origin.offset for claim in self.claims.values() for item in claim.work.items}
+        for offset, fate in enumerate(self.fates):
+            if fate.state == "open" and fate.partition in gone and offset not in begun:
+                fate.state = "given up"
+
+    @rule(then=moves)
+    def acknowledge(self, then: list[int]) -> None:
+        for position in self.flight.acknowledge():
+            fate = self.fates[position.offset]
+            assert fate.state == "settled", f"{fate} is acknowledged"
+            assert self.is_owned(fate), f"{fate} is acknowledged under an old assignment"
+            fate.state = "acknowledged"
+        assert not [fate for fate in self.fates if fate.state == "settled" and self.is_owned(fate)], "not acknowledged"
+        self.go_on(then)
+
+    @rule(seconds=st.sampled_from([0.0, 0.01, 0.2, TIMEOUT_S]), then=moves)
+    def time_passes(self, seconds: float, then: list[int]) -> None:
+        self.now_s += seconds
+        self.go_on(then)
+        self.replace(self.flight.time_out(self.now_s), self.now_s)
+        self.go_on([])
+
+    @precondition(lambda self: any(claim.next == "leave" for claim in self.claims.values()))
+    @rule(returns_first=st.booleans(), then=moves)
+    def a_handler_returns_at_its_very_deadline(self, returns_first: bool, then: list[int]) -> None:
+        claim = next(claim for claim in self.claims.values() if claim.next == "leave")
+        self.now_s = max(self.now_s, claim.deadline_s)
+        if returns_first:
+            self.leave(claim, 0)
+        self.replace(self.flight.time_out(self.now_s), self.now_s)
+        assert claim.work.taken is not returns_first, "exactly one must win"
+        if not returns_first:
+            self.an_abandoned_handler_returns([])
+        self.go_on(then)
+
+    def replace(self, late: list[TimedOut], now_s: float) -> None:
+        due = {index for index, claim in self.claims.items() if claim.next == "leave" and claim.deadline_s <= now_s}
+        assert sorted(one.work.thread for one in late) == sorted(due), "only user code that is past its deadline times out"
+        for one in late:
+            old = self.claims[one.work.thread].work
+            assert (list(one.work.items), one.work.lease, one.culprits) == (list(old.items), old.lease, CULPRITS)
+            self.abandoned.append(old)
+            self.claims[old.thread] = Claim(one.work, "enter")
+
+    @rule(then=moves)
+    def jam_or_end_it(self, then: list[int]) -> None:
+        self.jammed = not self.jammed
+        self.flight.jam(Stall(self.now_s, "stuck") if self.jammed else None)
+        self.go_on(then)
+
+    @precondition(lambda self: len(self.fates) > 10)
+    @rule(then=moves)
+    def stop_or_halt(self, then: list[int]) -> None:
+        if self.is_running:
+            self.flight.stop()
+        else:
+            self.replace(self.flight.halt(), math.inf)
+        self.note_given_up(set(PARTITIONS))
+        self.go_on(then)
+
+    # The maintenance thread, whose answers may be out of date
+
+    @rule(behind=st.sampled_from([0, 0, 1]), then=moves)
+    def check(self, behind: int, then: list[int]) -> None:
+        if (assignment := self.flight.unchecked()) is not None:
+            self.last_checked = assignment - behind
+            self.flight.checked(self.last_checked)
+        self.go_on(then)
+
+    @rule(key=st.sampled_from([b"a", b"b", b"d"]), then=moves)
+    def lease(self, key: bytes, then: list[int]) -> None:
+        self.flight.take_in_key(Lease(OrderingKey("t", True, key), "retrying", 1), self.now_s)
+        self.go_on(then)
+
+    # Handler threads
+
+    @rule(then=moves)
+    def go_on(self, then: list[int]) -> None:
+        self.wake()
+        for move in then:
+            count, index = move // 3 % 4, move % self.size
+            if claim := self.claims.get(index):
+                getattr(self, claim.next)(claim, count)
+            elif index not in self.waiting:
+                self.hand_out(index, count + 1)
+            self.wake()
+
+    def wake(self) -> None:
+        """Does what the monitor does when it unlocks. Threads wait without a timeout, so one that it does not wake hangs."""
+        if self.flight.news:
+            self.flight.news = False
+            self.waiting.clear()
+        for index in self.waiting:
+            assert self.is_running, "a waiting thread is not told of the stop"
+            assert self.flight.hand_out(index, 1, self.now_s) is None, "a waiting thread is not told of its work"
+
+    def hand_out(self, index: int, most: int) -> None:
+        if work := self.flight.hand_out(index, most, self.now_s):
+            assert (self.is_running, self.jammed, self.last_checked) == (True, False, self.assignment)
+            assert len(work.items) <= most
+            assert all(self.may_run(self.fate(item)) for item in work.items)
+            self.claims[index] = Claim(work, "shorten" if work.lease is None else "enter")
+        elif self.is_running:
+            self.waiting.add(index)
+
+    def shorten(self, claim: Claim, count: int) -> None:
+        self.flight.shorten(claim.work, count + 1)
+        claim.next = "enter"
+
+    def enter(self, claim: Claim, count: int) -> None:
+        claim.deadline_s = self.now_s + TIMEOUT_S
+        entered = self.flight.enter(claim.work, CULPRITS, claim.deadline_s)
+        assert entered is (self.flight.phase is not Phase.HALTED)
+        claim.next = "leave" if entered else "settle"
+
+    def leave(self, claim: Claim, count: int) -> None:
+        assert self.flight.leave(claim.work), "neither the thread nor the timeout has won"
+        claim.next = "enter" if count == 1 else "commit"
+
+    def commit(self, claim: Claim, count: int) -> None:
+        if self.flight.may_commit(claim.work):
+            claim.committed = count
+        claim.next = "settle"
+
+    def settle(self, claim: Claim, count: int) -> None:
+        done, again = claim.work.items[:claim.committed], claim.work.items[claim.committed:]
+        for item in done:
+            fate = self.fate(item)
+            assert fate.state == "open", f"{fate} is settled"
+            before = Fate(fate.partition, fate.assignment, fate.key)
+            assert fate.key is None or before not in self.fates[:item.record.origin.offset], f"{fate} has overtaken"
+            fate.state = "settled"
+        self.flight.settle(claim.work, done, again, self.now_s)
+        del self.claims[claim.work.thread]
+
+    @precondition(lambda self: self.abandoned)
+    @rule(then=moves)
+    def an_abandoned_handler_returns(self, then: list[int]) -> None:
+        work = self.abandoned.pop()
+        assert not self.flight.leave(work), "both the thread and the timeout have won"
+        assert not self.flight.may_commit(work), "work that was taken may commit"
+        self.go_on(then)
+
+    # Invariants
+
+    @invariant()
+    def only_the_owner_may_commit(self) -> None:
+        assert not any(map(self.flight.may_commit, self.abandoned)), "work that was taken may commit"
+        for claim in self.claims.values():
+            allowed = self.flight.phase is not Phase.HALTED and all(self.may_run(self.fate(item)) for item in claim.work.items)
+            assert self.flight.may_commit(claim.work) is allowed
+
+    @invariant()
+    def everything_has_one_place(self) -> None:
+        flight, places, keys = self.flight, Counter[int](), defaultdict(list)
+        for index, thread in enumerate(flight._threads):
+            work = self.claims[index].work if index in self.claims else Work(index)
+            assert thread.work is (work if index in self.claims else None)
+            items, leases = [*work.items, *thread.queue], [*filter(None, [work.lease]), *thread.keys]
+            places.update(item.record.origin.offset for item in items)
+            for key in [item.record.key for item in items] + [lease.key.key for lease in leases]:
+                keys[key].append(index)
+            assert flight._dispatcher._loads[index] == len(items) + len(leases)
+            assert not (self.jammed and thread.keys), "a jammed worker keeps a key from the others"
+        keys.pop(None, None)
+        assert all(len(set(threads)) == 1 for threads in keys.values()), f"a key is on two threads: {keys}"
+        assert flight._dispatcher._keys == {("t", key): [threads[0], len(threads)] for key, threads in keys.items()}
+        for offset, fate in enumerate(self.fates):
+            allowed = (0,) if fate.state != "open" else (1,) if self.may_run(fate) else (0, 1)
+            assert places[offset] in allowed, f"{fate} is in {places[offset]} places"
+        assert len(flight) == sum(self.is_owned(fate) and fate.state != "acknowledged" for fate in self.fates)
+
+    @precondition(lambda self: self.is_running and len(self.fates) > 5)
+    @rule()
+    def all_comes_to_rest(self) -> None:
+        if self.jammed:
+            self.jam_or_end_it([])
+        self.check(0, [])
+        for _ in range(1_000):
+            if len(self.waiting) == self.size:
+                break
+            self.go_on([9, 10, 11])
+        self.acknowledge([])
+        assert not [fate for fate in self.fates if fate.state == "open" and self.may_run(fate)]
+        assert (self.flight._dispatcher._loads, self.flight.duties().leases) == ([0] * self.size, ())
+        assert not self.flight.busy()
