@@ -78,7 +78,7 @@ class Crew:
             self._abandoned = {}
             self._exit(EXIT_STUCK)
         elif too_many != (self.problem is not None):
-            self.problem = f"{abandoned} handlers are stuck, so it takes no messages; {_REMEDY}" if too_many else None
+            self.problem = f"too many handlers are stuck, so it takes no messages; {_REMEDY}" if too_many else None
             with self._shared.monitor as in_flight:
                 in_flight.jam(None if self.problem is None else Stall(now_s, self.problem))
             if too_many:

@@ -273,8 +273,9 @@ class InFlight:
         return list(islice(queue, count))
 
     def enter(self, work: Work, culprits: Sequence[Delivery], deadline_s: float) -> bool:
-        """Notes that user code begins to run for these messages. Returns False if it must not: no timeout would follow."""
-        if self.phase is Phase.HALTED:
+        """Notes that user code begins to run for these messages. Returns False if it must not: no timeout would follow, or
+        one more thread might get stuck."""
+        if self.phase is Phase.HALTED or self._jam is not None:
             return False
         work.culprits, work.deadline_s = culprits, deadline_s
         return True

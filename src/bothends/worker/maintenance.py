@@ -1,8 +1,7 @@
 """Does a worker's regular work in the database, on a thread and a connection of its own.
 
-Its heartbeat goes before everything else: it renews the sessions of the handler threads and the leases of their keys and
-effects, and ends the sessions of frozen workers. It also reads the start markers of dead workers after each assignment, and
-leases keys whose retry is due. None of its statements may wait for a handler's transaction on a server.
+Before each duty it renews the worker's sessions (``heartbeat.py``) and the leases of its keys and effects. It reads the start
+markers of dead workers after each assignment, leases keys whose retry is due, and reports counts.
 """
 
 from __future__ import annotations
@@ -17,15 +16,13 @@ from typing import Any, TypeVar
 
 from bothends.core.capacity import Room
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
-from bothends.core.liveness import SessionWatch
 from bothends.core.states import Outcome
 from bothends.errors import ConfigError
 from bothends.handling.transactions.planning import plan
 from bothends.stores import schema
-from bothends.stores.connection import Connection
-from bothends.stores.guard import guard_of
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs, outages
+from bothends.worker.heartbeat import Heartbeat
 from bothends.worker.identity import application_of
 from bothends.worker.redriving import Redriver
 from bothends.worker.shared_state import SharedState
@@ -47,8 +44,6 @@ _NEWER_S = 300.0
 """Seconds between two tries of events that were too new, if no partitions are assigned meanwhile."""
 _MEASURE_SHARE = 20
 """Measuring the parked messages takes at most a twentieth of the time."""
-_ANSWER_S = 30.0
-"""Seconds after which this thread gives up a connection that does not answer."""
 _OUTAGE_S = 0.5
 _log = logs.get("worker")
 
@@ -60,14 +55,12 @@ class Maintenance:
         self._shared, self._config, self._monitor = shared, shared.config, shared.monitor
         self._inbox, self._number = shared.config.store.inbox, shared.config.number
         self._room, self._application = room, application_of(shared.config.consumer)
-        self._watch = SessionWatch(shared.config.lease_s)
         self._process = f"{socket.gethostname()}, process {os.getpid()}"
         self._applications: list[str] = []
         self._compare_at = self._stall_at = 0.0
         self.error: ConfigError | None = None
         """Why the worker must stop. This thread writes it, and the poll thread reads it."""
         self._user = f"{shared.group} maintenance"
-        self._connection: Connection | None = None
         self._reported_at = self._renew_at = self._measure_at = self._newer_at = self._redrive_at = 0.0
         self._unstored: Counter[str] = Counter()
         self._stored_at = 0.0
@@ -81,6 +74,7 @@ class Maintenance:
         self._noted: Mapping[str, str] = {}
         self._ended = threading.Event()
         """Set by the poll thread. It ends this thread, the clock thread and the redrive thread."""
+        self._heartbeat = Heartbeat(shared, self._ended.is_set)
         self._redriver = Redriver(shared.config.store, self._ended)
         self._thread = threading.Thread(target=self._run, name="bothends-maintenance", daemon=True)
 
@@ -109,7 +103,7 @@ class Maintenance:
                 outages.back(self._config.store.url, self._user)
                 pause_s = _BUSY_S if self._busy else _IDLE_S
             except Exception as error:
-                self._drop()
+                self._heartbeat.close()
                 if misfit := schema.misfit(self._config.store, error):
                     self.error = misfit
                 else:
@@ -125,50 +119,31 @@ class Maintenance:
                 self._ask(self._inbox.leaves(self._number, self._application, self._process))
         except Exception as error:
             _log.debug("last_round_failed", error=error)
-        self._drop()
+        self._heartbeat.close()
         self._redriver.join(_OUTAGE_S)
 
-    def _drop(self) -> None:
-        connection, self._connection = self._connection, None
-        if connection is not None:
-            connection.close()
-
-    def _open(self) -> Connection:
-        if self._connection is None or not self._connection.usable():
-            self._drop()
-            store = self._config.store
-            self._connection = store.connect(
-                name=f"bothends {self._config.consumer.name} maintenance", factory=store.guard_class(is_async=False))
-            guard_of(self._connection.driver).may_wait = lambda silent_s: silent_s < (
-                _OUTAGE_S if self._ended.is_set() else _ANSWER_S)
-        return self._connection
-
     def _ask(self, steps: Steps[T]) -> T:
-        return run(steps, self._open())
+        return run(steps, self._heartbeat.connection())
 
     def _round(self) -> None:
-        self._open()  # this takes a while, in which partitions may be assigned
+        self._heartbeat.connection()  # this takes a while, in which partitions may be assigned
         for duty in (
             self._find_suspects, self._lapse, self._report, self._note_topics, self._compare_applications, self._report_stalls,
             self._lease, self._measure, self._try_newer, self._redrive,
         ):
-            self._heartbeat()
+            self._heartbeat.beat()
+            self._renew()
             duty()
         self._shared.clock.answered()
 
-    def _heartbeat(self) -> None:
-        """Renews what this worker holds, every quarter of a lease, and ends the sessions of frozen workers."""
-        config, sessions = self._config, self._config.store.sessions
+    def _renew(self) -> None:
+        """Renews the leases of keys and effects, every quarter of a lease."""
+        config = self._config
         if (now := time.monotonic()) < self._renew_at:
             return
         self._renew_at = now + config.lease_s / 4
         with self._monitor as in_flight:
             duties = in_flight.duties()
-        if duties.sessions:
-            self._ask(sessions.renew(duties.sessions, config.lease_s))
-        if self._ask(sessions.end_frozen(self._watch, time.monotonic)):
-            _log.warning("frozen_worker_ended", consumer=self._shared.group, effect="its transaction was rolled back")
-        self._shared.clock.answered()
         if duties.leases:
             self._ask(self._inbox.renew(self._number, duties.leases, lease_s=config.lease_s))
         for effect in duties.effects:
@@ -193,7 +168,7 @@ class Maintenance:
     def _redrive(self) -> None:
         if time.monotonic() >= self._redrive_at:
             self._redrive_at = time.monotonic() + _REPORT_S
-            self._redriver.look(self._open())
+            self._redriver.look(self._heartbeat.connection())
 
     def _report_stalls(self) -> None:
         """Records errors that make neither a retry nor a dead letter, and so would show nowhere in the database."""
@@ -215,7 +190,7 @@ class Maintenance:
         broker, topic_ids = self._membership or ("", self._noted)
         if topic_ids == self._noted:
             return
-        connection = self._open()
+        connection = self._heartbeat.connection()
         connection.begin()
         anew = run(self._inbox.reads(self._number, broker, topic_ids), connection)
         connection.commit()
@@ -279,7 +254,7 @@ class Maintenance:
         if room <= 0:
             return
         if config.consumer.schedule is not None:
-            plan(config, self._open())
+            plan(config, self._heartbeat.connection())
         due = self._ask(self._inbox.lease_due(self._number, config.worker, lease_s=config.lease_s, most=room))
         self._busy = self._busy or bool(due)
         with self._monitor as in_flight:

@@ -28,7 +28,7 @@ class Permit:
 
     def enter(self, culprits: Sequence[Delivery]) -> bool:
         """Notes that user code begins to run for these messages. Returns False if it must not, since the time to stop is
-        over."""
+        over, or too many handlers are stuck."""
         return True
 
     def leave(self) -> bool:

@@ -54,7 +54,7 @@ class Runner(RunnerCore[Connection]):
     def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
         """Python cannot end a thread. So the poll thread watches the time, and ``leave`` tells whether it was first."""
         if not self.permit.enter(culprits):
-            raise Released("the process is stopping")
+            raise Released("the process is stopping, or too many handlers are stuck")
         error: BaseException | None = None
         try:
             try:

@@ -105,10 +105,10 @@ class HandlerTransaction(ABC):
 
     def time_out(self, culprits: Sequence[Delivery], error: BaseException) -> None:
         """Notes that the run of ``culprits`` was abandoned. The thread that has taken over calls this, and then ``commands``.
-        A single culprit is charged, unless it may have waited for another message's pipelined write."""
-        if self._pipelined:
-            self._most = 1
-        else:
+        A single culprit is charged, unless it may have waited for another message's pipelined write. From now on each
+        message has a transaction of its own, so that the next timeout cannot undo the storing of this one."""
+        self._most = 1
+        if not self._pipelined:
             self._blame(culprits, error)
 
     def _silence(self) -> Silence:
@@ -295,6 +295,7 @@ class HandlerTransaction(ABC):
 
     def _effects(self, delivery: Delivery) -> Commands[None]:
         """Runs a handler that has no transaction until ``ctx.begin()``."""
+        yield Control.FENCE
         not_its_turn = partial(out_of_turn, self.config, [delivery])
         if (yield from self._own_sql(self._must_not_run(delivery))) or (yield from self._own_sql(not_its_turn())):
             yield from self._settle_only(delivery)
