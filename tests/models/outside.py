@@ -96,8 +96,8 @@ class Outside:
 
     def fail_as_told(self, number: int, attempt: int) -> None:
         sent = self.model.sent[number]
-        self.model.simulation.point()
         self.model.wrong(attempt > sent.failed + 1, f"{sent} was charged for what others did: attempt {attempt}")
+        self.model.simulation.point()  # after the check: a handler may stand still here until its message was redriven
         if sent.doomed or sent.fails:
             sent.fails = max(0, sent.fails - 1)
             sent.failed += 1
