@@ -160,7 +160,9 @@ class Desk:
             lambda: "2026-01-01T00:00:00Z", lambda: 0.0, pipeline=self.store.dialect.pipelines,
         )
 
-    def runner(self, config: ConsumerConfig | None = None, *, fence: Callable[[], bool] | None = None, **options: Any) -> Runner:
+    def runner(
+        self, config: ConsumerConfig | None = None, *, fence: Callable[[], bool] | None = None, **options: Any,
+    ) -> Runner:
         if fence is not None:
             options["permit"] = Fenced(fence)
         return Runner(config or self.config, **options)

@@ -1,9 +1,7 @@
-"""A thread that is given up goes on for a moment, beside the threads that cut its connection and take over its work."""
+"""An abandoned thread goes on for a moment, beside the thread that ends its session and takes over its work."""
 
 from __future__ import annotations
 
-import os
-import socket
 import sqlite3
 import threading
 import uuid
@@ -13,15 +11,18 @@ from typing import Any
 
 import pytest
 
+from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
-from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Released
+from bothends.handling.running.permit import Permit
+from bothends.handling.transactions.commands import Abandoned, Released
+from bothends.stores.guard import Guard
 from bothends.stores.sqlite.guard import GuardedSqlite
-from bothends.worker.handler_thread import HandlerThread
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
-from tests.worker.working import publish, working
+from tests.worker.working import join, publish, return_when_abandoned, session_is_over, time_out, working
+
+ONCE = {"retry": Retry(attempts=1), "timeout_s": HANG_S, "concurrency": 1}
 
 
 @pytest.fixture
@@ -33,57 +34,134 @@ def broker(desk: Desk) -> Iterator[MemoryBroker]:
         yield broker
 
 
-def test_a_thread_that_ends_before_its_work_is_copied_leaves_no_start_marker(
-    desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch,
+class Stuck:
+    """Makes a handler wait for ``may_return``."""
+
+    def __init__(self, may_return: threading.Event | None = None) -> None:
+        self.may_return = may_return or threading.Event()
+        self.thread: threading.Thread | None = None
+
+    def wait(self) -> None:
+        self.thread = threading.current_thread()
+        assert self.may_return.wait(HANG_S)
+
+    def time_out(self, desk: Desk, worker: Any) -> None:
+        """Returns when the message is dead."""
+        until(lambda: self.thread)
+        time_out(worker)
+        assert until(lambda: desk.rows("reason", "dead_letters")) == [("handler_timeout",)]
+
+    def end(self) -> None:
+        self.may_return.set()
+        join(self.thread)
+
+
+@pytest.mark.parametrize("first", [True, False], ids=["before its successor begins", "afterwards"])
+def test_a_handler_that_returns_too_late_leaves_no_effect_and_no_start_marker(
+    desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch, first: bool,
 ) -> None:
-    may_return, threads, successor = threading.Event(), list[threading.Thread](), Batch.successor
-
-    def handler(event: Placed, ctx: Any) -> None:
-        threads.append(threading.current_thread())
-        may_return.wait(20)
-
-    def late(batch: Batch, *arguments: Any) -> Batch:
-        until(lambda: bool(threads))
-        may_return.set()
-        threads[0].join(20)
-        return successor(batch, *arguments)
-
-    monkeypatch.setattr(Batch, "successor", late)
-    desk.declare(handler, at_most_once=True, timeout_s=0.2)
-    with working(desk, broker):
-        until(lambda: bool(desk.rows("id", "dead_letters")))
-    assert desk.rows("messages", "runs") == []
+    stuck = Stuck(return_when_abandoned(monkeypatch) if first else None)
+    desk.declare(lambda event, ctx: (desk.note(ctx), stuck.wait()), **ONCE)
+    with working(desk, broker) as worker:
+        stuck.time_out(desk, worker)
+        stuck.end()
+    assert (desk.rows("messages", "runs"), desk.effects()) == ([], [])
 
 
 def test_the_log_names_the_attempt_that_hung(desk: Desk, broker: MemoryBroker, caplog: pytest.LogCaptureFixture) -> None:
-    may_return = threading.Event()
-    desk.declare(lambda event, ctx: may_return.wait(20), at_most_once=True, timeout_s=0.2)
-    with working(desk, broker):
-        until(lambda: bool(desk.rows("id", "dead_letters")))
-        may_return.set()
+    stuck = Stuck()
+    desk.declare(lambda event, ctx: stuck.wait(), **ONCE)
+    with working(desk, broker) as worker:
+        stuck.time_out(desk, worker)
+        stuck.end()
     assert [" attempt=1 " in line for line in caplog.messages if "handler_abandoned" in line] == [True]
 
 
-def test_a_handler_that_ends_after_a_stop_has_cut_it_off_leaves_no_start_marker(
-    desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch,
+@pytest.mark.parametrize("first", [True, False], ids=["before its successor begins", "afterwards"])
+def test_a_handler_that_a_stop_has_cut_off_leaves_no_start_marker_and_is_not_charged(
+    desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch, first: bool,
 ) -> None:
     """The next worker would take its message for the cause of a crash."""
-    began, may_return, give_up = threading.Event(), threading.Event(), HandlerThread.give_up
+    stuck = Stuck(return_when_abandoned(monkeypatch) if first else None)
+    desk.declare(lambda event, ctx: (desk.note(ctx), stuck.wait()), **ONCE)
+    with working(desk, broker, stop_timeout_s=0.1) as worker:
+        until(lambda: stuck.thread)
+    assert worker._crew.threads[0].join(HANG_S)
+    until(lambda: not desk.run(desk.store.inbox.open_runs(desk.config.number, "the next worker")))
+    stuck.end()
+    assert (desk.rows("id", "dead_letters"), desk.rows("id", "parked"), desk.effects()) == ([], [], [])
+
+
+@pytest.mark.parametrize("what", ["a statement", "once", "begin"])
+def test_the_guard_refuses_a_handler_whose_work_was_taken_even_before_its_session_is_ended(
+    desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch, what: str,
+) -> None:
+    stuck, calls, errors = Stuck(return_when_abandoned(monkeypatch)), list[str](), list[type]()
 
     def handler(event: Placed, ctx: Any) -> None:
-        began.set()
-        may_return.wait(20)
+        stuck.wait()
+        try:
+            if what == "once":
+                ctx.once("charge", lambda key: calls.append(key) or 1, result=int)
+            elif what == "begin":
+                ctx.begin()
+            else:
+                desk.note(ctx)
+        except Exception as error:
+            errors.append(type(error))
 
-    def give_up_and_wait(thread: HandlerThread) -> None:
-        give_up(thread)
-        may_return.set()
-        assert thread.join(HANG_S)
+    desk.declare(handler, effects=what != "a statement", **ONCE)
+    with working(desk, broker) as worker:
+        stuck.time_out(desk, worker)
+    assert errors == [Released if what == "begin" else StoreUnavailable]
+    assert (calls, desk.effects(), desk.rows("state", "effects")) == ([], [], [])
 
-    monkeypatch.setattr(HandlerThread, "give_up", give_up_and_wait)
-    desk.declare(handler, concurrency=1)
-    with working(desk, broker, stop_timeout_s=0.1):
-        assert began.wait(HANG_S)
-    until(lambda: not desk.run(desk.store.inbox.open_runs(desk.config.number, "the next worker")))
+
+@pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+def test_the_server_ends_the_session_and_only_the_abandoned_thread_closes_its_connection(
+    desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Another thread could hit a socket that has got the same number meanwhile."""
+    stuck, given, closed, close = Stuck(), list[Any](), list[Any](), Guard.close
+
+    def handler(event: Placed, ctx: Any) -> None:
+        given.extend((ctx.connection, ctx.connection.info.backend_pid))
+        stuck.wait()
+
+    monkeypatch.setattr(Guard, "close", lambda driver: (closed.append((driver, threading.current_thread())), close(driver)))
+    desk.declare(handler, **ONCE)
+    with working(desk, broker) as worker:
+        stuck.time_out(desk, worker)
+        driver, pid = given
+        until(lambda: session_is_over(desk, pid))
+        assert not driver.closed
+        stuck.end()
+        assert driver.closed
+    assert [thread for one, thread in closed if one is driver] == [stuck.thread]
+
+
+def is_open(driver: sqlite3.Connection) -> bool:
+    try:
+        return driver.total_changes >= 0
+    except sqlite3.ProgrammingError:
+        return False
+
+
+class Ending(Permit):
+    """Lets a test end the runner's session. The guard is not told, so only the cut protects."""
+
+    def __init__(self, desk: Desk) -> None:
+        self._desk, self._ended = desk, False
+
+    def connected(self, guard: Guard, driver: object) -> Any:
+        self._session = yield from self._desk.store.sessions.open(driver, HANG_S)
+
+    def end(self) -> None:
+        self._ended = True
+        self._desk.run(self._desk.store.sessions.end(self._session))
+
+    def leave(self) -> bool:
+        return not self._ended
 
 
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
@@ -93,7 +171,23 @@ def test_a_write_between_the_rollback_and_the_closing_of_sqlite_is_not_committed
     """Without a transaction it would be committed at once, and again by the message's next run."""
     rolled_back, has_tried = threading.Event(), threading.Event()
 
+    class Awaited:
+        """A statement that waits for its turn has tried too."""
+
+        def __init__(self) -> None:
+            self.lock = threading.RLock()
+            self.acquire, self.release = self.lock.acquire, self.lock.release
+
+        def __enter__(self) -> None:
+            if not self.acquire(blocking=False):
+                has_tried.set()
+                self.acquire()
+
+        def __exit__(self, *reason: object) -> None:
+            self.release()
+
     def handler(event: Placed, ctx: Any) -> None:
+        ctx.connection.turn = Awaited()
         cutting.start()
         assert rolled_back.wait(HANG_S)
         try:
@@ -108,9 +202,9 @@ def test_a_write_between_the_rollback_and_the_closing_of_sqlite_is_not_committed
         has_tried.wait(20)
 
     monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
-    runner = desk.declare(handler).runner()
-    cutting = threading.Thread(target=runner.abandon)
-    with closing(runner), pytest.raises((Released, StoreUnavailable)):
+    runner = desk.declare(handler).runner(permit=Ending(desk))
+    cutting = threading.Thread(target=runner.permit.end)
+    with closing(runner), pytest.raises(Abandoned):
         desk.deliver(desk.record("1"), runner=runner)
     assert has_tried.is_set()
     assert desk.effects() == []
@@ -157,39 +251,21 @@ def test_nor_is_a_write_that_had_been_allowed_already(desk: Desk, monkeypatch: p
 
     monkeypatch.setattr(GuardedSqlite, "before", held)
     monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
-    runner = desk.declare(handler).runner()
-    cutting = threading.Thread(target=runner.abandon)
-    with closing(runner), pytest.raises((Released, StoreUnavailable)):
+    runner = desk.declare(handler).runner(permit=Ending(desk))
+    cutting = threading.Thread(target=runner.permit.end)
+    with closing(runner), pytest.raises(Abandoned):
         desk.deliver(desk.record("1"), runner=runner)
     assert may_write.is_set()
     assert desk.effects() == []
 
 
-@pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
-def test_a_socket_that_got_the_number_of_a_closed_connection_is_not_cut(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The abandoned thread closes its connection just as that is to be cut. The next socket may be its successor's."""
-    runner, dup = desk.declare(lambda event, ctx: None).runner(), os.dup
-    runner.connect()
-    other, peer = socket.socketpair()
-
-    def late(number: int) -> int:
-        runner.close()
-        return dup(other.fileno())
-
-    with other, peer:
-        with monkeypatch.context() as patched:
-            patched.setattr(os, "dup", late)
-            runner.abandon()
-        assert runner.connection is None
-        other.sendall(b"still open")
-
-
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 def test_sqlite_is_not_closed_while_another_thread_rolls_it_back(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     """The rollback runs without the interpreter's lock, and would use memory that has been freed."""
-    runner, waits_or_has_closed, was_open = desk.declare(lambda event, ctx: None).runner(), threading.Event(), list[bool]()
+    runner = desk.declare(lambda event, ctx: None).runner(permit=Ending(desk))
+    waits_or_has_closed, was_open = threading.Event(), list[bool]()
     runner.connect()
-    connection, lock = runner.connection, threading.RLock()
+    lock = threading.RLock()
 
     class Awaited:
         def __enter__(self) -> None:
@@ -207,12 +283,12 @@ def test_sqlite_is_not_closed_while_another_thread_rolls_it_back(desk: Desk, mon
     def rollback(driver: GuardedSqlite) -> None:
         owner.start()
         waits_or_has_closed.wait(20)
-        was_open.append(connection.usable())
+        was_open.append(is_open(driver))
 
     owner = threading.Thread(target=close)
-    monkeypatch.setattr(runner, "_cutting", Awaited(), raising=False)
+    monkeypatch.setattr(runner.link.guard, "_cutting", Awaited())
     monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
-    runner.abandon()
+    runner.permit.end()
     owner.join()
     assert was_open == [True]
 
@@ -225,12 +301,12 @@ def test_a_handler_that_is_stuck_amid_the_rows_of_a_query_keeps_no_lock_on_sqlit
     def handler(event: Placed, ctx: Any) -> None:
         desk.note(ctx)
         for _ in ctx.connection.execute("select name from sqlite_master"):
-            runner.abandon()
+            runner.permit.end()
             desk.sql("pragma busy_timeout = 0")
             could_write.append(desk.sql("delete from stock where sku = 'none'") == [])
             break
 
-    with closing(desk.declare(handler).runner()) as runner, pytest.raises((Released, StoreUnavailable)):
+    with closing(desk.declare(handler).runner(permit=Ending(desk))) as runner, pytest.raises(Abandoned):
         desk.deliver(desk.record("1"), runner=runner)
     assert could_write == [True]
     assert desk.effects() == []
@@ -245,9 +321,9 @@ def test_a_handler_that_is_stuck_within_a_statement_commits_nothing(
     was_open = []
 
     def hang() -> str:
-        (cutting := threading.Thread(target=runner.abandon)).start()
+        (cutting := threading.Thread(target=runner.permit.end)).start()
         cutting.join(20)
-        was_open.append(runner.connection.usable())
+        was_open.append(is_open(runner.connection.driver))
         return "after"
 
     def handler(event: Placed, ctx: Any) -> None:
@@ -259,7 +335,21 @@ def test_a_handler_that_is_stuck_within_a_statement_commits_nothing(
             ctx.connection.execute("insert into log (id) values (hang())")
 
     monkeypatch.setattr("bothends.stores.sqlite.guard._INTERRUPTED_S", 0.0)
-    with closing(desk.declare(handler).runner()) as runner, pytest.raises((Released, StoreUnavailable)):
+    with closing(desk.declare(handler).runner(permit=Ending(desk))) as runner, pytest.raises(Abandoned):
         desk.deliver(desk.record("1"), runner=runner)
     assert was_open == [where == "a function of SQL"], "only a function keeps the file locked until it returns"
     assert desk.effects() == []
+
+
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+def test_ending_a_session_of_sqlite_that_its_owner_has_closed_does_nothing(desk: Desk) -> None:
+    permit = Ending(desk)
+    old = desk.declare(lambda event, ctx: desk.note(ctx)).runner(permit=permit)
+    old.connect()
+    guard = old.link.guard
+    old.close()
+    with closing(desk.runner(permit=Ending(desk))) as new:
+        new.connect()
+        permit.end()
+        assert guard is not new.link.guard
+        assert desk.deliver(desk.record("1"), runner=new) == ["processed"]

@@ -13,12 +13,10 @@ import pytest
 
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
-from bothends.worker.handler_thread import HandlerThread
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
-from tests.worker.working import Run, fast_time, lag, publish, working
+from tests.worker.working import Run, fast_time, lag, publish, return_when_abandoned, time_out, working
 
 POSTGRESQL = pytest.mark.parametrize(
     "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
@@ -100,7 +98,7 @@ def test_a_stop_works_off_what_is_acknowledged_already(desk: Desk, broker: Memor
     run = Run(desk, broker)
     until(lambda: lag(desk, broker) == 0)
     run.ask_to_stop()
-    until(lambda: "stopping" in run.worker.in_flight._halts)
+    until(lambda: "stopping" in run.worker.monitor._in_flight._halts)
     go_on.set()
     run.stop()
     assert sorted(desk.effects(), key=int) == [str(n) for n in range(20)]
@@ -113,38 +111,26 @@ def test_so_does_a_worker_that_gives_its_partitions_to_another(desk: Desk, broke
     with working(desk, broker, member="one"):
         until(lambda: lag(desk, broker) == 0)
         with working(desk, broker, member="two") as other:
-            until(lambda: bool(other.in_flight.partitions))
+            until(lambda: bool(other.monitor._in_flight.partitions))
             go_on.set()
             until(lambda: len(desk.effects()) == 20)
     assert sorted(desk.effects(), key=int) == [str(n) for n in range(20)]
 
 
 def test_a_handler_that_ends_just_as_it_is_abandoned_does_not_run_again(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The handler returns, and its thread ends, before its connection is cut and before the next thread begins."""
-    may_return, has_ended, runs = threading.Event(), threading.Event(), list[str]()
-    replace, abandon = HandlerThread.replace, Runner.abandon
+    """The handler returns, and its thread ends, before its session is ended and before the next thread begins."""
+    may_return, runs = return_when_abandoned(monkeypatch), list[str]()
 
     def handler(event: Placed, ctx: Any) -> None:
         runs.append(ctx.message.id)
-        may_return.wait(20)
+        assert may_return.wait(HANG_S)
 
-    def replace_slowly(thread: HandlerThread, culprits: Any) -> HandlerThread | None:
-        successor = replace(thread, culprits)
-        may_return.set()
-        assert thread.join(HANG_S)
-        has_ended.set()
-        return successor
-
-    def abandon_late(runner: Runner) -> None:
-        has_ended.wait(20)
-        abandon(runner)
-
-    monkeypatch.setattr(HandlerThread, "replace", replace_slowly)
-    monkeypatch.setattr(Runner, "abandon", abandon_late)
-    desk.declare(handler, at_most_once=True, timeout_s=0.2)
+    desk.declare(handler, at_most_once=True, timeout_s=HANG_S)
     with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
         broker.create_topic(TOPIC, 1)
         publish(broker, desk, [("1", "a")])
-        with working(desk, broker):
+        with working(desk, broker) as worker:
+            until(lambda: runs)
+            time_out(worker)
             until(lambda: len(runs) > 1 or bool(desk.rows("id", "dead_letters")))
     assert runs == ["1"]

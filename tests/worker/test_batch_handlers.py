@@ -258,9 +258,9 @@ def test_a_stuck_batch_is_given_up_and_each_runs_alone(desk: Desk) -> None:
     calls: CALLS = []
     desk.declare_batch(noting(desk, calls))
     batch = Batch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b")))
-    left = batch.successor(batch.deliveries, HandlerTimeout("stuck"))
+    batch.time_out(batch.deliveries, HandlerTimeout("stuck"))
     runner = desk.runner()
-    runner.drive(left.commands())
+    runner.drive(batch.commands())
     runner.close()
     assert calls == [["1"], ["2"]]
     assert desk.attempts() == [("1", 1), ("2", 1)]
@@ -303,8 +303,7 @@ async def test_coroutines(store: Store) -> None:
     desk.declare_batch(handler, retry=Retry(attempts=1))
     deliveries = desk.read(desk.record("1", "a"), desk.record("2", "b"), desk.record("3", "bad"))
     runner = AsyncRunner(desk.config)
-    with runner.sharing():
-        await runner.drive(Batch(desk.config, deliveries).commands())
+    await runner.drive(Batch(desk.config, deliveries).commands())
     await runner.close()
     assert [d.outcome.value for d in deliveries if d.outcome] == ["processed", "processed", "dead"]
     assert calls == [["1", "2", "3"], ["1"], ["2"], ["3"], ["1"], ["2"], ["3"]]

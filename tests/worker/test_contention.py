@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from dataclasses import replace
 from typing import Any
 
 import psycopg
@@ -57,7 +58,7 @@ def test_a_full_batch_costs_less_than_a_fifth_of_a_statement_per_event(desk: Des
     runner.connect()
     assert runner.connection is not None
     counting = Counting(runner.connection)
-    runner.connection = counting
+    runner.link = replace(runner.link, connection=counting)
     assert set(desk.deliver(*(desk.record(str(n), f"k{n}") for n in range(100)), runner=runner)) == {"processed"}
     assert len(counting.sent) / 100 <= 0.2, counting.sent
     if desk.store.dialect.name == "postgresql":
@@ -154,7 +155,7 @@ def test_when_the_first_of_two_copies_rolls_back_the_second_is_handled(desk: Des
     outcome: list[list[str]] = []
     thread = threading.Thread(target=lambda: outcome.append(desk_deliver(desk, record, second)))
     thread.start()
-    [pid] = first.backend()
+    pid = first.connection.driver.info.backend_pid
     until(lambda: desk.sql("select pid from pg_stat_activity where :pid = any(pg_blocking_pids(pid))", pid=pid))
     first.close()
     join(thread)
@@ -194,8 +195,12 @@ def test_a_connection_that_is_ended_in_a_handler_charges_nobody_and_the_batch_go
 
 
 @only_postgresql
-def test_a_transaction_that_the_server_ended_for_silence_counts_as_a_timeout(desk: Desk) -> None:
-    silent = [1]
+@pytest.mark.parametrize(("times", "parked"), [(1, []), (2, [("1", 1, "handler_timeout")])], ids=["once", "twice"])
+def test_a_transaction_that_the_server_ended_for_silence_counts_as_a_timeout_the_second_time(
+    desk: Desk, times: int, parked: list[Any],
+) -> None:
+    """The first time the server's clock may have jumped."""
+    silent = [times]
 
     def handler(event: Placed, ctx: Any) -> None:
         desk.note(ctx)
@@ -208,11 +213,13 @@ def test_a_transaction_that_the_server_ended_for_silence_counts_as_a_timeout(des
     desk.declare(handler)
     runner = desk.runner()
     batch = Batch(runner.config, desk.read(desk.record("1")))
-    with pytest.raises(StoreUnavailable):
-        runner.drive(batch.commands())
+    for _ in range(times):
+        with pytest.raises(StoreUnavailable):
+            runner.drive(batch.commands())
     runner.drive(batch.commands())
     runner.close()
-    assert desk.rows("id, attempts, reason", "parked") == [("1", 1, "handler_timeout")]
+    assert desk.rows("id, attempts, reason", "parked") == parked
+    assert desk.attempts() == ([] if parked else [("1", 1)])
 
 
 @only_postgresql
@@ -227,8 +234,9 @@ def test_it_counts_as_one_also_where_the_handler_asked_nothing_more(desk: Desk) 
     desk.declare(handler, retry=Retry(attempts=1))
     runner = desk.runner()
     batch = Batch(runner.config, desk.read(desk.record("1")))
-    with pytest.raises(StoreUnavailable):
-        runner.drive(batch.commands())
+    for _ in range(2):
+        with pytest.raises(StoreUnavailable):
+            runner.drive(batch.commands())
     runner.drive(batch.commands())
     runner.close()
     assert desk.rows("message_id, reason", "dead_letters") == [("1", "handler_timeout")]

@@ -1,4 +1,10 @@
-from bothends.worker.database_clock import PauseDetector
+import threading
+from types import SimpleNamespace
+
+import pytest
+
+from bothends.handling.transactions.verdict import Silence
+from bothends.worker.database_clock import DatabaseClock, PauseDetector
 
 
 def test_what_goes_on_is_not_broken_and_a_pause_is_remembered() -> None:
@@ -10,3 +16,45 @@ def test_what_goes_on_is_not_broken_and_a_pause_is_remembered() -> None:
     detector.beat(17.0)
     assert detector.broke(16.5, 17.5), "it ended after 16.5"
     assert not detector.broke(17.0, 18.0), "it had ended before"
+
+
+@pytest.fixture
+def time(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    fake = SimpleNamespace(now_s=100.0, monotonic=lambda: fake.now_s)
+    monkeypatch.setattr("bothends.worker.database_clock.time", fake)
+    return fake
+
+
+@pytest.mark.parametrize(("ticks", "answers", "silence"), [
+    (True, True, Silence.NONE), (True, False, Silence.DATABASE),
+    (False, False, Silence.PROCESS), (False, True, Silence.PROCESS),
+])
+def test_a_watch_tells_which_side_stood_still_since_it_began(
+    time: SimpleNamespace, ticks: bool, answers: bool, silence: Silence,
+) -> None:
+    """A frozen process hears no database either, so its own pause counts first."""
+    def second(*, ticks: bool = True, answers: bool = True) -> None:
+        time.now_s += 1.0
+        if ticks:
+            clock._process.beat(time.now_s)
+        if answers:
+            clock.answered()
+
+    clock, stop = DatabaseClock(2.0), threading.Event()
+    stop.set()  # the test ticks in place of the clock thread
+    clock.start(stop)
+    watched = clock.watch()
+    second(ticks=ticks, answers=answers)
+    assert watched() is Silence.NONE
+    second(ticks=ticks, answers=answers)
+    assert watched() is silence, "it lasts"
+    second()
+    later = clock.watch()
+    second()
+    assert (watched(), later()) == (silence, Silence.NONE)
+
+
+def test_a_clock_that_was_not_started_knows_no_silence(time: SimpleNamespace) -> None:
+    watched = DatabaseClock(2.0).watch()
+    time.now_s += 60.0
+    assert watched() is Silence.NONE

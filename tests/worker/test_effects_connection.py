@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import pytest
 
 from bothends import AsyncContext, Context
 from bothends.core.states import Outcome
-from bothends.errors import EffectNotAllowed
+from bothends.errors import EffectNotAllowed, HandlerEndedTransaction
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.transactions.batch import Batch
 from tests.worker.conftest import Desk, Placed
@@ -68,6 +69,19 @@ def test_a_handler_that_never_begins_leaves_the_connection_to_the_next(desk: Des
     desk.declare(handler, effects=True)
     assert desk.deliver(desk.record("1", "bad"), desk.record("2", "good")) == ["parked", "processed"]
     assert desk.effects() == []
+
+
+@pytest.mark.parametrize("ending", ["commit", "rollback"])
+def test_a_handler_that_never_begins_is_not_blamed_for_the_one_before_it(desk: Desk, ending: str) -> None:
+    def handler(event: Placed, ctx: Context[Any]) -> None:
+        if event.order == "bad":
+            ctx.begin()
+            with suppress(HandlerEndedTransaction):
+                getattr(ctx.connection, ending)()
+
+    desk.declare(handler, effects=True)
+    assert desk.deliver(desk.record("1", "bad"), desk.record("2", "good")) == ["dead", "processed"]
+    assert desk.rows("reason, message_id", "dead_letters") == [("transaction_ended", "1")]
 
 
 async def test_a_coroutine_keeps_no_connection_from_reading_either(desk: Desk) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from bothends import Retry
+from bothends.stores.guard import Guard, Phase
 from tests.worker.conftest import Desk, Placed
 
 WAYS: dict[str, Callable[[Any], Any]] = {
@@ -130,3 +131,27 @@ def test_an_error_that_comes_with_the_commit_finds_its_owner(desk: Desk) -> None
         "processed", "dead", "processed",
     ]
     assert sorted(desk.effects()) == ["1", "3"]
+
+
+MOVES = {
+    Phase.FREE: {Phase.FREE, Phase.OUTSIDE, Phase.HANDLER},
+    Phase.OUTSIDE: {Phase.FREE, Phase.HANDLER},
+    Phase.HANDLER: {Phase.FREE, Phase.BETWEEN},
+    Phase.BETWEEN: {Phase.FREE, Phase.HANDLER},
+}
+
+
+@pytest.mark.parametrize("phase", Phase)
+def test_a_guard_moves_only_as_its_table_says_and_keeps_a_handlers_faults_for_the_transaction(phase: Phase) -> None:
+    for to in Phase:
+        guard = Guard()
+        guard.phase, guard.tripped, guard.rolled_back = phase, True, True
+        assert guard.guarded == (phase in (Phase.HANDLER, Phase.BETWEEN))
+        if to in MOVES[phase]:
+            guard.move(to)
+            assert guard.phase is to
+            assert guard.tripped == guard.rolled_back == (phase is not Phase.FREE)
+        else:
+            with pytest.raises(RuntimeError, match=f"from {phase.name} to {to.name}"):
+                guard.move(to)
+            assert guard.phase is phase

@@ -4,23 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import uuid
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from typing import Any
 
 import psycopg
 import pytest
 
-from bothends.core.states import Outcome
+from bothends import Retry
+from bothends.brokers.memory import MemoryBroker
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Command, Control, Released
+from bothends.handling.transactions.commands import Released
 from bothends.stores import Store, open_store
 from bothends.stores.steps import Result, Sql
 from tests.conftest import fresh_database
 from tests.waiting import HANG_S, until
-from tests.worker.conftest import Desk, Placed, prepared
+from tests.worker.conftest import TOPIC, Desk, Placed, prepared
+from tests.worker.working import lag, publish, session_is_over, working
 
 pytestmark = pytest.mark.needs("postgresql")
 
@@ -81,135 +84,61 @@ def test_what_a_handler_leaves_running_is_its_own_failure(desk: Desk, what: str)
     runner.close()
 
 
-def test_a_sign_of_life_under_way_is_waited_for_and_charged_to_nobody(desk: Desk) -> None:
-    """A maintenance speaks for a long transaction from its own thread; the handler may return in that moment."""
-    threads: list[threading.Thread] = []
+@pytest.mark.parametrize("ending", ["returns", "fails", "changes a setting"])
+def test_heartbeats_go_on_beside_a_running_handler_and_never_through_its_connection(desk: Desk, ending: str) -> None:
+    """So they can meet neither a statement of the handler, nor the rollback or the reset of settings after it."""
+    pids, may_return = list[int](), threading.Event()
 
     def handler(event: Placed, ctx: Any) -> None:
-        desk.note(ctx)
-        driver = ctx.connection
-        threads.append(threading.Thread(target=lambda: driver.execute("select pg_sleep(0.2)")))
-        threads[-1].start()
-        until(lambda: driver.info.transaction_status == psycopg.pq.TransactionStatus.ACTIVE)
+        ctx.connection.execute("set local work_mem = '5MB'" if ending == "changes a setting" else "select 1")
+        ctx.connection.execute("select 'the last'")
+        pids.append(ctx.connection.info.backend_pid)
+        assert may_return.wait(HANG_S)
+        if ending == "fails":
+            raise ValueError
 
-    desk.declare(handler)
-    assert desk.deliver(desk.record("1", "a")) == ["processed"]
-    assert desk.attempts() == [("1", 1)]
-    threads[0].join()
+    def beat() -> int:
+        return desk.sql(f"select coalesce(sum(beat), 0) from {desk.table('sessions')}")[0][0]
 
+    def renew_now() -> None:
+        worker._maintenance._renew_at = 0.0
+        worker._shared.wake.set()
 
-def test_a_sign_of_life_that_meets_a_rollback_costs_no_connection(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The database holds back its answer to the sign of life until the worker waits for it."""
-    monkeypatch.setattr("bothends.handling.running.runner.KEEP_ALIVE", "select pg_advisory_xact_lock(7)")
-    desk.declare(lambda event, ctx: 1 / 0)
-    runner = desk.runner()
-    perform, speaking = runner.perform, threading.Thread(target=runner.keep_alive, args=(-1.0,))
-
-    class Awaited(threading.Event):
-        def wait(self, timeout: float | None = None) -> bool:
-            if speaking.is_alive():
-                holder.close()
-            return super().wait(20.0)
-
-    def late(command: Command) -> Any:
-        if command is Control.ROLLBACK and speaking.ident is None:
-            speaking.start()
-            until(lambda: runner.connection.driver.info.transaction_status == psycopg.pq.TransactionStatus.ACTIVE)
-        return perform(command)
-
-    runner._said = Awaited()
-    runner._said.set()
-    monkeypatch.setattr(runner, "perform", late)
-    with closing(desk.store.connect()) as holder, closing(runner):
-        holder.execute(Sql("select pg_advisory_lock(7)"))
-        batch = Batch(runner.config, desk.read(desk.record("1", "a")))
-        runner.drive(batch.commands())
-        assert [delivery.outcome for delivery in batch.deliveries] == [Outcome.PARKED]
-    speaking.join()
+    desk.declare(handler, concurrency=1, timeout_s=HANG_S, retry=Retry(attempts=1))
+    with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, desk, [("1", "a")])
+        with working(desk, broker) as worker, ExitStack() as at_end:
+            at_end.callback(may_return.set)
+            until(lambda: pids)
+            before = beat()
+            until(lambda: renew_now() or beat() > before)
+            assert desk.sql("select query from pg_stat_activity where pid = :pid", pid=pids[0]) == [("select 'the last'",)]
+            may_return.set()
+            until(lambda: lag(desk, broker) == 0)
+            assert not session_is_over(desk, pids[0])
+    assert (len(pids), desk.rows("reason", "dead_letters")) == (1, [("handler_error",)] * (ending == "fails"))
 
 
-def test_a_sign_of_life_just_after_settings_are_reset_is_charged_to_nobody(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The database holds back its answer to the sign of life until the worker waits for it."""
-    monkeypatch.setattr("bothends.handling.running.runner.KEEP_ALIVE", "select pg_advisory_xact_lock(8)")
-    desk.declare(lambda event, ctx: ctx.connection.execute("set local work_mem = '5MB'"))
-    runner = desk.runner()
-    runner.connect()
-    connection, settings_back, perform = runner.connection, runner._settings_back, runner.perform
-    come_to_rest, speaking = connection.come_to_rest, threading.Thread(target=runner.keep_alive, args=(-1.0,))
-
-    def then_speak(*arguments: Any) -> Any:
-        yield from settings_back(*arguments)
-        speaking.start()
-        until(lambda: connection.driver.info.transaction_status == psycopg.pq.TransactionStatus.ACTIVE)
-
-    def answer() -> None:
-        if speaking.is_alive():
-            holder.close()
-            speaking.join()
-
-    monkeypatch.setattr(runner, "_settings_back", then_speak)
-    monkeypatch.setattr(connection, "come_to_rest", lambda: (answer(), come_to_rest()))
-    monkeypatch.setattr(runner, "perform", lambda command: (answer(), perform(command))[1])
-    with closing(desk.store.connect()) as holder, closing(runner):
-        holder.execute(Sql("select pg_advisory_lock(8)"))
-        assert desk.deliver(desk.record("1", "a"), runner=runner) == ["processed"]
-    speaking.join()
-
-
-def test_a_sign_of_life_does_not_wait_for_a_statement_that_begins_just_before(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """The maintenance thread would renew no lease meanwhile, and speak for no other transaction."""
-    checked, begun, returned = threading.Event(), threading.Event(), list[bool]()
-
-    def handler(event: Placed, ctx: Any) -> None:
-        speaking.start()
-        assert checked.wait(HANG_S)
-        with ctx.connection.cursor().copy("copy log (id) from stdin"):
-            begun.set()
-            speaking.join(20)
-            returned.append(not speaking.is_alive())
-
-    runner = desk.declare(handler).runner()
-    silent, speaking = runner._silent, threading.Thread(target=runner.keep_alive, args=(-1.0,))
-
-    def held(older_than_s: float) -> Any:
-        driver = silent(older_than_s)
-        checked.set()
-        begun.wait(20)
-        return driver
-
-    monkeypatch.setattr(runner, "_silent", held)
-    with closing(runner):
-        assert desk.deliver(desk.record("1", "a"), runner=runner) == ["processed"]
-    assert returned == [True]
-
-
-def test_a_sign_of_life_that_meets_a_cancelled_coroutine_costs_no_connection(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """The database answers the sign of life when the cancelled run waits for something. Its start marker must be deleted."""
-    monkeypatch.setattr("bothends.handling.running.async_runner.KEEP_ALIVE", "select pg_advisory_xact_lock(9)")
-
+def test_a_cancelled_coroutine_costs_no_connection_and_leaves_no_start_marker(desk: Desk) -> None:
     async def handler(event: Placed, ctx: Any) -> None:
-        runner.keep_alive(-1.0)
-        await asyncio.to_thread(until, lambda: ctx.connection.info.transaction_status == psycopg.pq.TransactionStatus.ACTIVE)
-        asyncio.get_running_loop().call_soon(holder.close)
-        runner.cancelled = True
-        raise asyncio.CancelledError
+        await ctx.connection.execute("select 1")
+        runner.cancel()
+        await asyncio.Event().wait()
 
     async def work() -> None:
+        await runner.connect()
+        connection = runner.connection
         try:
-            await runner.drive(Batch(runner.config, desk.read(desk.record("1", "a"))).commands())
+            with pytest.raises(Released):
+                await runner.drive(Batch(runner.config, desk.read(desk.record("1", "a"))).commands())
+            assert runner.connection is connection
+            assert connection.usable()
         finally:
             await runner.close()
 
-    monkeypatch.setattr("bothends.stores.postgresql.connection.REST_S", 20.0)
     runner = AsyncRunner(desk.declare(handler).config)
-    with closing(desk.store.connect()) as holder:
-        holder.execute(Sql("select pg_advisory_lock(9)"))
-        with pytest.raises(Released):
-            asyncio.run(work())
+    asyncio.run(work())
     assert desk.rows("messages", "runs") == []
 
 
@@ -258,14 +187,13 @@ def test_a_run_that_is_cancelled_among_our_statements_leaves_nothing_open(desk: 
         connection: Any = runner.connection
         asked = getattr(connection, when)
         records = [desk.record("1", "a"), desk.record("2", "b")]
-        task: asyncio.Task[None]
 
         async def cancelled(statement: Sql) -> Result | None:
             if when == "commit_with":
-                runner.cancelled = task.cancel()
+                runner.cancel()
                 await asyncio.sleep(0)
             found: Result | None = await asked(statement)
-            runner.cancelled = task.cancel()
+            runner.cancel()
             await asyncio.sleep(0)
             return found
 
@@ -274,7 +202,6 @@ def test_a_run_that_is_cancelled_among_our_statements_leaves_nothing_open(desk: 
         await asyncio.wait([task])
         assert task.cancelled() or task.exception() is not None
         assert not connection.in_transaction()
-        runner.cancelled = False
         setattr(connection, when, asked)
         for record in (desk.record("9", "c"), *records):
             deliveries = desk.read(record)

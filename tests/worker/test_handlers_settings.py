@@ -249,8 +249,7 @@ def test_our_own_rows_do_not_pass_a_handlers_settings_while_it_runs(desk: Desk, 
 async def drive(desk: Desk, *records: Any) -> None:
     runner = AsyncRunner(desk.config)
     deliveries = desk.read(*records)
-    with runner.sharing():
-        await runner.drive(Batch(desk.config, deliveries).commands())
+    await runner.drive(Batch(desk.config, deliveries).commands())
     await runner.close()
     assert [d.outcome.value for d in deliveries if d.outcome] == ["processed"] * len(records)
 

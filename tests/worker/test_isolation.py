@@ -1,57 +1,156 @@
-"""Who goes first when messages have to run alone in their process."""
+"""Who goes first when a crash suspect has to run exclusively in its process."""
 
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from types import SimpleNamespace
 
-from bothends.worker.isolation import Isolation
-from tests.waiting import until
-from tests.worker.working import join
+import pytest
+
+from bothends.handling.transactions.commands import Lapse, Turn
+from bothends.worker.isolation import EXCLUSIVE_S, Isolation
+from tests.waiting import HANG_S
+
+LAPSE = Lapse(run=7, lapses=1)
 
 
-def never() -> bool:
-    return False
+@pytest.fixture(autouse=True)
+def time(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    fake = SimpleNamespace(now_s=100.0, monotonic=lambda: fake.now_s)
+    monkeypatch.setattr("bothends.worker.isolation.time", fake)
+    return fake
+
+
+def enters(isolation: Isolation, runner: str) -> bool:
+    """Returns whether a shared run begins without waiting."""
+    return isolation.enter(runner, lambda: False)
+
+
+def exclusive(runner: str = "suspect") -> Isolation:
+    isolation = Isolation()
+    assert enters(isolation, runner)
+    assert isolation.exclude(runner, whole=False) is Turn.EXCLUSIVE
+    return isolation
+
+
+def held_up(isolation: Isolation, runner: str, then: Callable[[], object]) -> bool:
+    """Calls ``then`` while a shared run waits. Returns whether that run begins."""
+    waits, over = threading.Event(), threading.Event()
+    with ThreadPoolExecutor(1) as pool:
+        entered: Future[bool] = pool.submit(isolation.enter, runner, lambda: waits.set() or not over.is_set())
+        try:
+            assert waits.wait(HANG_S)
+            then()
+        finally:
+            over.set()
+        return entered.result(HANG_S)
+
+
+def test_a_suspect_waits_for_the_runs_that_have_begun_and_keeps_new_ones_out() -> None:
+    isolation = Isolation()
+    assert all(enters(isolation, runner) for runner in ("a", "b", "suspect"))
+    for runner in ("a", "b"):
+        assert isolation.exclude("suspect", whole=False) is Turn.WAIT
+        assert not enters(isolation, "new")
+        isolation.leave(runner)
+    assert isolation.exclude("suspect", whole=False) is Turn.EXCLUSIVE
+    isolation.share("a")
+    assert not enters(isolation, "new")
+    isolation.share("suspect")
+    assert enters(isolation, "new")
 
 
 def test_work_that_waited_for_one_suspect_goes_before_the_next() -> None:
-    isolation = Isolation()
-    order: list[str] = []
+    isolation = exclusive()
+    assert isolation.exclude("next", whole=False) is Turn.WAIT
 
-    def suspect(name: str) -> None:
-        assert isolation.seclude(never)
-        order.append(name)
-        isolation.unseclude()
+    def end() -> None:
+        isolation.leave("suspect")
+        assert isolation.exclude("next", whole=False) is Turn.WAIT
 
-    def quick() -> None:
-        assert isolation.share(never)
-        order.append("quick")
-        isolation.unshare()
-
-    assert isolation.seclude(never)
-    threads = [threading.Thread(target=suspect, args=(str(n),)) for n in range(20)]
-    for thread in threads:
-        thread.start()
-    until(lambda: isolation._waiting == 20)
-    other = threading.Thread(target=quick)
-    other.start()
-    until(lambda: isolation._held_up == 1)
-    isolation.unseclude()
-    for thread in [*threads, other]:
-        join(thread)
-    assert order[0] == "quick"
-    assert len(order) == 21
+    assert held_up(isolation, "quick", end)
+    assert not enters(isolation, "later")
+    isolation.leave("quick")
+    assert isolation.exclude("next", whole=False) is Turn.EXCLUSIVE
 
 
 def test_work_that_gives_up_waiting_holds_up_no_suspect() -> None:
+    isolation = exclusive()
+    assert not held_up(isolation, "stopped", lambda: None)
+    isolation.leave("suspect")
+    assert isolation.exclude("next", whole=True) is Turn.EXCLUSIVE
+
+
+def test_a_suspect_that_gives_up_waiting_holds_up_no_work() -> None:
     isolation = Isolation()
-    stop = threading.Event()
-    assert isolation.seclude(never)
-    answers: list[bool] = []
-    thread = threading.Thread(target=lambda: answers.append(isolation.share(stop.is_set)))
-    thread.start()
-    until(lambda: isolation._held_up == 1)
-    stop.set()
-    join(thread)
-    isolation.unseclude()
-    assert answers == [False]
-    assert isolation.seclude(never)
+    assert enters(isolation, "slow")
+    assert isolation.exclude("suspect", whole=True) is Turn.WAIT
+    assert held_up(isolation, "quick", lambda: isolation.leave("suspect"))
+
+
+def test_a_suspect_does_not_wait_for_an_old_run_and_lets_the_others_go(time: SimpleNamespace) -> None:
+    isolation = Isolation()
+    assert enters(isolation, "slow")
+    time.now_s += EXCLUSIVE_S - 0.5
+    assert isolation.exclude("suspect", whole=False) is Turn.WAIT
+    time.now_s += 0.5
+    turns: list[Turn] = []
+    assert held_up(isolation, "quick", lambda: turns.append(isolation.exclude("suspect", whole=False)))
+    assert turns == [Turn.SHARED]
+    isolation.leave("slow")
+    isolation.leave("quick")
+    assert isolation.exclude("next", whole=True) is Turn.WAIT, "the first suspect runs"
+
+
+def test_a_suspect_that_needs_its_whole_run_waits_as_long_as_it_takes(time: SimpleNamespace) -> None:
+    isolation = Isolation()
+    assert enters(isolation, "slow")
+    time.now_s += 100 * EXCLUSIVE_S
+    assert isolation.exclude("suspect", whole=True) is Turn.WAIT
+    isolation.leave("slow")
+    assert isolation.exclude("suspect", whole=True) is Turn.EXCLUSIVE
+    time.now_s += 100 * EXCLUSIVE_S
+    assert isolation.due("worker") is None
+    assert not enters(isolation, "new")
+
+
+def test_an_exclusive_run_lapses_only_when_its_own_worker_says_so(time: SimpleNamespace) -> None:
+    """That worker must change the start marker first."""
+    isolation, worker = exclusive(), object()
+    isolation.lapse_later("suspect", worker, LAPSE)
+    assert isolation.due(worker) is None
+    time.now_s += EXCLUSIVE_S
+    assert isolation.due(object()) is None
+    lapsing = isolation.due(worker)
+    assert lapsing.lapse == LAPSE
+    assert held_up(isolation, "quick", lambda: isolation.lapse(lapsing))
+    assert isolation.due(worker) is None
+    isolation.leave("quick")
+    assert isolation.exclude("whole", whole=True) is Turn.WAIT, "the run that has lapsed goes on"
+    assert isolation.exclude("next", whole=False) is Turn.SHARED, "and is too old to wait for"
+
+
+def test_a_lapse_that_comes_too_late_does_not_end_the_next_exclusive_run(time: SimpleNamespace) -> None:
+    isolation, worker = exclusive(), object()
+    isolation.lapse_later("suspect", worker, LAPSE)
+    time.now_s += EXCLUSIVE_S
+    lapsing = isolation.due(worker)
+    isolation.leave("suspect")
+    assert isolation.exclude("suspect", whole=True) is Turn.EXCLUSIVE
+    isolation.lapse(lapsing)
+    assert not enters(isolation, "new")
+
+
+def test_an_abandoned_thread_that_returns_does_not_end_the_next_exclusive_run(time: SimpleNamespace) -> None:
+    """The poll thread has left for it."""
+    isolation, worker = exclusive("abandoned"), object()
+    assert held_up(isolation, "successor", lambda: isolation.leave("abandoned"))
+    assert isolation.exclude("successor", whole=True) is Turn.EXCLUSIVE
+    isolation.lapse_later("abandoned", worker, LAPSE)
+    isolation.share("abandoned")
+    isolation.leave("abandoned")
+    time.now_s += EXCLUSIVE_S
+    assert isolation.due(worker) is None
+    assert not enters(isolation, "new")

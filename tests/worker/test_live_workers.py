@@ -20,6 +20,7 @@ from bothends.stores import Store
 from bothends.stores.steps import run
 from bothends.testing.conformance.members import publish
 from bothends.worker.identity import application_of
+from bothends.worker.in_flight import Phase
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.working import fast_time, lag, working
@@ -70,7 +71,7 @@ def test_a_worker_that_is_refused_is_not_alive(desk: Desk, broker: Broker) -> No
     grow_old(desk)
     broker.claim(desk.consumer.name, DatabaseId("another", "postgresql://elsewhere/shop"))
     with pytest.raises(ConfigError, match="belongs to the database"), working(desk, broker) as worker:
-        until(lambda: worker._shared.stopping.is_set())
+        until(lambda: worker.monitor._in_flight.phase is not Phase.RUNNING)
     assert not status_of(desk)["worker_alive"]
 
 
