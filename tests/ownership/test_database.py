@@ -42,6 +42,17 @@ def test_a_stall_of_the_database_ends_no_session(site: Site, network: Network) -
     assert site.ended_sessions() == (0, 0)
 
 
+def test_a_table_that_keeps_maintenance_waiting_ends_no_session(site: Site) -> None:
+    slow_handlers_in_two_workers_beside_a_relay(site, lease_s=2.0)
+    with psycopg.connect(site.database) as other:
+        other.execute("lock table bothends.parked")
+        site.until(lambda: site.sql("select count(*) from pg_locks where not granted")[0][0] >= 2)
+        let_pass(5.0)  # more than two leases
+    site.open_gates(*BOTH)
+    assert site.settled(2) == ONCE
+    assert site.ended_sessions() == (0, 0)
+
+
 @pytest.fixture
 def _movable_clock(pg_database: str) -> None:
     """Puts functions before PostgreSQL's own that add the hours of the sequence ``moved.hours``. No snapshot hides those."""
@@ -77,6 +88,19 @@ def test_a_backstop_that_strikes_early_costs_no_attempt(site: Site) -> None:
     site.until(lambda: site.ended_sessions() == (0, 2))
     site.open_gates(*BOTH)
     assert site.settled(2) == ONCE
+
+
+def test_a_commit_that_is_always_too_slow_and_then_fails_is_charged(site: Site) -> None:
+    with psycopg.connect(site.database) as connection:
+        connection.execute(
+            "create function refuse() returns trigger language plpgsql as $$ begin perform pg_sleep(6); raise 'no'; end $$;"
+            "create constraint trigger refuse after insert on effects initially deferred for each row "
+            "execute function refuse()")
+    site.start(*BOTH, timeout_s=1.0, lease_s=4.0)
+    for consumer in BOTH:
+        site.send(consumer)
+    site.until(lambda: len(site.dead()) == 2 or max(map(site.runs, BOTH)) > 3)
+    assert (site.effects(), [id for id, _, _ in site.dead()]) == ([], BOTH)
 
 
 @pytest.mark.parametrize(("first", "runs"), [("commit", 2), ("answer", 1)])

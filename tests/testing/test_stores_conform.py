@@ -103,7 +103,8 @@ ELSEWHERE = {
     "AdminSteps": {"recent_times", "slots", "prepare"},  # through admin.status, and stores.schema
     "InboxSteps": {"settings_back"},                     # tests/worker: each database has its own settings
     "RelaySteps": {"log"},                               # tests/relay: PostgreSQL's log
-    "Store": {"connect_groups", "replicate", "risks"},   # tests/brokers: groups in a database; tests/relay; tests/cli
+    # tests/brokers: groups in a database; tests/relay; tests/cli; tests/worker: each driver has its own guard
+    "Store": {"connect_groups", "replicate", "risks", "guard_class"},
 }
 
 

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 from bothends.errors import Blame, BothendsError
 from bothends.stores.steps import Result, Sql
 
-__all__ = ["AsyncConnection", "CommitRefused", "Connection", "PipelineGivenUp", "TransactionIs"]
+__all__ = ["AsyncConnection", "CommitRefused", "Connection", "NoAnswer", "PipelineGivenUp", "TransactionIs"]
 
 
 class TransactionIs(enum.Enum):
@@ -24,6 +24,10 @@ class PipelineGivenUp(BothendsError):
     def __init__(self, why: str) -> None:
         super().__init__(f"{why}; the message runs again without pipeline=True, and this run does not count as an attempt")
         self.why = why
+
+
+class NoAnswer(Exception):
+    """The cause of the driver's error when a connection's owner has stopped waiting for the server, and closed it."""
 
 
 class CommitRefused(BothendsError):

@@ -68,7 +68,7 @@ class Heartbeat:
     def _may_wait(self, silent_s: float) -> bool:
         if self._ended():
             return silent_s < _LAST_ANSWER_S
-        if silent_s > 0 and time.monotonic() >= self._beat_at_s:
+        if time.monotonic() >= self._beat_at_s + self._config.lease_s / 8:
             try:
                 self._spare = self._spare or self._connect(lambda silent_s: silent_s < _ANSWER_S and not self._ended())
                 self._beat(self._spare)

@@ -105,6 +105,7 @@ class InFlight:
         self._paused: set[Partition] = set()
         self._pauses: set[Pause] = set()
         self._jam: Stall | None = None
+        self._abandoned: list[Session] = []
         self._settled: list[Item] = []
         self._leases: dict[OrderingKey, Lease] = {}
 
@@ -228,6 +229,7 @@ class InFlight:
                 old.taken = True
                 thread.work = Work(old.thread, old.items, old.lease, old.assignments, old.transaction)
                 found.append(TimedOut(thread.work, old.culprits, thread.session))
+                self._abandoned += filter(None, [thread.session])
                 thread.session = None
         return found
 
@@ -358,6 +360,11 @@ class InFlight:
         [index] = self._dispatcher.dispatch([(lease.key.topic, lease.key.key)], now_s)
         self._threads[index].keys.append(lease)
         self.news = True
+
+    def take_abandoned(self) -> list[Session]:
+        """Returns the sessions of threads whose work was taken, each once."""
+        taken, self._abandoned = self._abandoned, []
+        return taken
 
     def duties(self) -> Duties:
         works = self.unsettled()

@@ -20,7 +20,8 @@ from bothends.core.states import Outcome
 from bothends.errors import ConfigError
 from bothends.handling.transactions.planning import plan
 from bothends.stores import schema
-from bothends.stores.steps import Steps, run
+from bothends.stores.common.sessions import Session
+from bothends.stores.steps import Steps, drive, run
 from bothends.telemetry import logs, outages
 from bothends.worker.heartbeat import Heartbeat
 from bothends.worker.identity import application_of
@@ -66,6 +67,7 @@ class Maintenance:
         self._stored_at = 0.0
         self._unfinished: Sequence[int] = ()
         """Written by the poll thread, before it sets ``_ended``."""
+        self._abandoned: list[Session] = []
         self._busy = True
         self._full = False
         self._membership: tuple[str, Mapping[str, str]] | None = None
@@ -126,6 +128,7 @@ class Maintenance:
         return run(steps, self._heartbeat.connection())
 
     def _round(self) -> None:
+        self._end_abandoned()
         self._heartbeat.connection()  # this takes a while, in which partitions may be assigned
         for duty in (
             self._find_suspects, self._lapse, self._report, self._note_topics, self._compare_applications, self._report_stalls,
@@ -135,6 +138,15 @@ class Maintenance:
             self._renew()
             duty()
         self._shared.clock.answered()
+
+    def _end_abandoned(self) -> None:
+        """Ends the sessions of abandoned threads. Their successors do so too, but may get no connection until then: at the
+        server's limit, or in a locked database in memory."""
+        with self._monitor as in_flight:
+            self._abandoned += in_flight.take_abandoned()
+        while self._abandoned:
+            drive(self._config.store.sessions.end(self._abandoned[-1]), lambda sql: self._heartbeat.connection().execute(sql))
+            self._abandoned.pop()
 
     def _renew(self) -> None:
         """Renews the leases of keys and effects, every quarter of a lease."""

@@ -72,7 +72,7 @@ class Delivery(msgspec.Struct, eq=False):
     """How many messages had run before it in the transaction in which it failed. It then runs again alone, which shows
     whether it is to blame."""
     excused: bool = False
-    """Whether a timeout was not charged to it, because the database was silent meanwhile. The next one is."""
+    """Whether a timeout was not charged to it, because the database may have caused it. The next one is."""
     unknown: dict[str, OutcomeUnknown] | None = None
     """The ``ctx.once`` calls of its latest run that an operator must decide on if no other run follows."""
     sequence: tuple[Entity, int] | None = None

@@ -13,7 +13,7 @@ from typing import Any, ClassVar, TypeVar
 import msgspec
 
 from bothends.core.backoff import Backoff
-from bothends.core.consuming import HandlerTimeout, SwallowedError, describe_error, judge, judge_crash
+from bothends.core.consuming import SwallowedError, describe_error, judge, judge_crash
 from bothends.core.grouping import grouped
 from bothends.core.states import Outcome
 from bothends.errors import StoreUnavailable, Undecodable
@@ -43,12 +43,14 @@ from bothends.handling.transactions.verdict import (
     Silence,
     Unattributed,
     caused,
+    may_be_excused,
     verdict,
+    verdict_at_commit,
     verdict_at_end,
 )
 from bothends.handling.transactions.writes import PendingWrites
 from bothends.stores.connection import CommitRefused, PipelineGivenUp
-from bothends.stores.faults import StoreFault, fault_of, sqlstate_of, within
+from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.inbox_types import LAPSES_MAX, StartMarkerGone
 from bothends.telemetry import logs
 
@@ -187,7 +189,7 @@ class HandlerTransaction(ABC):
         except CommitRefused as error:
             raise Unattributed(SwallowedError(str(error))) from error
         except Exception as error:
-            raise verdict_at_end(error, self._silence()) from error
+            raise verdict_at_commit(error, self._silence()) from error
         if last and transaction is not None:
             self.run = None
 
@@ -378,11 +380,8 @@ class HandlerTransaction(ABC):
             self._charge_or_excuse(deliveries[0], error)
 
     def _charge_or_excuse(self, delivery: Delivery, error: BaseException) -> None:
-        """Excuses one timeout that the database may have caused: it was silent, or its backstop has struck although this
-        process was running, as it does when the server's clock jumps forward."""
-        silence = self._silence()
-        is_early = silence is Silence.NONE and any(sqlstate_of(one) == "25P03" for one in within(error))
-        if isinstance(error, HandlerTimeout) and (silence is Silence.DATABASE or is_early) and not delivery.excused:
+        """Excuses only one timeout, so that no message runs for ever."""
+        if may_be_excused(error, self._silence()) and not delivery.excused:
             delivery.excused = True
         else:
             self._charge(delivery, error)

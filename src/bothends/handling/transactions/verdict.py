@@ -17,12 +17,12 @@ from bothends.core.consuming import HandlerTimeout, SwallowedError, describe_err
 from bothends.errors import HandlerEndedTransaction, StoreUnavailable
 from bothends.handling.transactions.commands import HandlerResult, Released, Superseded
 from bothends.handling.transactions.delivery import Delivery
-from bothends.stores.connection import PipelineGivenUp, TransactionIs
+from bothends.stores.connection import NoAnswer, PipelineGivenUp, TransactionIs
 from bothends.stores.faults import StoreFault, cannot_work, fault_of, fault_within, sqlstate_of, within
 
 __all__ = [
-    "TRANSACTION_ENDED", "Contended", "HandlerFailed", "PipelineFailed", "Silence", "Unattributed", "caused", "verdict",
-    "verdict_at_end",
+    "TRANSACTION_ENDED", "Contended", "HandlerFailed", "PipelineFailed", "Silence", "Unattributed", "caused", "may_be_excused",
+    "verdict", "verdict_at_commit", "verdict_at_end",
 ]
 
 E = TypeVar("E", bound=BaseException)
@@ -49,7 +49,8 @@ class NotCommitted(Exception):
     handler had run yet."""
 
     def __init__(self, error: BaseException, deliveries: Sequence[Delivery] = (), *, early: bool = False) -> None:
-        super().__init__(type(error).__name__)  # a handler's text may be huge, or fail to be read
+        # A handler's text may be huge, or fail to be read. An early error is the database's, and ``ctx.begin()`` raises it.
+        super().__init__(str(error) if early else type(error).__name__)
         self.error, self.deliveries, self.early = error, deliveries, early
 
 
@@ -122,6 +123,22 @@ def verdict_at_end(error: BaseException, silence: Silence) -> BaseException:
     if fault is StoreFault.TIMED_OUT:
         return _timed_out(error, silence, Unattributed)
     return Unattributed(error)
+
+
+def verdict_at_commit(error: BaseException, silence: Silence) -> BaseException:
+    """Also takes a COMMIT for a timeout if it was given up while the database answered others. A deferred trigger that is
+    slow and then fails would otherwise run for ever."""
+    if isinstance(error.__cause__, NoAnswer) and silence is Silence.NONE:
+        return Unattributed(caused(HandlerTimeout(f"COMMIT took too long: {_said(error)}"), error))
+    return verdict_at_end(error, silence)
+
+
+def may_be_excused(error: BaseException, silence: Silence) -> bool:
+    """Returns whether the database or the network may have caused a timeout: the database was silent, one connection got no
+    answer, or the server's backstop has struck although this process was running, as it does when its clock jumps forward."""
+    if not isinstance(error, HandlerTimeout) or silence is Silence.PROCESS:
+        return False
+    return silence is Silence.DATABASE or any(isinstance(one, NoAnswer) or sqlstate_of(one) == "25P03" for one in within(error))
 
 
 def _lost(error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]) -> BaseException:

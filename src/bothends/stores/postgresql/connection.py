@@ -5,10 +5,11 @@ They are in autocommit mode, with BEGIN and COMMIT as statements, since only the
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shlex
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
 from bothends.config.urls import mask
@@ -43,6 +44,8 @@ _NO_DATABASE = re.compile(r'database "(.+?)" does not exist')
 # Names the isolation level, since a role may have another default: each statement must see what was committed before it.
 BEGIN, COMMIT = Sql("begin isolation level read committed"), Sql("commit")
 _GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
+_REST_S = 1.0
+"""Seconds for which a rollback waits for a statement that another task still runs."""
 _IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR, TransactionStatus.ACTIVE)
 
 
@@ -263,6 +266,12 @@ class PostgresqlAsyncConnection(_Base):
         _check_tag((await self._at_once(*statements))[-1].tag)
 
     async def rollback(self) -> None:
+        if self.driver.pgconn.transaction_status == TransactionStatus.ACTIVE:
+            # A task that a handler has left running waits on the socket. Closing that would disturb the next connection
+            # that gets its number, so the statement gets a moment to end.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_REST_S), self.driver.lock:
+                    pass
         if self.driver.closed or not self.in_transaction():
             return
         if _is_amid(self.driver):

@@ -19,7 +19,7 @@ from psycopg.adapt import AdaptersMap
 from psycopg.errors import DeadlockDetected, LockNotAvailable, SerializationFailure
 from psycopg.pq import ConnStatus, TransactionStatus
 
-from bothends.stores.connection import PipelineGivenUp, TransactionIs
+from bothends.stores.connection import NoAnswer, PipelineGivenUp, TransactionIs
 from bothends.stores.guard import Guard, Phase, flushes
 
 if TYPE_CHECKING:
@@ -74,12 +74,8 @@ def _is_plain_write(text: str) -> bool:
     return _WRITE.match(text) is not None and not any(_leaves(text)) and not flushes(text)
 
 
-class _NoAnswer(Exception):
-    """The owner has stopped waiting for the server."""
-
-
 def _limited(sending: Generator[Any, Any, Any], may_wait: Callable[[float], bool]) -> Generator[Any, Any, Any]:
-    """Passes on the waits of a generator of psycopg, which wakes it ten times a second. Raises _NoAnswer if the server is
+    """Passes on the waits of a generator of psycopg, which wakes it ten times a second. Raises NoAnswer if the server is
     silent for longer than ``may_wait`` allows."""
     silent_since = None
     try:
@@ -90,7 +86,7 @@ def _limited(sending: Generator[Any, Any, Any], may_wait: Callable[[float], bool
             else:
                 silent_since = silent_since or time.monotonic()
                 if not may_wait(silent_s := time.monotonic() - silent_since):
-                    raise _NoAnswer(f"the connection was closed after {silent_s:.1f} s without an answer")
+                    raise NoAnswer(f"the connection was closed after {silent_s:.1f} s without an answer")
             wanted = sending.send(ready)
     except StopIteration as done:
         return done.value
@@ -177,7 +173,7 @@ class _Psycopg(Guard):
                 raise PipelineGivenUp("a pipelined write has failed") from None
             raise
 
-    def _hang_up(self, silence: _NoAnswer) -> psycopg.OperationalError:
+    def _hang_up(self, silence: NoAnswer) -> psycopg.OperationalError:
         """Closes the connection, and returns the error of one that is lost."""
         self.pgconn.finish()
         return psycopg.OperationalError(*silence.args)
@@ -237,8 +233,8 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
         except _CONTENTION as error:
             self.contended = error
             raise
-        except _NoAnswer as silence:
-            raise self._hang_up(silence) from None
+        except NoAnswer as silence:
+            raise self._hang_up(silence) from silence
 
     def rollback(self) -> None:
         if not self.holds_back():
@@ -284,8 +280,8 @@ class GuardedAsyncPsycopg(_Psycopg, psycopg.AsyncConnection[Any]):
         except _CONTENTION as error:
             self.contended = error
             raise
-        except _NoAnswer as silence:
-            raise self._hang_up(silence) from None
+        except NoAnswer as silence:
+            raise self._hang_up(silence) from silence
 
     async def rollback(self) -> None:
         if not self.holds_back():

@@ -1,0 +1,88 @@
+"""What the thread that takes over does with the rest of the work."""
+
+import threading
+import uuid
+from contextlib import closing
+
+import pytest
+
+from bothends import Retry, StoreUnavailable
+from bothends.brokers import open_broker
+from bothends.core.consuming import HandlerTimeout
+from bothends.handling.running.permit import Permit
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Abandoned, Released
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import TOPIC, Desk
+from tests.worker.working import publish, time_out, working
+
+
+class TooLate(Permit):
+    """Takes the work away at the end of each run of these messages."""
+
+    def __init__(self, *ids):
+        self.ids, self.culprits = ids, ()
+
+    def enter(self, culprits):
+        self.culprits = culprits
+        return True
+
+    def leave(self):
+        return self.culprits[0].name[1] not in self.ids
+
+
+def abandon(desk, batch, permit):
+    with closing(desk.runner(permit=permit)) as runner, pytest.raises(Abandoned):
+        runner.drive(batch.commands())
+    batch.time_out(permit.culprits, HandlerTimeout("too long"))
+
+
+def test_a_timeout_is_stored_before_the_next_handler_can_hang(desk: Desk) -> None:
+    desk.declare(lambda event, ctx: desk.note(ctx), retry=Retry(attempts=1))
+    batch = Batch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"), desk.record("3", "c")))
+    abandon(desk, batch, TooLate("1", "2"))
+    abandon(desk, batch, TooLate("1", "2"))
+    assert desk.rows("message_id, reason", "dead_letters") == [("1", "handler_timeout")]
+    assert desk.effects() == []
+
+
+def test_an_effects_handler_does_not_begin_on_a_partition_that_was_given_up(desk: Desk) -> None:
+    """If it hung before ``ctx.begin()``, it would run again after each timeout, and none would be charged."""
+    runs = []
+    desk.declare(lambda event, ctx: runs.append(event), effects=True)
+    with closing(desk.runner(fence=lambda: True)) as runner, pytest.raises(Released):
+        desk.deliver(desk.record("1"), runner=runner)
+    assert runs == []
+    assert desk.rows("id", "runs") == []
+
+
+def test_a_stuck_handlers_session_is_ended_although_its_successor_gets_no_connection(desk: Desk, monkeypatch) -> None:
+    """As at the server's limit of connections, where the stuck handler has the last one."""
+    began, may_return, ended = threading.Event(), threading.Event(), []
+    connect, end = desk.store.connect, desk.store.sessions.end
+
+    def limited(**options):
+        if began.is_set() and not ended and options.get("name") == f"bothends {desk.consumer.name}":
+            raise StoreUnavailable("too many connections")
+        return connect(**options)
+
+    def noted(session):
+        yield from end(session)
+        ended.append(session)
+
+    monkeypatch.setattr(desk.store, "connect", limited)
+    monkeypatch.setattr(desk.store.sessions, "end", noted)
+    desk.declare(lambda event, ctx: (began.set(), may_return.wait(2 * HANG_S)), effects=True, concurrency=1,
+                 retry=Retry(attempts=1))
+    with closing(open_broker(f"memory://{uuid.uuid4().hex}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, desk, [("1", "a")])
+        with working(desk, broker) as worker:
+            assert began.wait(HANG_S)
+            [stuck] = worker._crew.threads
+            time_out(worker)
+            try:
+                assert until(lambda: desk.rows("reason", "dead_letters")) == [("handler_timeout",)]
+            finally:
+                may_return.set()
+                assert stuck.join(HANG_S)
