@@ -16,7 +16,7 @@ pytest.register_assert_rewrite("tests.suite", "tests.releases.stored.rows", "tes
 
 from tests.suite.services import ORDERS, VARIABLES  # noqa: E402
 
-pytest_plugins = [f"tests.suite.{name}" for name in ("services", "postgresql", "tiers", "inputs", "leftovers")]
+pytest_plugins = [f"tests.suite.{name}" for name in ("services", "postgresql", "tiers", "inputs", "leftovers", "owners")]
 
 
 @pytest.fixture(autouse=True)

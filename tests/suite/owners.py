@@ -1,0 +1,86 @@
+"""Fails a test in which one thread of the product uses or closes a connection of ours that another has opened.
+
+A thread of the product is named ``bothends-*`` or runs an event loop; those that tests and handlers start are not watched.
+``cancel`` is meant for other threads, and SQLite's ``cut`` is the driver's own method. Child processes are not watched.
+
+The attributes through which a connection reaches its driver are checked, so tracebacks get no further frame.
+"""
+
+import asyncio
+import sys
+import threading
+import traceback
+from collections.abc import Generator
+from importlib.machinery import ModuleSpec, PathFinder
+from types import ModuleType
+from typing import Any
+
+import pytest
+
+_CLASSES = {
+    "bothends.stores.sqlite.connection": ("SqliteConnection", "SqliteAsyncConnection"),
+    "bothends.stores.postgresql.connection": ("PostgresqlConnection", "PostgresqlAsyncConnection"),
+}
+_ATTRIBUTES = ("driver", "_executor", "_cursor", "_closed")
+_TOLD_MAX = 3
+
+violations: list[str] = []
+
+
+def _of_the_product() -> threading.Thread | None:
+    thread = threading.current_thread()
+    return thread if thread.name.startswith("bothends-") or asyncio._get_running_loop() is not None else None
+
+
+def _owned(name: str) -> property:
+    def write(connection: Any, value: Any) -> None:
+        vars(connection).setdefault("_opened_by", _of_the_product())
+        vars(connection)[name] = value
+
+    def read(connection: Any) -> Any:
+        fields = connection.__dict__
+        if name not in fields:
+            raise AttributeError(name)
+        owner = fields["_opened_by"]
+        if owner is not None and owner is not threading.current_thread() and (user := _of_the_product()):
+            caller = sys._getframe(1)
+            if caller.f_code.co_name != "cancel" and len(violations) < _TOLD_MAX:
+                violations.append(f"the thread {user.name!r} used a {type(connection).__name__} of the thread {owner.name!r}:\n"
+                                  + "".join(traceback.format_stack(caller, limit=8)))
+        return fields[name]
+
+    return property(read, write)
+
+
+def _watch(module: ModuleType) -> None:
+    for kind in _CLASSES[module.__name__]:
+        for name in _ATTRIBUTES:
+            setattr(getattr(module, kind), name, _owned(name))
+
+
+class _WhenImported:
+    """Watches each module once something imports it: PostgreSQL's imports psycopg, which many tests do not need."""
+
+    @staticmethod
+    def find_spec(name: str, path: Any, target: Any = None) -> ModuleSpec | None:
+        spec: Any = PathFinder.find_spec(name, path) if name in _CLASSES else None
+        if spec is not None:
+            execute = spec.loader.exec_module
+            spec.loader.exec_module = lambda module: (execute(module), _watch(module))
+        return spec
+
+
+def pytest_configure() -> None:
+    sys.meta_path.insert(0, _WhenImported)
+    for name in _CLASSES.keys() & sys.modules.keys():
+        _watch(sys.modules[name])
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown() -> Generator[None]:
+    try:
+        yield
+    finally:
+        found, violations[:] = violations[:], []
+    if found:
+        pytest.fail("\n".join(found), pytrace=False)
