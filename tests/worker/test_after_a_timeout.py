@@ -6,9 +6,10 @@ from contextlib import closing
 
 import pytest
 
-from bothends import Retry, StoreUnavailable
+from bothends import Retry
 from bothends.brokers import open_broker
 from bothends.core.consuming import HandlerTimeout
+from bothends.errors import StoreUnavailable
 from bothends.handling.running.permit import Permit
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Abandoned, Released
@@ -86,3 +87,21 @@ def test_a_stuck_handlers_session_is_ended_although_its_successor_gets_no_connec
             finally:
                 may_return.set()
                 assert stuck.join(HANG_S)
+
+
+def test_a_start_marker_that_a_stop_during_an_outage_leaves_makes_no_suspect(desk: Desk, monkeypatch) -> None:
+    failed = threading.Event()
+
+    def admit(*arguments, **options):
+        failed.set()
+        raise StoreUnavailable("the connection was lost")
+
+    monkeypatch.setattr(desk.store.inbox, "admit", admit)
+    desk.declare(lambda event, ctx: None)
+    with closing(open_broker(f"memory://{uuid.uuid4().hex}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, desk, [("1", "a")])
+        with working(desk, broker):
+            assert failed.wait(HANG_S)
+            assert len(desk.rows("id", "runs")) == 1
+    assert desk.run(desk.store.inbox.open_runs(desk.config.number, "the next worker")) == []

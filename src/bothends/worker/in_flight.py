@@ -106,6 +106,7 @@ class InFlight:
         self._pauses: set[Pause] = set()
         self._jam: Stall | None = None
         self._abandoned: list[Session] = []
+        self._markers: list[int] = []
         self._settled: list[Item] = []
         self._leases: dict[OrderingKey, Lease] = {}
 
@@ -303,6 +304,7 @@ class InFlight:
         self._dispatcher.end(index, now_s, len(done) + len(again))
         self._dispatcher.leave(index, [item.key for item in done] if lease is None else [(lease.key.topic, lease.key.key)])
         self._settled += done
+        self._markers += _markers_of([work])
         thread.queue.extendleft(reversed(self._still_owned(index, again)))
         if lease is not None:
             self._end_lease(lease)
@@ -366,6 +368,12 @@ class InFlight:
         taken, self._abandoned = self._abandoned, []
         return taken
 
+    def take_markers(self) -> list[int]:
+        """Returns the start markers that ended work could not delete, each once; after ``halt`` also those of unsettled work.
+        They must be voided, or their messages would be crash suspects."""
+        taken, self._markers = self._markers, []
+        return taken + _markers_of(self.unsettled() if self.phase is Phase.HALTED else ())
+
     def duties(self) -> Duties:
         works = self.unsettled()
         return Duties(
@@ -373,3 +381,8 @@ class InFlight:
             leases=tuple(self._leases.values()),
             effects=tuple(effect for work in works for effect in work.effects),
             stalls=tuple(filter(None, (self._jam, *(work.stall for work in works)))))
+
+
+def _markers_of(works: Iterable[Work]) -> list[int]:
+    runs = [work.transaction.run for work in works if work.transaction is not None]
+    return [run for run in runs if run is not None]

@@ -11,7 +11,7 @@ import socket
 import threading
 import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, TypeVar
 
 from bothends.core.capacity import Room
@@ -65,8 +65,7 @@ class Maintenance:
         self._reported_at = self._renew_at = self._measure_at = self._newer_at = self._redrive_at = 0.0
         self._unstored: Counter[str] = Counter()
         self._stored_at = 0.0
-        self._unfinished: Sequence[int] = ()
-        """Written by the poll thread, before it sets ``_ended``."""
+        self._markers: list[int] = []
         self._abandoned: list[Session] = []
         self._busy = True
         self._full = False
@@ -90,10 +89,8 @@ class Maintenance:
             self._shared.clock.start(self._ended)
         self._thread.start()
 
-    def stop(self, timeout_s: float, unfinished: Sequence[int] = ()) -> None:
-        """Ends the thread. Must be called after the handler threads have ended, since their leases are renewed until then.
-        ``unfinished`` are the start markers of runs that the stop has cut off; their messages are not to blame."""
-        self._unfinished = unfinished
+    def stop(self, timeout_s: float) -> None:
+        """Ends the thread. Must be called after the handler threads have ended, since their leases are renewed until then."""
         self._ended.set()
         self._shared.wake.set()
         self._thread.join(timeout_s)
@@ -114,9 +111,8 @@ class Maintenance:
             self._shared.wake.wait(min(pause_s, self._config.lease_s / 8))
             self._shared.wake.clear()
         try:
+            self._void()
             self._report(force=True)
-            if self._unfinished:
-                self._ask(self._inbox.void(self._config.worker, self._unfinished))
             if self._applications:
                 self._ask(self._inbox.leaves(self._number, self._application, self._process))
         except Exception as error:
@@ -132,7 +128,7 @@ class Maintenance:
         self._heartbeat.connection()  # this takes a while, in which partitions may be assigned
         for duty in (
             self._find_suspects, self._lapse, self._report, self._note_topics, self._compare_applications, self._report_stalls,
-            self._lease, self._measure, self._try_newer, self._redrive,
+            self._lease, self._measure, self._try_newer, self._redrive, self._void,
         ):
             self._heartbeat.beat()
             self._renew()
@@ -176,6 +172,13 @@ class Maintenance:
         lapsing = self._shared.isolation.due(self._shared)
         if lapsing is not None and self._ask(self._inbox.mark_lapses(lapsing.lapse.run, lapsing.lapse.lapses, alone=False)):
             self._shared.isolation.lapse(lapsing)
+
+    def _void(self) -> None:
+        with self._monitor as in_flight:
+            self._markers += in_flight.take_markers()
+        if self._markers:
+            self._ask(self._inbox.void(self._config.worker, self._markers))
+            self._markers = []
 
     def _redrive(self) -> None:
         if time.monotonic() >= self._redrive_at:

@@ -315,9 +315,7 @@ class Worker:
         self._crew.replace(late)
         self._crew.join(deadline_s)
         self._leave_group()
-        with self.monitor as in_flight:
-            markers = [work.transaction.run for work in in_flight.unsettled() if work.transaction is not None]
-        self._maintenance.stop(1.0, [marker for marker in markers if marker is not None])
+        self._maintenance.stop(1.0)
 
     def _keep_membership(self) -> list[Record]:
         """Keeps this worker in the group while the last batches run. Returns records that still come."""
