@@ -175,6 +175,8 @@ class HandlerThread:
             except Released:
                 break
             except Exception as error:
+                if isinstance(error, StoreUnavailable) and not self.permit.may_commit():
+                    break  # a stop closes a connection that waits, which is no outage
                 failures += 1
                 self._report(error, Stall(began_s, _told(error)), work, first=failures == 1)
                 if not self.permit.may_commit() or self._monitor.wait_for(_stops, _DATABASE_AGAIN.after(failures)):
