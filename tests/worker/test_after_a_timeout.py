@@ -2,7 +2,7 @@
 
 import threading
 import uuid
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
@@ -13,6 +13,9 @@ from bothends.errors import StoreUnavailable
 from bothends.handling.running.permit import Permit
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Abandoned, Released
+from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.verdict import Unattributed
+from bothends.stores.inbox_types import OpenRun
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import publish, time_out, working
@@ -105,3 +108,31 @@ def test_a_start_marker_that_a_stop_during_an_outage_leaves_makes_no_suspect(des
             assert failed.wait(HANG_S)
             assert len(desk.rows("id", "runs")) == 1
     assert desk.run(desk.store.inbox.open_runs(desk.config.number, "the next worker")) == []
+
+
+def test_a_suspects_retry_whose_commit_landed_without_an_answer_is_no_dead_letter(desk: Desk) -> None:
+    """A redrive of that letter would double its effect."""
+    def handler(event, ctx):
+        if ctx.message.id == "1" and ctx.attempt == 1:
+            raise ValueError("once")
+        desk.note(ctx)
+
+    desk.declare(handler, retry=Retry(attempts=2))
+    assert desk.deliver(desk.record("1", "a"), desk.record("2", "a")) == ["parked", "parked"]
+    desk.config.suspects.load([OpenRun(0, "dead", '[["orders","1"]]', False, 0, False)])
+    desk.forward(400.0)
+    [lease] = desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=HANG_S, most=1))
+    retry = KeyRetry(desk.config, lease)
+    commit = retry._commit
+
+    def unanswered(*arguments, **options):
+        marker = retry.run
+        yield from commit(*arguments, **options)
+        retry.run, retry._commit = marker, commit
+        raise Unattributed(HandlerTimeout("COMMIT took too long"))
+
+    retry._commit = unanswered
+    with closing(desk.runner()) as runner, suppress(Released):
+        runner.drive(retry.commands())
+    desk.retry_keys()
+    assert (desk.effects(), desk.rows("message_id", "dead_letters")) == (["1", "2"], [])

@@ -194,7 +194,7 @@ def test_without_an_exit_stuck_handlers_stop_the_intake_until_they_end(desk: Des
     desk.declare(handler, timeout_s=0.1, batch_max=1, retry=Retry(attempts=1))
     publish(broker, desk, [(str(n), "stuck") for n in range(ABANDONED_MAX)])
     with working(desk, broker) as worker:
-        assert until(worker.problem).startswith(f"{ABANDONED_MAX} handlers are stuck")
+        assert until(worker.problem).startswith("too many handlers are stuck")
         publish(broker, desk, [("later", "a")])
         turn = worker.turns
         until(lambda: worker.turns > turn + 10)

@@ -180,6 +180,7 @@ class Worker:
         self._crew.start()
 
     def _subscribe(self) -> None:
+        self._crew.watch()  # retries run while the broker is away
         self._broker_id, self._start_at = claim(self._registration, self.consumer.topics, self.broker)
         self._join()
 

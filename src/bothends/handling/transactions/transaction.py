@@ -146,6 +146,7 @@ class HandlerTransaction(ABC):
 
     def _isolate(self, part: Sequence[Delivery], suspect: CrashSuspect) -> Commands[None]:
         """Waits for a suspect's turn, and commits a start marker that says whether it is exclusive."""
+        yield from self._unmark_start()  # only before a run: the marker also shows whether a COMMIT without an answer landed
         whole, tries = suspect.lapses >= LAPSES_MAX, 0
         while (turn := (yield Exclusive(whole))) is Turn.WAIT:
             yield Pause(_TURN_AGAIN.after(tries := tries + 1))
@@ -331,7 +332,6 @@ class HandlerTransaction(ABC):
         suspect = self._suspect = self.config.suspects.get(head.name)
         if suspect is not None:
             self._charge_crashes(head, suspect)
-            yield from self._own_sql(self._unmark_start())
         if self.config.consumer.at_most_once and head.begun and head.failure is None:
             self._charge(head, StoreUnavailable("the database ended the run; with at_most_once nothing is run twice"))
         self._ran, self._together, self._pipelined = 0, len(part) > 1, []
@@ -364,6 +364,7 @@ class HandlerTransaction(ABC):
         if suspect is not None:
             yield Control.SHARED
             if head.outcome is not None:
+                yield from self._own_sql(self._unmark_start())  # a duplicate's COMMIT leaves it
                 yield from self._own_sql(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
 
     def _blame(self, deliveries: Sequence[Delivery], error: BaseException) -> None:
