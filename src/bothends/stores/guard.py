@@ -75,7 +75,7 @@ def flushes(text: str) -> bool:
 class Guard:
     """Base of the guarded connections. Each store has a subclass that is also its driver's connection class.
 
-    Only the connection's owner reads and writes these fields."""
+    Only the connection's owner reads and writes these fields, except for SQLite's ``cut``."""
 
     phase = Phase.FREE
 

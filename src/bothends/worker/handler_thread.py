@@ -101,7 +101,7 @@ class HandlerThread:
             self._close()
 
     def _take_over(self, timed_out: TimedOut) -> None:
-        """Goes on where the abandoned thread was. A message that ran alone is charged with a failed run; several run again."""
+        """Goes on where the abandoned thread was. The transaction decides whether a message is charged."""
         work = self.permit.work = timed_out.work
         assert work.transaction is not None
         if self.permit.may_commit():  # else a stop or a rebalance has ended the work, and no message is to blame

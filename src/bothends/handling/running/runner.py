@@ -27,8 +27,8 @@ class Runner(RunnerCore[Connection]):
     def drive(self, commands: Commands[None]) -> None:
         """Carries out ``commands``. Raises StoreUnavailable, Released, Abandoned.
 
-        After any error but Released, the next run begins on a new connection to a server. A transaction may be open on
-        the old one, or a handler may have left it in a state (``SET ROLE``, a pipeline) in which the worker's statements
+        With a server, any error but Released closes the connection. A transaction may be open on
+        it, or a handler may have left it in a state (``SET ROLE``, a pipeline) in which the worker's statements
         fail.
         """
         self.connect()
