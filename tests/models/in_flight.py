@@ -232,7 +232,7 @@ class Threads(RuleBasedStateMachine):
     def enter(self, claim: Claim, count: int) -> None:
         claim.deadline_s = self.now_s + TIMEOUT_S
         entered = self.flight.enter(claim.work, CULPRITS, claim.deadline_s)
-        assert entered is (self.flight.phase is not Phase.HALTED)
+        assert entered is (self.flight.phase is not Phase.HALTED and not self.jammed)
         claim.next = "leave" if entered else "settle"
 
     def leave(self, claim: Claim, count: int) -> None:
@@ -279,6 +279,9 @@ class Threads(RuleBasedStateMachine):
             work = self.claims[index].work if index in self.claims else Work(index)
             assert thread.work is (work if index in self.claims else None)
             items, leases = [*work.items, *thread.queue], [*filter(None, [work.lease]), *thread.keys]
+            for partition in PARTITIONS:
+                offsets = [item.record.origin.offset for item in items if item.partition == partition]
+                assert offsets == sorted(offsets), f"a thread has {partition} out of order"
             places.update(item.record.origin.offset for item in items)
             for key in [item.record.key for item in items] + [lease.key.key for lease in leases]:
                 keys[key].append(index)

@@ -13,7 +13,7 @@ from tests.models.workers import Workers
 
 
 def test_each_message_in_flight_has_one_thread() -> None:
-    run_state_machine_as_test(Threads, settings=settings_for(60))
+    run_state_machine_as_test(Threads, settings=settings_for(100))
 
 
 def test_several_relays_keep_the_promises() -> None:

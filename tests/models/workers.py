@@ -174,8 +174,8 @@ class Workers(Several):
                     self.after(replace(after, rounds=after.rounds + 10))
                     return
 
-    @rule(place=st.sampled_from(["at its start", "in the call", "after its write"]), key=keys,
-          seconds=st.sampled_from([TIMEOUT_S, TIMEOUT_S + 0.5, 2 * TIMEOUT_S, math.inf]), after=afters)
+    @rule(place=st.sampled_from(["after its write", "after its write", "at its start", "in the call"]), key=keys,
+          seconds=st.sampled_from([math.inf, math.inf, TIMEOUT_S, TIMEOUT_S + 0.5, 2 * TIMEOUT_S]), after=afters)
     def a_handler_hangs(self, place: str, key: str, seconds: float, after: After) -> None:
         """Past its deadline. It returns just then, while its message runs again, long after that, or never."""
         self.outside.hang = place if self.effects or place != "in the call" else "after its write", seconds
