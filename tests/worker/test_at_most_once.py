@@ -98,7 +98,7 @@ def test_a_stop_works_off_what_is_acknowledged_already(desk: Desk, broker: Memor
     run = Run(desk, broker)
     until(lambda: lag(desk, broker) == 0)
     run.ask_to_stop()
-    until(lambda: "stopping" in run.worker.monitor._in_flight._halts)
+    until(lambda: "stopping" in run.worker.monitor._in_flight._pauses)
     go_on.set()
     run.stop()
     assert sorted(desk.effects(), key=int) == [str(n) for n in range(20)]

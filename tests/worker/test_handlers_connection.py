@@ -97,8 +97,8 @@ def test_heartbeats_go_on_beside_a_running_handler_and_never_through_its_connect
         if ending == "fails":
             raise ValueError
 
-    def beat() -> int:
-        return desk.sql(f"select coalesce(sum(beat), 0) from {desk.table('sessions')}")[0][0]
+    def beat() -> list[Any]:
+        return desk.sql(f"select beat from {desk.table('sessions')} where split_part(name, '@', 1) = :pid", pid=str(pids[0]))
 
     def renew_now() -> None:
         worker._maintenance._renew_at = 0.0
@@ -111,7 +111,7 @@ def test_heartbeats_go_on_beside_a_running_handler_and_never_through_its_connect
         with working(desk, broker) as worker, ExitStack() as at_end:
             at_end.callback(may_return.set)
             until(lambda: pids)
-            before = beat()
+            before = until(lambda: renew_now() or beat())
             until(lambda: renew_now() or beat() > before)
             assert desk.sql("select query from pg_stat_activity where pid = :pid", pid=pids[0]) == [("select 'the last'",)]
             may_return.set()
