@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from bothends.handling.transactions.delivery import Delivery
 from bothends.worker.in_flight import InFlight
+from bothends.worker.work import Work
 
 __all__ = ["Monitor"]
 
@@ -33,6 +35,16 @@ class Monitor:
                 self._changed.notify_all()
         finally:
             self._lock.release()
+
+    # These two are called for each message, and a block costs twice as much.
+
+    def enter(self, work: Work, culprits: Sequence[Delivery], deadline_s: float) -> bool:
+        with self._lock:
+            return self._in_flight.enter(work, culprits, deadline_s)
+
+    def leave(self, work: Work) -> bool:
+        with self._lock:
+            return self._in_flight.leave(work)
 
     def wait_for(self, ask: Callable[[InFlight], T], timeout_s: float | None = None) -> T:
         """Calls ``ask`` under the lock, again whenever there is news, until its answer is true or the time is over. Returns

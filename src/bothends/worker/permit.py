@@ -58,12 +58,10 @@ class ThreadPermit(Permit):
     # The work
 
     def enter(self, culprits: Sequence[Delivery]) -> bool:
-        with self._monitor as in_flight:
-            return in_flight.enter(self.work, culprits, time.monotonic() + self._timeout_s)
+        return self._monitor.enter(self.work, culprits, time.monotonic() + self._timeout_s)
 
     def leave(self) -> bool:
-        with self._monitor as in_flight:
-            return in_flight.leave(self.work)
+        return self._monitor.leave(self.work)
 
     def may_commit(self) -> bool:
         with self._monitor as in_flight:

@@ -30,6 +30,7 @@ __all__ = ["GuardedAsyncPsycopg", "GuardedPsycopg"]
 
 _CONTENTION = (DeadlockDetected, LockNotAvailable, SerializationFailure)
 _STATES: dict[int, TransactionIs] = {TransactionStatus.IDLE: TransactionIs.ENDED, TransactionStatus.INTRANS: TransactionIs.OPEN}
+_IDLE = int(TransactionStatus.IDLE)
 _READ_CHARS = 2_000
 """Characters of a statement that are searched for changes of settings."""
 _SETTINGS = re.compile(
@@ -181,7 +182,7 @@ class _Psycopg(Guard):
     def _must_write(self, sending: Any) -> bool:
         if self.phase is not Phase.HANDLER:
             return False
-        if self.info.transaction_status == TransactionStatus.IDLE:
+        if self.pgconn.transaction_status == _IDLE:
             self.refuse_after_the_end()
         text = _text_of(sending)
         if text is not None:
@@ -189,7 +190,7 @@ class _Psycopg(Guard):
             if commits:
                 self.refuse("sent COMMIT")
             self.altered, self.occupied = self.altered or alters, self.occupied or occupies
-        if not self.must_write(text):
+        if not self.emitted or not self.must_write(text):
             return False
         status = self.info.transaction_status
         if status == TransactionStatus.INERROR:  # the savepoint in which they were emitted can only be rolled back
