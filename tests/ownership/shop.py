@@ -77,7 +77,7 @@ def act(task: Task) -> None:
     if task.does.startswith("wait"):
         wait_at_gate(task.id)
     elif task.does == "freeze":
-        os.kill(os.getpid(), signal.SIGSTOP)
+        signal.raise_signal(signal.SIGSTOP)  # stops this very thread at once; after os.kill it may run on for a while
     elif task.does == "raise a huge text":
         raise ValueError("x\0\ud800👅" * 1_500_000)
     elif task.does == "fail slowly":
