@@ -197,7 +197,10 @@ def test_what_was_delivered_before_lies_where_it_is_looked_for() -> None:
 
 
 def test_a_child_runs_the_code_that_it_is_given(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    (tmp_path / "bothends.py").write_text("raise SystemExit('the older code')")
-    with child("tables", code=tmp_path) as started, pytest.raises(SystemExit, match="broke"):
+    for folder in ("src", "bench"):
+        (tmp_path / folder).mkdir()
+    (tmp_path / "src/bothends.py").write_text("raise SystemExit('the older code')")
+    (tmp_path / "bench/child.py").write_text("import bothends")
+    with child("tables", code=tmp_path / "src") as started, pytest.raises(SystemExit, match="broke"):
         started.stop()
     assert "the older code" in capfd.readouterr().err

@@ -2,6 +2,7 @@
 
 A thread of the product is named ``bothends-*`` or runs an event loop; those that tests and handlers start are not watched.
 ``cancel`` is meant for other threads, and SQLite's ``cut`` is the driver's own method. Child processes are not watched.
+Nor are the dashboard's threads: a pool lends each connection to one request at a time.
 
 The attributes through which a connection reaches its driver are checked, so tracebacks get no further frame.
 """
@@ -29,6 +30,8 @@ violations: list[str] = []
 
 def _of_the_product() -> threading.Thread | None:
     thread = threading.current_thread()
+    if thread.name.startswith("bothends-web_"):
+        return None
     return thread if thread.name.startswith("bothends-") or asyncio._get_running_loop() is not None else None
 
 

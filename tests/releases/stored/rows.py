@@ -21,7 +21,8 @@ def tables(site):
             "select relname, oid::regclass::text as whole from pg_class where relkind in ('r', 'p') and not relispartition "
             "and relnamespace in (to_regnamespace('bothends'), to_regnamespace('public'))").fetchall()
         found = {one["relname"]: connection.execute(f"select * from {one['whole']}").fetchall() for one in names}
-        return found | {"counters": connection.execute("select sequencename, last_value from pg_sequences").fetchall()}
+        counters = connection.execute("select sequencename, last_value from pg_sequences order by 1, 2").fetchall()
+        return found | {"counters": counters}
 
 
 def log(site):
