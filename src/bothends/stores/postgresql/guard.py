@@ -15,6 +15,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 import psycopg
+from psycopg import waiting
 from psycopg.adapt import AdaptersMap
 from psycopg.errors import DeadlockDetected, LockNotAvailable, SerializationFailure
 from psycopg.pq import ConnStatus, TransactionStatus
@@ -31,6 +32,8 @@ __all__ = ["GuardedAsyncPsycopg", "GuardedPsycopg"]
 _CONTENTION = (DeadlockDetected, LockNotAvailable, SerializationFailure)
 _STATES: dict[int, TransactionIs] = {TransactionStatus.IDLE: TransactionIs.ENDED, TransactionStatus.INTRANS: TransactionIs.OPEN}
 _IDLE = int(TransactionStatus.IDLE)
+_WAKES = tuple(map(int, re.findall(r"\d+", psycopg.__version__))) >= (3, 2, 11)
+"""Whether psycopg's usual synchronous wait wakes a generator while the server is silent. Its ``wait_poll`` always does."""
 _READ_CHARS = 2_000
 """Characters of a statement that are searched for changes of settings."""
 _SETTINGS = re.compile(
@@ -230,7 +233,11 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
 
     def _wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         try:
-            return super().wait(gen if self.may_wait is None else _limited(gen, self.may_wait), *arguments, **options)
+            if self.may_wait is None:
+                return super().wait(gen, *arguments, **options)
+            if _WAKES:
+                return super().wait(_limited(gen, self.may_wait), *arguments, **options)
+            return waiting.wait_poll(_limited(gen, self.may_wait), self.pgconn.socket, 0.1)
         except _CONTENTION as error:
             self.contended = error
             raise
