@@ -13,6 +13,8 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
+from bothends.handling.running.permit import Permit
+from bothends.handling.transactions.commands import Turn
 from bothends.stores import Store
 from bothends.worker.isolation import EXCLUSIVE_S, Isolation
 from tests.waiting import HANG_S, until
@@ -119,3 +121,29 @@ def test_a_built_in_consumer_is_never_kept_out(shop: Shop) -> None:
         assert shop.marker() == (1, 0, 0)
     shop.release.set()
     run.stop()
+
+
+@pytest.mark.parametrize(("turn", "marker"), [(Turn.EXCLUSIVE, (1, 1, 1)), (Turn.SHARED, (0, 1, 2))])
+def test_a_suspect_keeps_its_counts_if_another_writer_follows_its_marker(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch, turn: Turn, marker: tuple[int, int, int],
+) -> None:
+    inbox, permit, seen = desk.store.inbox, Permit(), []
+    mark_start = type(inbox).mark_start
+
+    def followed(*arguments: Any, **options: Any) -> Any:
+        run = yield from mark_start(*arguments, **options)
+        desk.connection.begin()
+        return run
+
+    def handler(event: Placed, ctx: Any) -> None:
+        desk.connection.commit()
+        seen.extend(desk.rows("alone, crashes, lapses", "runs"))
+
+    number = desk.declare(handler, effects=True).config.number
+    desk.run(inbox.mark_lapses(desk.run(inbox.mark_start(number, "gone:1:1", '[["orders","1"]]', crashes=1)), 1, alone=False))
+    desk.config.suspects.load(desk.run(inbox.open_runs(number, desk.worker)))
+    monkeypatch.setattr(type(inbox), "mark_start", followed)
+    monkeypatch.setattr(permit, "exclude", lambda _: turn)
+    with closing(desk.runner(permit=permit)) as runner:
+        assert desk.deliver(desk.record("1"), runner=runner) == ["processed"]
+    assert seen == [marker]

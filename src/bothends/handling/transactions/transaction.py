@@ -133,13 +133,15 @@ class HandlerTransaction(ABC):
         return False
 
     def _mark_start(self, deliveries: Sequence[Delivery], *, alone: bool = False) -> Commands[None]:
-        """Commits the start marker, once per run of these messages. A suspect's marker also stores its number of crashes."""
+        """Commits the start marker, once per run of these messages. A suspect's marker also stores its crashes and lapses; one
+        that is not ``alone`` counts a lapse in advance."""
         if self.run is not None:
             return
         suspect = self._suspect
         self.run = yield from self.inbox.mark_start(
             self.config.number, self.config.worker, msgspec.json.encode([d.name for d in deliveries]).decode(),
-            alone=alone, crashes=suspect.crashes if suspect else 0, replaces=suspect.alone if suspect else (),
+            alone=alone, crashes=suspect.crashes if suspect else 0, lapses=suspect.lapses + (not alone) if suspect else 0,
+            replaces=suspect.alone if suspect else (),
         )
         if suspect is not None:
             suspect.alone.clear()
@@ -154,10 +156,8 @@ class HandlerTransaction(ABC):
         alone = turn is Turn.EXCLUSIVE
         yield from self._mark_start(part, alone=alone)
         assert self.run is not None
-        if lapses := suspect.lapses + (not alone):
-            yield from self.inbox.mark_lapses(self.run, lapses, alone=alone)
         if alone and not whole:
-            yield Lapse(self.run, lapses + 1)
+            yield Lapse(self.run, suspect.lapses + 1)
 
     def _unmark_start(self) -> Commands[None]:
         if self.run is not None:
