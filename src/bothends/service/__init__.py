@@ -339,7 +339,7 @@ class Service:
         consumer = Consumer(
             service=self, short_name=name, declared_topics=(topic,) if isinstance(topic, str) else
             tuple(topic) if topic is not None else None, owner=owner, runbook=runbook,
-            retry=retry, start=start, timeout_s=timeout_s,
+            retry=retry, start=start, timeout_s=float(timeout_s),
             format=format, aliases=tuple(aliases), concurrency=concurrency, batch_max=batch_max,
             at_most_once=at_most_once, inbox=inbox, inbox_keep=inbox_keep, schema_patience=schema_patience,
             dead_letter_topic=dead_letter_topic, gap=gap, gap_patience=gap_patience,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 
 from bothends.handling.running.permit import Permit
 from bothends.handling.transactions.commands import Exclusive, Lapse, Released, Turn
@@ -67,16 +67,15 @@ class ThreadPermit(Permit):
         with self._monitor as in_flight:
             return in_flight.may_commit(self.work)
 
-    @contextmanager
-    def calling(self, effect: EffectKey) -> Iterator[None]:
-        work = self.work
+    def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
+        self._note_call(self.work, effect, True)
+        ending = ExitStack()
+        ending.callback(self._note_call, self.work, effect, False)
+        return ending
+
+    def _note_call(self, work: Work, effect: EffectKey, on: bool) -> None:
         with self._monitor as in_flight:
-            in_flight.calling(work, effect, True)
-        try:
-            yield
-        finally:
-            with self._monitor as in_flight:
-                in_flight.calling(work, effect, False)
+            in_flight.calling(work, effect, on)
 
     # Crash suspects
 

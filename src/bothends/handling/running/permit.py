@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
 
 from bothends.handling.transactions.commands import Exclusive, Lapse, Turn
 from bothends.handling.transactions.delivery import Delivery
@@ -39,10 +39,10 @@ class Permit:
         """Returns False if a partition of the work was taken away, or the time to stop is over."""
         return True
 
-    @contextmanager
-    def calling(self, effect: EffectKey) -> Iterator[None]:
-        """Surrounds a call of ``ctx.once``, whose lease must be renewed meanwhile."""
-        yield
+    def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
+        """Surrounds a call of ``ctx.once``, whose lease must be renewed meanwhile. It must pass the call's error on as it is;
+        ``contextmanager`` assigns to the error, which a frozen dataclass refuses."""
+        return nullcontext()
 
     def exclude(self, wanted: Exclusive) -> Turn:
         return Turn.EXCLUSIVE
