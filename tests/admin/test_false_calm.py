@@ -48,6 +48,7 @@ def test_a_worker_that_tries_the_same_messages_for_ever_says_why(
         with working(desk, broker):
             [finding] = until(found)
         assert (finding.kind, finding.what.endswith(said)) == ("stalled", True)
+        assert "`too_many_handlers_stuck`" in finding.fix  # a jam is reported in the same way
         shelf.sql("update {s}.meta set value = '1' where name like :rows", rows="stall:%")
         assert found() == []
 
@@ -67,6 +68,7 @@ def test_a_live_worker_that_gets_nothing_from_the_broker(shelf: Shelf, tmp_path:
         assert kinds() == []  # the first event after a quiet day
         monkeypatch.setattr(status, "time", SimpleNamespace(time=lambda: time.time() + 3600))
         assert kinds() == ["stalled"]
+        assert "crash suspect" in findings(status.read(console, None))[0].fix
         shelf.sql("update {s}.consumers set paused = true")
         assert kinds() == ["paused"]
         shelf.sql("update {s}.consumers set paused = false")

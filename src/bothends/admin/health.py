@@ -219,12 +219,13 @@ def _stalled(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
     error, since_s = status.get("stalled_by"), status.get("stalled_s")
     if error:
         return [HealthFinding(name, f"a worker cannot go on, and tries the same messages again: {error}",
-                              "see `outage_lasts` or `engine_broke` in its log; nothing is lost meanwhile", "stalled", since_s)]
+                              "see `outage_lasts`, `engine_broke` or `too_many_handlers_stuck` in its log; nothing is lost "
+                              "meanwhile", "stalled", since_s)]
     if since_s:
         waits = amount(status["lag"], "message waits", "messages wait")
         return [HealthFinding(name, f"a worker is alive and {waits}, but none was handled for {since_s:.0f} s",
-                              "see in its log whether it reaches the broker, and in the database whether it waits for a lock",
-                              "stalled", since_s)]
+                              "see in its log whether it reaches the broker, in the database whether it waits for a lock, and "
+                              "in `bothends status` whether a crash suspect runs exclusively", "stalled", since_s)]
     return []
 
 
