@@ -136,7 +136,8 @@ def test_a_suspect_keeps_its_counts_if_another_writer_follows_its_marker(
         return run
 
     def handler(event: Placed, ctx: Any) -> None:
-        desk.connection.commit()
+        if desk.store.dialect.many_writers:  # else the suspect has waited for it
+            desk.connection.commit()
         seen.extend(desk.rows("alone, crashes, lapses", "runs"))
 
     number = desk.declare(handler, effects=True).config.number
@@ -145,5 +146,6 @@ def test_a_suspect_keeps_its_counts_if_another_writer_follows_its_marker(
     monkeypatch.setattr(type(inbox), "mark_start", followed)
     monkeypatch.setattr(permit, "exclude", lambda _: turn)
     with closing(desk.runner(permit=permit)) as runner:
+        monkeypatch.setattr(runner, "pause", lambda _: desk.connection.commit())
         assert desk.deliver(desk.record("1"), runner=runner) == ["processed"]
     assert seen == [marker]

@@ -71,6 +71,8 @@ CONTENTIONS_MAX = 50
 _PROCESSED = repeat(Outcome.PROCESSED)
 _CONTENDED_AGAIN = Backoff(0.001, 0.05)
 _log = logs.get("worker")
+_LAPSES_TRIES = 100
+"""Tries to store a suspect's lapses while another writer has SQLite's file. After them its next crash counts from zero."""
 _TURN_AGAIN = Backoff(0.001, 0.02)
 
 
@@ -133,15 +135,13 @@ class HandlerTransaction(ABC):
         return False
 
     def _mark_start(self, deliveries: Sequence[Delivery], *, alone: bool = False) -> Commands[None]:
-        """Commits the start marker, once per run of these messages. A suspect's marker also stores its crashes and lapses; one
-        that is not ``alone`` counts a lapse in advance."""
+        """Commits the start marker, once per run of these messages. A suspect's marker also stores its number of crashes."""
         if self.run is not None:
             return
         suspect = self._suspect
         self.run = yield from self.inbox.mark_start(
             self.config.number, self.config.worker, msgspec.json.encode([d.name for d in deliveries]).decode(),
-            alone=alone, crashes=suspect.crashes if suspect else 0, lapses=suspect.lapses + (not alone) if suspect else 0,
-            replaces=suspect.alone if suspect else (),
+            alone=alone, crashes=suspect.crashes if suspect else 0, replaces=suspect.alone if suspect else (),
         )
         if suspect is not None:
             suspect.alone.clear()
@@ -156,8 +156,14 @@ class HandlerTransaction(ABC):
         alone = turn is Turn.EXCLUSIVE
         yield from self._mark_start(part, alone=alone)
         assert self.run is not None
+        if lapses := suspect.lapses + (not alone):
+            for tries in range(1, _LAPSES_TRIES + 1):
+                if (yield from self.inbox.mark_lapses(self.run, lapses, alone=alone)):
+                    break
+                yield Pause(_TURN_AGAIN.after(tries))
+                yield Control.FENCE
         if alone and not whole:
-            yield Lapse(self.run, suspect.lapses + 1)
+            yield Lapse(self.run, lapses + 1)
 
     def _unmark_start(self) -> Commands[None]:
         if self.run is not None:

@@ -144,12 +144,11 @@ class InboxSteps(ParkingSteps):
 
     @abstractmethod
     def mark_start(
-        self, consumer: int, worker: str, messages: str, *, alone: bool = False, crashes: int = 0, lapses: int = 0,
-        replaces: Sequence[int] = (),
+        self, consumer: int, worker: str, messages: str, *, alone: bool = False, crashes: int = 0, replaces: Sequence[int] = (),
     ) -> Steps[int]:
         """Alone. Writes a start marker: the process ``worker`` is about to run these messages (JSON: [[source, id], ...]) on
         this connection. Deletes the markers in ``replaces``. Returns the marker's number. It must survive the death of the
-        process, not that of the machine. ``alone``, ``crashes`` and ``lapses`` come back in ``open_runs``."""
+        process, not that of the machine. ``alone`` and ``crashes`` come back in ``open_runs``."""
 
     def mark_lapses(self, run: int, lapses: int, *, alone: bool) -> Steps[bool]:
         """Alone. Changes what a suspect's start marker says: whether it runs ``alone``, and how many crashes were charged to no

@@ -66,17 +66,15 @@ class PostgresqlInbox(InboxSteps):
         return Consumed(*result.rows[0])
 
     def mark_start(
-        self, consumer: int, worker: str, messages: str, *, alone: bool = False, crashes: int = 0, lapses: int = 0,
-        replaces: Sequence[int] = (),
+        self, consumer: int, worker: str, messages: str, *, alone: bool = False, crashes: int = 0, replaces: Sequence[int] = (),
     ) -> Steps[int]:
         result = yield self._texts.sql(
             """
             with quick as materialized (select set_config('synchronous_commit', 'off', true)),
                  replaced as (delete from {s}.runs where id = any(:replaces::bigint[]))
-            insert into {s}.runs (consumer, worker, backend_pid, messages, alone, crashes, lapses)
-            select :consumer, :worker, pg_backend_pid(), :messages, :alone, :crashes, :lapses from quick returning id""",
-            consumer=consumer, worker=worker, messages=messages, alone=alone, crashes=crashes, lapses=lapses,
-            replaces=list(replaces))
+            insert into {s}.runs (consumer, worker, backend_pid, messages, alone, crashes)
+            select :consumer, :worker, pg_backend_pid(), :messages, :alone, :crashes from quick returning id""",
+            consumer=consumer, worker=worker, messages=messages, alone=alone, crashes=crashes, replaces=list(replaces))
         return int(result.rows[0][0])
 
     def admit(self, consumer: int, entries: Sequence[Entry], *, lock_timeout_ms: int | None, lease_s: float) -> Steps[Admitted]:

@@ -83,17 +83,16 @@ class SqliteInbox(InboxSteps):
         return bool((yield from _unless_locked(super().mark_lapses(run, lapses, alone=alone))))
 
     def mark_start(
-        self, consumer: int, worker: str, messages: str, *, alone: bool = False, crashes: int = 0, lapses: int = 0,
-        replaces: Sequence[int] = (),
+        self, consumer: int, worker: str, messages: str, *, alone: bool = False, crashes: int = 0, replaces: Sequence[int] = (),
     ) -> Steps[int]:
         """Writes the marker without a flush to disk, since it must survive only the process and not the machine."""
         yield Sql("pragma synchronous = normal", rows=False)
         try:
             result = yield Sql(
-                "insert into bothends_runs (consumer, worker, backend_pid, messages, alone, crashes, lapses) "
-                "values (:consumer, :worker, :pid, :messages, :alone, :crashes, :lapses) returning id",
+                "insert into bothends_runs (consumer, worker, backend_pid, messages, alone, crashes) "
+                "values (:consumer, :worker, :pid, :messages, :alone, :crashes) returning id",
                 {"consumer": consumer, "worker": worker, "pid": os.getpid(), "messages": messages, "alone": int(alone),
-                 "crashes": crashes, "lapses": lapses},
+                 "crashes": crashes},
             )
             if replaces:
                 yield from self.unmark_start(replaces)

@@ -110,9 +110,9 @@ class InboxConformance(Bench):
     def test_a_marker_counts_the_crashes_that_were_charged_to_nobody(self, work: Work, consumer: int) -> None:
         """Fails: a slow message that kills its process is never found out, or is charged with the crash of another."""
         inbox = work.store.inbox
-        marker = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]', alone=True, crashes=1, lapses=1))
-        assert [found.lapses for found in work.do(inbox.open_runs(consumer, "w2"))] == [1]
-        for lapses, alone in ((2, False), (2, True)):
+        marker = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]', alone=True, crashes=1))
+        assert [found.lapses for found in work.do(inbox.open_runs(consumer, "w2"))] == [0]
+        for lapses, alone in ((1, False), (2, True)):
             assert work.do(inbox.mark_lapses(marker, lapses, alone=alone))
             (found,) = work.do(inbox.open_runs(consumer, "w2"))
             assert (found.lapses, found.alone, found.crashes) == (lapses, alone, 1)
