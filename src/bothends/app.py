@@ -11,7 +11,7 @@ from types import ModuleType
 from typing import cast
 
 from bothends.asking.caller import DatabaseCaller
-from bothends.config.resolving import need_database, need_source, resolve_all
+from bothends.config.resolving import need_database, need_source, resolve_all, unused_tables
 from bothends.config.settings import Settings, Source
 from bothends.core.redaction import Redactor
 from bothends.errors import ConfigError
@@ -116,6 +116,9 @@ class App:
 
     def check(self, *, service: str | None, relays: bool, workers: bool, consumers: Sequence[str]) -> bool:
         """Returns whether workers have something to do. Raises ConfigError if relays or workers cannot run."""
+        for table in unused_tables(self.services):
+            _log.warning("settings_unused", table=table, effect="its settings do not apply to this application",
+                         do=f"unless it is another application's, name it after one of: {', '.join(self.settings)}")
         if relays:
             self.outboxes(service)
         if not workers or (relays and not consumers and not self.declared(service)):

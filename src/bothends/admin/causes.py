@@ -7,7 +7,6 @@ dead letters as with ten. A cause on hold is still counted, but ``health`` and a
 from __future__ import annotations
 
 import json
-import re
 from collections import defaultdict
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -16,6 +15,7 @@ from typing import Any
 from bothends.admin.audit import Actor, NotThere, audit, consumer_row, listed
 from bothends.admin.dead import Filter, conditions
 from bothends.admin.text import users_line
+from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.errors import ConfigError
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
@@ -121,13 +121,13 @@ def of_consumer(admin: AdminSteps, consumer: int) -> Steps[dict[str, Any]]:
 
 
 def until_of(text: str) -> datetime:
-    """Parses ``12h``, ``3d``, a date or a time; in UTC unless it has an offset. Raises ConfigError for anything else."""
-    if span := re.fullmatch(r"([0-9]{1,4})([hd])", text):
-        return datetime.now(UTC) + timedelta(hours=int(span[1]) * (24 if span[2] == "d" else 1))
+    """Parses a duration, a date or a time; in UTC unless it has an offset. Raises ConfigError for anything else."""
     try:
-        found = datetime.fromisoformat(text)
-    except ValueError as error:
-        raise ConfigError(f"a hold cannot end at {text[:50]!r}; write 12h, 3d or a date such as 2027-01-31") from error
+        if (seconds := seconds_of(text)) is not None:
+            return datetime.now(UTC) + timedelta(seconds=seconds)
+        found = datetime.fromisoformat(text.strip())
+    except (ValueError, OverflowError) as error:
+        raise ConfigError(f"a hold cannot end at {text[:50]!r}; write {EXAMPLES}, or a date such as 2027-01-31") from error
     return found if found.tzinfo else found.replace(tzinfo=UTC)
 
 

@@ -20,7 +20,7 @@ from bothends.admin.redrive import decision, redrive, sort
 from bothends.admin.text import amount, diff, letters_of
 from bothends.cli.bodies import in_editor, read_body, warn_unreadable
 from bothends.cli.dead_screen import print_groups, print_letter, print_letters
-from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
+from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes, duration_option
 from bothends.cli.output import WrongUse, app_options, as_json, ask, complain, copyable, duration, progress, say, table
 from bothends.deprecated import json_fields
 from bothends.errors import ConfigError
@@ -35,7 +35,7 @@ OutboxOption = Annotated[bool, typer.Option("--outbox", help="Events that the br
 Ids = Annotated[list[int] | None, typer.Argument(metavar="[ID]...")]
 Fingerprint = Annotated[str | None, typer.Option("--fingerprint", help="Its beginning is enough.")]
 Why = Annotated[str | None, typer.Option("--dead-reason", help="The reason of the dead letter, as listed.")]
-Older = Annotated[float | None, typer.Option("--older-than", min=0, help="Seconds since it died.")]
+Older = Annotated[float | None, duration_option("--older-than", "Time since it died")]
 Limit = Annotated[int, typer.Option("--limit", min=1, max=LIST_MAX, help="At most this many.")]
 Cause = Annotated[str, typer.Argument(metavar="FINGERPRINT", help="Its beginning is enough.")]
 _ENDS = ("redriven", "done", "waiting", "failed_again", "left")
@@ -129,7 +129,7 @@ def redrive_(
     stop_after_failures: Annotated[int | None, typer.Option("--stop-after-failures", min=1,
         help="Stop when this many are dead again.")] = None,
     wait: Annotated[bool, typer.Option("--wait", help="Until each has been handled, or is dead again.")] = False,
-    wait_timeout: Annotated[float, typer.Option("--wait-timeout", min=1, max=86_400, help="Seconds.")] = 3600,
+    wait_timeout: Annotated[float, duration_option("--wait-timeout", "How long to wait", 1, 86_400)] = 3600,
     detach: Annotated[bool, typer.Option("--detach", help="Start the redrive job and return; workers run it.")] = False,
     effect: Annotated[list[str] | None, typer.Option("--effect", help="NAME=repeat | NAME=not-done | NAME=done:JSON")] = None,
     limit: Limit = LIST_MAX, app_: AppOption = None, service: ServiceOption = None, by: By = None, reason: Reason = "",
@@ -193,7 +193,7 @@ def cancel_(
 
 @app.command("hold")
 def hold_(
-    fingerprint: Cause, until: Annotated[str, typer.Option("--until", help="12h, 3d, or a date or time in UTC.")],
+    fingerprint: Cause, until: Annotated[str, typer.Option("--until", help="30m, 12h, 3d, or a date or time in UTC.")],
     reason: Annotated[str, typer.Option("--reason", help="Why they can wait. Shown with the cause.")],
     consumer: ConsumerOption = None, app_: AppOption = None, service: ServiceOption = None, by: By = None, json: Json = False,
 ) -> None:

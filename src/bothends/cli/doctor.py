@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 from collections import Counter
 from typing import Annotated
 
@@ -14,12 +13,12 @@ from bothends.admin.doctor import examine
 from bothends.admin.text import amount, size
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import WrongUse, as_json, copyable, duration, paint, say
+from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.core.capacity import drain_s
 
 __all__ = ["doctor", "plan"]
 
 _COLOURS = {"error": "red", "warning": "yellow", "unknown": "blue"}
-_UNITS = {"s": 1, "m": 60, "min": 60, "h": 3_600, "d": 86_400}
 _RATE_MAX = 1e9
 
 
@@ -82,7 +81,6 @@ def plan(
 
 
 def _seconds(option: str, text: str) -> float:
-    found = re.fullmatch(rf"(\d{{1,9}}(?:\.\d{{1,9}})?) ?({'|'.join(_UNITS)})", text)
-    if found is None:
-        raise WrongUse(f"{option} {text[:40]!r} is not a duration; write a number and its unit, such as 90s, 30m, 1h or 2d")
-    return float(found[1]) * _UNITS[found[2]]
+    if (seconds := seconds_of(text)) is None:
+        raise WrongUse(f"{option} {text[:40]!r} is not a duration; write a number and its unit, such as {EXAMPLES}")
+    return seconds

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+import math
+from typing import Annotated, Any
 
 import typer
 
-__all__ = ["AppArgument", "AppOption", "By", "Json", "Reason", "ServiceOption", "Yes"]
+from bothends.config.durations import EXAMPLES, seconds_of
+
+__all__ = ["AppArgument", "AppOption", "By", "Json", "Reason", "ServiceOption", "Yes", "duration_option"]
 
 AppArgument = Annotated[str | None, typer.Argument(metavar="APP", hidden=True)]
 """The application as a positional argument. It still works, but help and docs show ``--app``."""
@@ -18,3 +21,18 @@ Json = Annotated[bool, typer.Option("--json", help="One JSON document instead of
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask; needed where there is no terminal.")]
 By = Annotated[str | None, typer.Option("--by", help="Your name, for the audit row; default: the operating system's user.")]
 Reason = Annotated[str, typer.Option("--reason", help="Why; kept in the audit row.")]
+
+
+def duration_option(name: str, help: str, low: float = 0, high: float = math.inf) -> Any:
+    """Makes an option whose value is in seconds, from ``low`` to ``high``. It takes a duration, or a number of seconds."""
+
+    def parse(text: str | float) -> float:
+        try:
+            seconds = float(text if (found := seconds_of(str(text))) is None else found)
+        except ValueError:
+            raise typer.BadParameter(f"{str(text)[:40]!r} is not a duration such as {EXAMPLES}") from None
+        if not low <= seconds <= high:
+            raise typer.BadParameter(f"{text} is not in the range from {low:g} to {high:g} seconds")
+        return seconds
+
+    return typer.Option(name, parser=parse, metavar="DURATION", help=f"{help}: seconds, or a duration such as 30m.")

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 import typer
 
 from bothends.app import warn_without_handlers
-from bothends.cli.options import AppArgument, AppOption, ServiceOption
+from bothends.cli.options import AppArgument, AppOption, ServiceOption, duration_option
 from bothends.config.resolving import app_name, resolve
 from bothends.runtime.spawning import CANNOT, WORKS, SpareProcess, spawn
 from bothends.runtime.supervisor import Supervisor, Task
@@ -26,7 +26,7 @@ Member = Annotated[int | None, typer.Option(
     "--member", min=0, max=9999,
     help="Number of the first worker process on this host, from 0: Kafka knows a process by it after a restart.")]
 CreateTopics = Annotated[bool, typer.Option("--create-topics", help="Make missing topics (for development).")]
-StopTimeout = Annotated[float | None, typer.Option("--stop-timeout", min=0, max=3600, help="Seconds a stop may take.")]
+StopTimeout = Annotated[float | None, duration_option("--stop-timeout", "How long a stop may take", 0, 3600)]
 Adopt = Annotated[bool, typer.Option(
     "--adopt", help="Confirm a move: of the outbox to this broker, or of the consumer groups to this database.")]
 DatabaseUrl = Annotated[str | None, typer.Option("--database", help="URL; wins over every other source.")]

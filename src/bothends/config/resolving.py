@@ -19,7 +19,7 @@ from bothends.errors import ConfigError
 
 __all__ = [
     "Configured", "app_name", "need_broker", "need_database", "need_source", "read_toml", "relay_source", "resolve",
-    "resolve_all", "shown", "unknown_variables",
+    "resolve_all", "shown", "unknown_variables", "unused_tables",
 ]
 
 _FILE_MAX = 64 * 1024
@@ -110,7 +110,7 @@ def _variable(service: str, name: str) -> str:
 
 
 def _from_environment(name: str) -> tuple[str, str] | None:
-    plain, path = os.environ.get(name, ""), os.environ.get(f"{name}_FILE", "")
+    plain, path = os.environ.get(name, ""), os.environ.get(f"{name}_FILE", "").strip()
     if plain and path:
         raise ConfigError(f"{name} and {name}_FILE are both set; remove one")
     if plain:
@@ -118,10 +118,10 @@ def _from_environment(name: str) -> tuple[str, str] | None:
     if not path:
         return None
     try:
-        with open(path, encoding="utf-8") as file:
+        with open(path, encoding="utf-8-sig") as file:
             text = file.read(_FILE_MAX + 1)
     except (OSError, UnicodeDecodeError) as error:
-        raise ConfigError(f"{name}_FILE: cannot be read ({error}); name a text file that this user may read") from error
+        raise ConfigError(f"{name}_FILE: cannot be read ({error}); name a UTF-8 file that this user may read") from error
     if len(text) > _FILE_MAX:
         raise ConfigError(f"{name}_FILE: {path} is larger than 64 kB; it should hold one value")
     return text.strip(), f"{name}_FILE"
@@ -137,8 +137,10 @@ def read_toml() -> dict[str, Any]:
         if not Path(name).is_file():
             continue
         try:
-            table: Any = tomllib.loads(Path(name).read_text("utf-8"))
-        except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+            table: Any = tomllib.loads(Path(name).read_text("utf-8-sig"))
+        except UnicodeDecodeError as error:
+            raise ConfigError(f"{name} cannot be read: {error}; save it as UTF-8") from error
+        except (OSError, tomllib.TOMLDecodeError) as error:
             raise ConfigError(f"{name} cannot be read: {error}") from error
         for key in path:
             table = table.get(key, {}) if isinstance(table, dict) else {}
@@ -148,12 +150,34 @@ def read_toml() -> dict[str, Any]:
 
 
 def _check_toml(toml: Mapping[str, Any], service: str) -> None:
-    own = toml.get(service)
-    for table, where in ((toml, ""), (own if isinstance(own, Mapping) else {}, f" [{service}]")):
+    """Refuses what is surely a mistake. A table with another name may belong to a service that this process does not know."""
+    file = toml.get("", "TOML")
+    for name, table in _tables(toml).items():
+        if inner := next(iter(_tables(table)), None):
+            fix = (f"put general settings before the first table, and those of one service below [{service}]"
+                   if file == "bothends.toml" else f"put settings below [tool.bothends] or [tool.bothends.{service}]")
+            raise ConfigError(f"{_heading(toml, f'{name}.{inner}')} sets nothing; {fix}")
+        if name != service and name.lower().replace("_", "-") == service:
+            raise ConfigError(f"{_heading(toml, name)} sets nothing; spell it like the service, {service}")
+    for table, where in ((toml, ""), (_tables(toml).get(service, {}), f" [{service}]")):
         for name, value in table.items():
-            if name in ("", "app") or name in DECLARED or isinstance(value, Mapping):
-                continue
-            raise ConfigError(f"{toml.get('', 'TOML')}{where}: there is no setting {name!r}{_perhaps(name)}")
+            if name not in ("", "app") and name not in DECLARED and not isinstance(value, Mapping):
+                raise ConfigError(f"{file}{where}: there is no setting {name!r}{_perhaps(name)}")
+
+
+def _tables(toml: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
+    return {name: value for name, value in toml.items() if isinstance(value, Mapping)}
+
+
+def _heading(toml: Mapping[str, Any], table: str) -> str:
+    file = toml.get("", "TOML")
+    return f"[{'tool.bothends.' if file == 'pyproject.toml' else ''}{table}] in {file}"
+
+
+def unused_tables(services: Iterable[Configured]) -> list[str]:
+    """Returns the TOML tables that match none of ``services``, such as ``[ordres] in bothends.toml``."""
+    toml, names = read_toml(), {service.name for service in services}
+    return [_heading(toml, name) for name in _tables(toml) if name not in names]
 
 
 def _perhaps(name: str) -> str:
@@ -161,17 +185,18 @@ def _perhaps(name: str) -> str:
     return f"; is it {close[0]!r}?" if close else "; `bothends config` lists them"
 
 
-def unknown_variables(services: Iterable[Configured]) -> list[str]:
-    """Returns the environment variables that begin with ``BOTHENDS_`` but set nothing: usually a misspelt name."""
+def unknown_variables(services: Sequence[Configured]) -> list[str]:
+    """Returns the environment variables that begin with ``BOTHENDS_`` but set nothing, and then the ``unused_tables``:
+    usually misspelt names."""
     known = {"BOTHENDS_APP"} | {f"BOTHENDS_{name.upper()}" for name in DECLARED}
     known |= {_variable(service.name, name) for service in services for name in DECLARED}
     return sorted(name for name in os.environ if name.startswith("BOTHENDS_") and not name.startswith("BOTHENDS_TEST_")
-                  and name.removesuffix("_FILE") not in known)
+                  and name.removesuffix("_FILE") not in known) + unused_tables(services)
 
 
 def app_name(given: str | None = None) -> str:
     """Returns ``given``, else ``BOTHENDS_APP``, else ``app`` in TOML. Raises ConfigError if all are missing."""
-    name = given or os.environ.get("BOTHENDS_APP") or read_toml().get("app")
+    name = given or os.environ.get("BOTHENDS_APP", "").strip() or read_toml().get("app")
     if not isinstance(name, str) or not name:
         raise ConfigError(
             "no application is named: give APP (module or module:name), set BOTHENDS_APP, or write "

@@ -12,6 +12,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.errors import ConfigError
 
 __all__ = ["DECLARED", "Declared", "Settings", "Source", "reference"]
@@ -21,6 +22,8 @@ Source = Literal["auto", "poll", "wal", "message"]
 
 _WORDS = {"yes": True, "on": True, "no": False, "off": False}
 """Accepted besides 1, true, 0 and false."""
+_UNIT_S = {"seconds": 1, "days": 86_400}
+"""The units of settings that are durations."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +43,8 @@ class Declared:
     """The attribute of ``Service`` that sets it in code."""
     flag: str = ""
     """The command's option, if its name differs from the setting's."""
+    verbatim: bool = False
+    """Whether white space around its text is kept. ``config.urls`` removes it from URLs."""
 
     @property
     def option(self) -> str:
@@ -48,7 +53,11 @@ class Declared:
 
     def parse(self, raw: object, where: str) -> Any:
         """Converts text from a variable, or a TOML value, to the setting's type. Raises ConfigError, which names ``where``."""
-        text = raw.strip() if isinstance(raw, str) and self.kind is not str else raw
+        text = raw.strip() if isinstance(raw, str) and not self.verbatim else raw
+        if isinstance(text, str) and self.choices:
+            text = text.lower()
+        if isinstance(text, str) and self.unit in _UNIT_S and (seconds := seconds_of(text)) is not None:
+            text = seconds / _UNIT_S[self.unit]
         if isinstance(text, str) and self.kind in (int, float):
             with suppress(ValueError):  # Python reads 01, .5 and 1_000; msgspec reads 1e3 as a whole number
                 text = self.kind(text)
@@ -99,20 +108,21 @@ class Settings:
     database_url: str | None = _setting(
         str, None, "The database, with the service's own tables and those of bothends: `postgresql://...` or `sqlite:///path`. "
         "`postgres://` and `postgresql+driver://` are understood, and several hosts as libpq takes them: "
-        "`postgresql://a:5432,b:5432/name?target_session_attrs=read-write`.", secret=True, high=4096, from_code="database")
+        "`postgresql://a:5432,b:5432/name?target_session_attrs=read-write`.", secret=True, high=4096, from_code="database",
+        verbatim=True)
     broker_url: str | None = _setting(
         str, None, "The broker: `kafka://host:port[,host:port]`, `amqp://user:password@host:port`, `redis://host:port`, "
         "`embedded:///path` or `memory://`. Query parameters are passed to the client: with "
         "`kafka://host:9092?linger.ms=20`, a busy relay waits up to 20 ms for fuller batches (default: 5 ms; a relay with "
         "few events does not wait).",
-        secret=True, high=4096, from_code="broker")
+        secret=True, high=4096, from_code="broker", verbatim=True)
     registry_url: str | None = _setting(
         str, None, "The schema registry, for events with `codec=`: `https://user:password@host:port`.", secret=True, high=4096)
     group_prefix: str = _setting(
         str, "", "Put before the names of consumer groups and their inboxes, so that two environments, each with a "
         "database of its own, can share a broker. Workers do not start if the database knows the consumer under another "
         "prefix: set the old prefix again, or give the consumer its old full name, `aliases=[\"eu-orders.billing\"]`, to "
-        "keep its position and inbox.", high=20)
+        "keep its position and inbox.", high=20, verbatim=True)
     partitions: int = _setting(int, 8, "Number of partitions of topics that `topics create` and `--create-topics` create.",
                                low=1, high=10_000)
     create_topics: bool = _setting(bool, False, "Create missing topics at start (for development).")
@@ -226,6 +236,14 @@ def reference() -> str:
         "has the same tables without `tool.bothends` and wins over `pyproject.toml`. Each variable can also be given "
         "by file: `BOTHENDS_DATABASE_URL_FILE=/run/secrets/url`. `bothends config` shows each value and where it came "
         "from, secrets masked. URLs are read at the first I/O, never at import.", "",
+        "Files are UTF-8, with or without a byte order mark. White space around a value is dropped, except around "
+        "`group_prefix`. Choices such as `log_level` may be written in any case.", "",
+        "A table that cannot be meant for a service is refused: `[tool.bothends]` in `bothends.toml`, or `[Orders]` for the "
+        "service `orders`. Any other table that matches no service may be another application's, so `relay`, `work` and "
+        "`run` only warn of it, as do `config` and `doctor`.", "",
+        f"A duration is a number with `ms`, `s`, `m` or `min`, `h` or `d`: {EXAMPLES}. Each setting of seconds or days takes "
+        "one, as do the commands' options. A number alone counts in the unit of the setting; `--outage`, `--within` and "
+        "`--until` have none.", "",
         "| Setting | Variable | Accepts | Default | Meaning |", "| --- | --- | --- | --- | --- |",
     ]
     for row in DECLARED.values():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from urllib.parse import parse_qsl, unquote, urlencode
 
@@ -19,13 +20,27 @@ _SECRET = re.compile(r"pass|secret|token|credential|api_?key|sasl\.jaas|private"
 
 
 def _split(url: str, known: tuple[str, ...], what: str, example: str) -> tuple[str, str]:
+    url = url.lstrip()
     match = _SCHEME.match(url)
     scheme = match[1].lower() if match else ""
     scheme = "postgresql" if scheme == "postgres" else scheme
     if match is None or scheme not in known:
         names = " or ".join(f"{name}://" for name in known)
         raise ConfigError(f"{what} is {mask(url)!r}, which does not begin with {names}; write it like {example}")
-    return scheme, url[match.end():]
+    rest = url[match.end():]
+    return scheme, _file(rest, what) if scheme in ("sqlite", "embedded") else rest.rstrip()
+
+
+def _file(rest: str, what: str) -> str:
+    """Drops white space after a file's name, unless a file with that very name exists: it may hold events."""
+    path = rest.removeprefix("/")
+    if path == path.rstrip() or not os.path.isfile(path):
+        return rest.rstrip()
+    if os.path.exists(path.rstrip()):
+        raise ConfigError(
+            f"{what} ends with white space, and both {path!r} and {path.rstrip()!r} exist; see which has your data, give it "
+            f"the name {path.rstrip()!r}, and move the other away")
+    return rest
 
 
 def normal_database(url: str) -> str:
