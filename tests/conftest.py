@@ -75,7 +75,7 @@ def registry_url() -> str:
 
 
 @contextmanager
-def fresh_database(server_url: str) -> Iterator[str]:
+def fresh_database(server_url: str, options: str = "") -> Iterator[str]:
     """Create a database of a unique name, give its URL, and drop it with everybody who is still connected."""
     import psycopg
     from psycopg.sql import SQL
@@ -83,7 +83,7 @@ def fresh_database(server_url: str) -> Iterator[str]:
     name = f"bothends_test_{uuid.uuid4().hex[:12]}"
     url = urlsplit(server_url)._replace(path=f"/{name}").geturl()
     with psycopg.connect(server_url, autocommit=True) as server:
-        server.execute(f'create database "{name}"')
+        server.execute(f'create database "{name}" {options}')
     try:
         yield url
     finally:
@@ -105,6 +105,13 @@ def fresh_database(server_url: str) -> Iterator[str]:
 def pg_database(postgresql_url: str) -> Iterator[str]:
     """The URL of an empty database on PostgreSQL 15, dropped after the test."""
     with fresh_database(postgresql_url) as url:
+        yield url
+
+
+@pytest.fixture
+def latin1_database(postgresql_url: str) -> Iterator[str]:
+    """The same with the encoding LATIN1."""
+    with fresh_database(postgresql_url, "encoding 'LATIN1' locale 'C' template template0") as url:
         yield url
 
 
