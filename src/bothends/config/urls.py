@@ -6,6 +6,7 @@ import os
 import re
 from urllib.parse import parse_qsl, unquote, urlencode
 
+from bothends.config.libpq import for_libpq
 from bothends.errors import ConfigError
 
 __all__ = [
@@ -44,12 +45,15 @@ def _file(rest: str, what: str) -> str:
 
 
 def normal_database(url: str) -> str:
-    """Returns ``url`` with a plain scheme: ``postgres://`` and ``postgresql+asyncpg://`` become ``postgresql://``.
+    """Returns ``url`` with a plain scheme: ``postgres://`` and ``postgresql+asyncpg://`` become ``postgresql://``, and the
+    parameters of other drivers get libpq's names.
 
     Raises ConfigError for other schemes, with any password masked.
     """
     scheme, rest = _split(url, DATABASES, "the database URL", "postgresql://user@host/name or sqlite:///shop.db")
-    return f"{scheme}://{rest}"
+    url = f"{scheme}://{rest}"
+    query = parts_of(url)[3] if scheme == "postgresql" else ""
+    return (url.removesuffix(query) + for_libpq(query)).removesuffix("?") if query else url
 
 
 def normal_broker(url: str) -> str:
