@@ -403,7 +403,7 @@ def test_an_exchange_that_another_program_makes_anew_leads_to_the_streams_again(
     channel.exchange_declare(topic, "topic", durable=True)
     channel.queue_bind(channel.queue_declare("", exclusive=True).method.queue, topic, "#")
     assert records.append([placed(topic, 2)], HANG_S) == {}
-    assert len(log_of(rabbitmq, topic)) == 2
+    assert {record.value for record in log_of(rabbitmq, topic)} == {placed(topic, 1).value, placed(topic, 2).value}
 
 
 # URLs

@@ -133,11 +133,13 @@ def test_queues_are_opened_in_several_polls(clock: Clock, monkeypatch: pytest.Mo
         def ask(self, *_: object, **__: object) -> None:
             clock.request(0.3)
 
-    monkeypatch.setattr(queues, "RabbitConnection", SlowConnection)
+        def close_channel(self, _: object) -> None:
+            pass
+
     opened: list[Partition] = []
     reader = queues.QueueSubscription(
-        SimpleNamespace(), "g", [f"queue:{n}" for n in range(20)], url="amqp://h",  # type: ignore[arg-type]
-        assigned=opened.extend, revoked=lambda *_: None)
+        SimpleNamespace(connect=lambda: SlowConnection(None)), "g",  # type: ignore[arg-type]
+        [f"queue:{n}" for n in range(20)], url="amqp://h", assigned=opened.extend, revoked=lambda *_: None)
     monkeypatch.setattr(reader._arrivals, "wait", lambda seen, seconds: clock.sleep(seconds))
     assert longest(clock, lambda: reader.poll(10, 0.1), lambda: len(opened) == 20) < SILENCE_S
 

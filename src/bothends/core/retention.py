@@ -17,7 +17,8 @@ _UNBOUNDED_ATTEMPTS = 100
 
 
 class Window(NamedTuple):
-    """Says how long a topic can still deliver a record. ``keep_s`` is None if that is for ever, as for a compacted topic."""
+    """Says how long a topic can still deliver a record. ``keep_s`` is None if that is for ever, as for a compacted topic.
+    ``segment_s`` is how long a record outlives ``keep_s``, or without that the retention that it is known to outlast."""
 
     topic: str
     keep_s: float | None
@@ -39,7 +40,7 @@ def inbox_keep_s(
     if declared == "forever":
         return None
     endless = [w.topic for w in windows if w.keep_s is None]
-    bounded = [w.keep_s + w.segment_s + CHECK_S for w in windows if w.keep_s is not None]
+    bounded = [(w.keep_s or 0.0) + w.segment_s + CHECK_S for w in windows if w.keep_s is not None or w.segment_s]
     needed = max(bounded, default=0.0) + retry_horizon_s(retry)
     if declared is None:
         return None if endless or not windows else needed

@@ -8,7 +8,7 @@ groups are kept in the database of each consumer (``groups.py``).
 from __future__ import annotations
 
 import uuid
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
@@ -24,6 +24,8 @@ __all__ = [
 
 LEASE_S = 4.0
 """A member that has sent no heartbeat for this many seconds loses its partitions."""
+_NEIGHBOURS = 1_000
+"""Records that the search for a time looks at around one with no time, or with a wrong one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +68,8 @@ class Topic(msgspec.Struct, frozen=True, omit_defaults=True):
     partitions: int
     keep_s: float | None = None
     """Seconds that its records are kept. None: there is no limit to rely on."""
+    least_s: float | None = None
+    """Without such a limit: the retention that it was made with, which its records outlast. 0: for ever. None: not known."""
 
 
 class Records(Protocol):
@@ -196,12 +200,32 @@ def first_offsets(records: Records, topic: str, start: StartAt) -> dict[Partitio
 
 
 def since(records: Records, partition: Partition, low: int, high: int, at_ms: int) -> int:
-    """Searches by halves for the first record that was appended at ``at_ms`` or later. Returns its offset, or ``high``."""
+    """Returns the offset of the first record that was appended at ``at_ms`` or later, or ``high``. Other programs send
+    records without a time, or with an old one. Such a record counts as new unless an old one follows before any new one, and
+    it hides no new record among the ``_NEIGHBOURS`` before it."""
+    while True:
+        high = _by_halves(records, partition, low, high, at_ms)
+        before = _between(records, partition, max(low, high - _NEIGHBOURS), high)
+        if (new := next((record for record in before if record.timestamp_ms >= at_ms), None)) is None:
+            return high
+        high = new.origin.offset
+
+
+def _by_halves(records: Records, partition: Partition, low: int, high: int, at_ms: int) -> int:
     while low < high:
         middle = (low + high) // 2
-        found = records.read(partition, middle, 1)
-        if found and found[0].timestamp_ms < at_ms:
-            low = found[0].origin.offset + 1
+        behind = _between(records, partition, middle, min(high, middle + _NEIGHBOURS))
+        found = next((record for record in behind if record.timestamp_ms >= 0), None)
+        if found is not None and found.timestamp_ms < at_ms:
+            low = found.origin.offset + 1
         else:
             high = middle
     return low
+
+
+def _between(records: Records, partition: Partition, begin: int, end: int) -> Iterator[Record]:
+    """Yields the records from ``begin`` to before ``end``. Reads one first, and then pages that grow to 128."""
+    count = 1
+    while begin < end and (page := records.read(partition, begin, min(count, end - begin))):
+        yield from (record for record in page if record.origin.offset < end)
+        begin, count = page[-1].origin.offset + 1, min(2 * count, 128)

@@ -1,4 +1,5 @@
 """Connects to RabbitMQ 3.9 or newer: ``amqp://user:password@host:port/vhost``, or ``amqps://`` for TLS.
+A cluster has several hosts: ``amqp://user:password@one:5672,two:5672/vhost``.
 
 A topic is a topic exchange of that name, to which any program can bind its own queues. Behind it are streams, which bothends
 consumers read. Consumer groups are kept in the consumer's own database. ``queue:NAME`` is a queue that other programs fill.
@@ -8,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from contextlib import closing
 from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
@@ -15,13 +17,16 @@ import pika
 
 from bothends.brokers.contract import Features, Lag, Partition, StartAt, Subscription, TopicState
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
+from bothends.brokers.rabbitmq.connection import Nodes
+from bothends.brokers.rabbitmq.identity import has_had
 from bothends.brokers.rabbitmq.queues import QueueSubscription, waiting
 from bothends.brokers.rabbitmq.records import RabbitRecords
 from bothends.brokers.rabbitmq.topics import Retention
 from bothends.codecs.requests import TO_QUEUES
-from bothends.config.urls import mask
+from bothends.config.urls import mask, parts_of
+from bothends.core.retention import Window
 from bothends.core.risks import Risk
-from bothends.errors import ConfigError
+from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 
@@ -30,8 +35,8 @@ __all__ = ["RabbitBroker"]
 _HEARTBEAT_S = 15
 
 
-def settings_of(url: str, options: dict[str, Any]) -> tuple[pika.URLParameters, Retention]:
-    """Returns the client's parameters, and how long new topics keep their messages. ``options`` override the URL's query."""
+def settings_of(url: str, options: dict[str, Any]) -> tuple[Nodes, Retention]:
+    """Returns the nodes, and how long new topics keep their messages. ``options`` override the URL's query."""
     address, _, query = url.partition("?")
     given = {"heartbeat": _HEARTBEAT_S} | dict(parse_qsl(query)) | options
     keep_s = keep_s_of(given, url)
@@ -39,7 +44,11 @@ def settings_of(url: str, options: dict[str, Any]) -> tuple[pika.URLParameters, 
         retention = Retention(keep_s, float(given.pop("segment_mb", 100)))
         if not 0 < retention.segment_mb < math.inf:
             raise ValueError("segment_mb is more than 0")
-        return pika.URLParameters(f"{address}?{urlencode(given)}"), retention
+        _, hosts, path, _ = parts_of(address)
+        login, nodes = address.removesuffix(hosts + path), hosts.split(",")
+        if len(nodes) > 1 and not all(nodes):
+            raise ValueError("a host is empty")
+        return Nodes([pika.URLParameters(f"{login}{node}{path}?{urlencode(given)}") for node in nodes]), retention
     except (ValueError, TypeError) as error:
         why = str(error) if "parameter" in str(error) or "_" in str(error) else "write it like amqp://user:password@host:5672/vhost"
         raise ConfigError(f"{mask(url)!r} cannot be used: {why}") from None
@@ -52,18 +61,32 @@ class RabbitBroker(RecordsBroker):
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
-        self._parameters, self._retention = settings_of(url, options)
+        self._nodes, self._retention = settings_of(url, options)
 
     def ping(self, timeout_s: float) -> None:
         """Checks that the server answers, and for relays that it also accepts messages. Consumers can go on with a server that
         does not."""
         if self._store is None:
-            RabbitRecords(self._parameters, self._retention).check_publishing(timeout_s)
+            RabbitRecords(self._nodes, self._retention).check_publishing(timeout_s)
         else:
             super().ping(timeout_s)
 
     def open_records(self) -> RabbitRecords:
-        return RabbitRecords(self._parameters, self._retention)
+        return RabbitRecords(self._nodes, self._retention)
+
+    def had_cluster_id(self, earlier: str) -> bool:
+        """Returns whether an earlier release, which took the id from the node that it reached, called this broker so."""
+        with closing(self._nodes.connect()) as connection:
+            return has_had(connection, self.cluster_id(), earlier)
+
+    def window(self, topic: str) -> Window:
+        """Returns a window without a limit, since a stream keeps its last segment for ever. A topic whose note has no
+        retention counts as made with that of the URL."""
+        with self._using:
+            found = None if queue_of(topic) is not None else self._records.topic(topic)
+        if found is None:
+            return Window(topic, None)
+        return Window(topic, None, (self._retention.keep_s or 0.0) if found.least_s is None else found.least_s)
 
     def risks(self, topic: str | None = None) -> list[Risk]:
         return [] if topic else [Risk(
@@ -75,27 +98,32 @@ class RabbitBroker(RecordsBroker):
     def subscribe(self, group: str, topics: Sequence[str], **options: Any) -> Subscription:
         if any(queue_of(topic) is not None for topic in topics):
             return QueueSubscription(
-                self._parameters, group, topics, url=self.url, assigned=options["assigned"], revoked=options["revoked"])
+                self._nodes, group, topics, url=self.url, assigned=options["assigned"], revoked=options["revoked"])
         return super().subscribe(group, topics, **options)
 
     def topic(self, name: str, timeout_s: float | None = None) -> TopicState:
         if queue_of(name) is None:
-            return super().topic(name, timeout_s)
-        if name != TO_QUEUES and waiting(self._parameters, name) is None:
+            try:
+                return super().topic(name, timeout_s)
+            except PublishError as error:
+                if (error.blame, error.reason) != (Blame.TOPIC, "denied"):
+                    raise
+                return TopicState("denied", detail=str(error))
+        if name != TO_QUEUES and waiting(self._nodes, name) is None:
             return TopicState("missing", detail="there is no such queue: the program that fills it declares it")
         return TopicState("ok", 1)
 
     def create_topic(self, name: str, partitions: int) -> bool:
         if queue_of(name) is None:
             return super().create_topic(name, partitions)
-        if name != TO_QUEUES and waiting(self._parameters, name) is None:
+        if name != TO_QUEUES and waiting(self._nodes, name) is None:
             raise ConfigError(f"{name!r}: there is no such queue; declare it in the program that fills it")
         return False
 
     def lag(self, group: str, topics: Sequence[str]) -> list[Lag]:
         """Returns how far the group is behind. For a queue that is the number of messages that wait in it."""
         queues = [topic for topic in topics if queue_of(topic) is not None]
-        found = [Lag(topic, 0, 0, 0, count) for topic in queues if (count := waiting(self._parameters, topic)) is not None]
+        found = [Lag(topic, 0, 0, 0, count) for topic in queues if (count := waiting(self._nodes, topic)) is not None]
         return found + super().lag(group, [topic for topic in topics if topic not in queues])
 
     def starts(self, topics: Sequence[str], start: StartAt) -> dict[Partition, int]:

@@ -9,32 +9,37 @@ from __future__ import annotations
 import contextlib
 import itertools
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future, InvalidStateError
 from functools import partial
 from typing import Any, TypeVar
 
 import pika
 from pika.channel import Channel
-from pika.exceptions import AMQPError, ChannelClosedByBroker
+from pika.exceptions import AMQPError, ChannelClosedByBroker, ProbableAccessDeniedError, ProbableAuthenticationError
 
-from bothends.brokers.time_limit import time_left
+from bothends.brokers.time_limit import may_begin, time_left
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 
-__all__ = ["ANSWER_S", "RabbitConnection", "unavailable"]
+__all__ = ["ANSWER_S", "Nodes", "RabbitConnection", "unavailable"]
 
 T = TypeVar("T")
 
 ANSWER_S = 3.0
 """A server that takes longer for one answer counts as away, and the connection is closed."""
 _CLOSE_S = 0.25
+_REFUSED = ("ACCESS_REFUSED", "refused for user")
 _THREAD = "bothends-rabbitmq"
 _numbers = itertools.count(1)
 
 
 def unavailable(error: object) -> PublishError:
     text = f"{type(error).__name__}: {error}" if isinstance(error, BaseException) else str(error)
+    # pika also guesses these two when the network fails during the login. Then they have no answer of the server.
+    if isinstance(error, ProbableAuthenticationError | ProbableAccessDeniedError) and any(word in text for word in _REFUSED):
+        return PublishError(f"RabbitMQ: access denied: {text}; check user, password and vhost in the URL, and that the user "
+                            f"has permissions in that vhost", blame=Blame.BROKER, reason="denied")
     return PublishError(f"RabbitMQ: {text}", blame=Blame.BROKER, reason="unavailable")
 
 
@@ -182,6 +187,33 @@ class RabbitConnection:
         if self._thread.is_alive():
             self._pika.ioloop.add_callback_threadsafe(self._pika.ioloop.stop)
             self._thread.join(_CLOSE_S)
+
+
+class Nodes:
+    """Connects to one of a cluster's nodes: to the one that answered last, or else to the next."""
+
+    def __init__(self, parameters: Sequence[pika.URLParameters]) -> None:
+        self._parameters, self._turn = parameters, 0
+        self.virtual_host: str = parameters[0].virtual_host
+
+    def connect(self, answer_s: float | None = None) -> RabbitConnection:
+        """Tries each node once, for ``answer_s`` at most, and raises the last error. Within a poll it stops when the poll's
+        time is up; the next call goes on with the next node."""
+        first, count = self._turn, len(self._parameters)
+        for turn in range(first, first + count - 1):
+            try:
+                return self._connect(turn, answer_s)
+            except PublishError as error:
+                if error.reason == "denied" or not may_begin():
+                    raise
+        return self._connect(first + count - 1, answer_s)
+
+    def _connect(self, turn: int, answer_s: float | None) -> RabbitConnection:
+        try:
+            return RabbitConnection(self._parameters[turn % len(self._parameters)], answer_s)
+        except PublishError:
+            self._turn = turn + 1
+            raise
 
 
 def _settle(future: Future[Any], answer: object) -> None:

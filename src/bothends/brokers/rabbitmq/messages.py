@@ -6,11 +6,13 @@ headers by name and keeps only one value per name, so further values of a name a
 
 from __future__ import annotations
 
+import re
 import threading
 import time
 import zlib
 from collections import deque
 from collections.abc import Callable, Sequence
+from datetime import datetime
 from functools import partial
 from itertools import takewhile
 from typing import Any
@@ -22,6 +24,7 @@ from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.log.log import Topic
 from bothends.brokers.log.refusing import not_sent, refused_topics
 from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
+from bothends.brokers.rabbitmq.seals import Seals
 from bothends.codecs.requests import REPLY_QUEUE, REPLY_TO, REQUEST_ID, TO_QUEUES, is_reply_topic
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
@@ -36,6 +39,10 @@ _ESCAPED = "bothends-own-"
 """Prefix for headers whose name is a command to the server or a name that bothends uses itself."""
 _AGAIN = "bothends-again-"
 """Prefix for a further value of a header; its number and the header's name follow."""
+_AGAIN_NAME = re.compile(rf"{_AGAIN}\d+-(.*)", re.DOTALL)
+_CLOUD_EVENTS = re.compile(r"(?:cloudevents[_:]|ce-)(.+)", re.IGNORECASE)
+"""Headers with the CloudEvents attributes of other producers."""
+_YEAR_10000_MS = 253_402_300_800_000
 _COMMANDS = frozenset({"CC", "BCC", "x-stream-offset", "timestamp_in_ms"})
 _SHORT_MAX = 255
 """Bytes that a property, the routing key or a header's name may have."""
@@ -61,6 +68,10 @@ def _text(value: bytes) -> str | bytes:
         return value
 
 
+def _is_short(text: str) -> bool:
+    return len(text) <= _SHORT_MAX // 4 or len(text.encode()) <= _SHORT_MAX  # a character has at most four bytes
+
+
 def message_of(record: Outgoing, partition: int) -> tuple[str, str, bytes, pika.BasicProperties]:
     """Returns exchange, routing key, body and properties. The routing key is the event's type, so that queues can bind to
     types. Raises PublishError (MESSAGE) if RabbitMQ cannot carry the record."""
@@ -75,18 +86,18 @@ def message_of(record: Outgoing, partition: int) -> tuple[str, str, bytes, pika.
         size += len(name) + len(value) + _FIELD_BYTES
         if name in _COMMANDS or name.startswith("bothends-"):
             name = _ESCAPED + name
-        if len(name) > _SHORT_MAX // 4 and len(name.encode()) > _SHORT_MAX:
-            raise PublishError(f"the header name {name[:40]!r}... has more than {_SHORT_MAX} bytes: RabbitMQ takes no more",
-                               blame=Blame.MESSAGE, reason="header")
         if name in headers:
             name = f"{_AGAIN}{len(headers):06}-{name}"
+        if not _is_short(name):
+            raise PublishError(f"the header name {name[:40]!r}... has more than {_SHORT_MAX} bytes: RabbitMQ takes no more",
+                               blame=Blame.MESSAGE, reason="header")
         headers[name] = _text(value)
     if size > _HEADERS_MAX:
         raise PublishError(f"key and headers have {size} bytes, and RabbitMQ takes {_HEADERS_MAX}", blame=Blame.MESSAGE,
                            reason="too_large")
     known: dict[str, Any] = {
         field: text for field, name in _ATTRIBUTES
-        if isinstance(text := headers.get(name), str) and len(text) <= _SHORT_MAX // 4}
+        if isinstance(text := headers.get(name), str) and _is_short(text)}
     if REPLY_TO in headers or REQUEST_ID in headers:
         known |= _request_properties(headers)
     properties = pika.BasicProperties(headers=headers, delivery_mode=2, timestamp=now_ms // 1000, **known)
@@ -120,15 +131,37 @@ def record_of(
     stamp = given.pop("timestamp_in_ms", None)
     by_bothends = given.pop(PARTITION, None) is not None
     key, tombstone = given.pop(_KEY, None), given.pop(_TOMBSTONE, False)
-    again = sorted(name for name in given if isinstance(name, str) and name.startswith(_AGAIN))
+    again = {name: match[1] for name in given if isinstance(name, str) and (match := _AGAIN_NAME.fullmatch(name))}
+    if not by_bothends:
+        given = {name: value for name, value in given.items() if value is not None or not _name(name).startswith("ce_")}
+        given |= _cloud_events_of(given)
     headers = [(_name(name), _bytes(value)) for name, value in given.items() if name not in again]
-    headers += [(_name(name.split("-", 3)[3]), _bytes(given[name])) for name in again]
+    headers += [(_name(again[name]), _bytes(given[name])) for name in sorted(again)]
     if not by_bothends:
         headers += _attributes_of(partition.topic, properties, routing_key, given)
         key = given.get("ce_partitionkey") if key is None else key
-    at_ms = int(stamp) if isinstance(stamp, int) else (properties.timestamp or 0) * 1000 or -1
     return Record(RecordPosition(*partition, offset), None if key is None else _bytes(key), None if tombstone else body,
-                  headers, at_ms, log)
+                  headers, _time_ms(stamp, properties.timestamp), log)
+
+
+def _time_ms(stamp: object, timestamp: int | None) -> int:
+    """Returns when a message was sent, or -1. AMQP's ``timestamp`` is in seconds, but many producers write milliseconds."""
+    for at_ms in (stamp, (timestamp or 0) * 1000, timestamp):
+        if isinstance(at_ms, int) and 0 < at_ms < _YEAR_10000_MS:
+            return int(at_ms)
+    return -1
+
+
+def _cloud_events_of(given: dict[Any, Any]) -> dict[str, Any]:
+    """Returns the attributes that another producer has sent with another prefix, under the names that bothends reads."""
+    found = {}
+    for name, value in given.items():
+        if value is not None and (match := _CLOUD_EVENTS.fullmatch(_name(name))):
+            attribute = match[1].lower()
+            ours = "content-type" if attribute == "datacontenttype" else f"ce_{attribute}"
+            if ours not in given:
+                found[ours] = value.isoformat() if isinstance(value, datetime) else value
+    return found
 
 
 def _attributes_of(
@@ -149,10 +182,14 @@ _AT_ONCE = 200
 
 class ConfirmedChannel:
     """Publishes on one channel. It remembers records that were sent and are not confirmed yet. If they are appended again, it
-    only waits for their confirmation, so a slow server gets no record twice."""
+    only waits for their confirmation, so a slow server gets no record twice. A confirmation counts only if the topic's seal
+    still exists afterwards."""
 
-    def __init__(self, connection: RabbitConnection, topic_of: Callable[[str], Topic | None]) -> None:
-        self._connection, self._topic_of = connection, topic_of
+    def __init__(self, connection: RabbitConnection, topic_of: Callable[[str], Topic | None], seals: Seals) -> None:
+        self._connection, self._topic_of, self._seals = connection, topic_of, seals
+        self._sealed: dict[str, tuple[str, ...]] = {TO_QUEUES: ()}
+        """For each topic, the exchanges that are checked after its messages."""
+        self._checks_asked = self._checks_passed = 0
         self._sent: deque[Outgoing] = deque()
         """Records that were sent and not reported. The first one has the delivery tag ``_reported + 1``."""
         self._reported = 0
@@ -188,7 +225,7 @@ class ConfirmedChannel:
             _log.warning("reply_undeliverable", request=properties.correlation_id, to=method.routing_key,
                          effect="its queue is gone; the caller gets the stored reply if it repeats the request")
             return
-        self._refuse(f"exchange {method.exchange!r} leads to no stream any more: delete the topic and create it again")
+        self._refuse(f"exchange {method.exchange!r} leads to no stream any more; if that lasts, run: bothends topics create")
 
     def _on_confirm(self, frame: Any) -> None:
         tag = frame.method.delivery_tag
@@ -208,6 +245,17 @@ class ConfirmedChannel:
                 self._early = {one for one in self._early if one > self._confirmed}
         if self._confirmed >= self._wanted:
             self._replies = {one for one in self._replies if one > self._confirmed}
+        self._wake_if_done()
+
+    def _on_checked(self, _: object) -> None:
+        self._checks_passed += 1
+        self._wake_if_done()
+
+    def _is_done(self) -> bool:
+        return self._confirmed >= self._wanted and self._checks_passed >= self._checks_asked
+
+    def _wake_if_done(self) -> None:
+        if self._is_done():
             self._answered.set()
 
     def _only_replies(self, tag: int, multiple: bool) -> bool:
@@ -232,14 +280,18 @@ class ConfirmedChannel:
                 messages.append(message_of(record, self._partition(record)))
             except PublishError as error:
                 return {other: error if other == index else not_sent(error) for other in range(len(records))}
+        exchanges = self._to_check(records[known:])
+        self._checks_asked += len(exchanges)
         self._sent += records[known:]
         self._wanted = self._reported + len(records)
         self._answered.clear()
         for start in range(0, len(messages), _AT_ONCE):
             self._connection.soon(partial(self._write, messages[start:start + _AT_ONCE]))
-        if self._confirmed < self._wanted and not self.refused:
+        if exchanges:
+            self._connection.soon(partial(self._check, exchanges))
+        if not self._is_done() and not self.refused:
             self._answered.wait(timeout_s)
-        missing = self._wanted - self._confirmed  # before ``refused`` is read: the server returns a message, then confirms it
+        done = self._is_done()  # before ``refused`` is read: the server returns a message, then confirms it
         if isinstance(self.refused, ChannelClosedByBroker):
             raise self.refused
         if self._rejected > self._reported:
@@ -251,12 +303,32 @@ class ConfirmedChannel:
                 blame=Blame.TOPIC, reason="queue_full"))
         if self.refused:
             raise unavailable(self.refused)
-        if missing > 0:
-            raise unavailable(self._connection.blocked_by or f"{missing} messages are not confirmed yet")
+        if not done:
+            missing = self._wanted - self._confirmed
+            raise unavailable(self._connection.blocked_by or f"{missing if missing > 0 else len(records)} messages are not "
+                                                             f"confirmed yet")
         for _ in records:
             self._sent.popleft()
         self._reported = self._wanted
         return {}
+
+    def close(self) -> None:
+        self._connection.close_channel(self._channel)
+
+    def _to_check(self, records: Sequence[Outgoing]) -> list[str]:
+        """Seals the topics that are new to this channel. Returns the exchanges that must exist after ``records``."""
+        topics = {record.topic for record in records}
+        for topic in topics - self._sealed.keys():
+            self._sealed[topic] = self._seals.make(topic)
+        return [exchange for topic in topics for exchange in self._sealed[topic]]
+
+    def _check(self, exchanges: Sequence[str]) -> None:
+        """Asks without waiting. The server routes the channel's earlier messages first, and closes it if one is missing."""
+        try:
+            for exchange in exchanges:
+                self._channel.exchange_declare(exchange, passive=True, callback=self._on_checked)
+        except Exception as error:  # the channel was closed
+            self._refuse(error)
 
     def _sent_before(self, records: Sequence[Outgoing]) -> int:
         """Returns how many of ``records``, from the first one on, were sent already."""

@@ -12,12 +12,11 @@ import uuid
 from collections.abc import Callable, Sequence
 from contextlib import closing
 
-import pika
 from msgspec.structs import replace
 from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.rabbitmq.connection import RabbitConnection
+from bothends.brokers.rabbitmq.connection import Nodes, RabbitConnection
 from bothends.brokers.rabbitmq.messages import record_of
 from bothends.brokers.rabbitmq.reading import Arrivals, Receiver
 from bothends.brokers.time_limit import may_begin, poll_limit
@@ -31,24 +30,46 @@ __all__ = ["QueueSubscription", "waiting"]
 PREFETCH = 100
 """Unacknowledged messages of one queue that a worker has at most. Other workers can take the rest."""
 _AGAIN_S = 0.5
-_NOT_FOUND = 404
+_DENIED, _NOT_FOUND = 403, 404
 _log = logs.get("brokers")
 
 
-def waiting(parameters: pika.URLParameters, topic: str) -> int | None:
+def waiting(nodes: Nodes, topic: str) -> int | None:
     """Returns the number of messages that no worker has taken, or None if there is no such queue."""
-    with closing(RabbitConnection(parameters)) as connection:
+    with closing(nodes.connect()) as connection:
         try:
             found = connection.ask(connection.channel(), "queue_declare", queue_of(topic), passive=True)
             return int(found.method.message_count)
         except ChannelClosedByBroker as error:
             if error.reply_code == _NOT_FOUND:
                 return None
-            raise ConfigError(f"{topic!r} cannot be used: {error.reply_text}") from error
+            raise ConfigError(f"{topic!r} cannot be used: {_why(error)}") from error
+
+
+def _why(error: ChannelClosedByBroker) -> str:
+    return f"access denied: {error.reply_text}" if error.reply_code == _DENIED else str(error.reply_text)
+
+
+def _is_stream(connection: RabbitConnection, queue: str) -> bool:
+    """Tells by two refusals, since AMQP does not show a queue's type: only a stream takes an offset, and only a stream
+    demands a limit on unacknowledged messages. The first one keeps the second from taking the messages of a queue."""
+    def refusal(ahead: int, **arguments: str) -> str:
+        channel = connection.channel()
+        try:
+            connection.ask(channel, "basic_qos", prefetch_count=ahead)
+            connection.ask(channel, "basic_consume", queue, lambda *_: None, arguments=arguments)
+        except ChannelClosedByBroker as error:
+            return str(error.reply_text)
+        finally:
+            connection.close_channel(channel)
+        return ""
+
+    return not refusal(1, **{"x-stream-offset": "next"}) and "prefetch count is not set" in refusal(0)
 
 
 class _Queue(Receiver):
-    """Reads one queue until the server ends that. Raises ChannelClosedByBroker if the queue cannot be read."""
+    """Reads one queue until the server ends that. Raises ChannelClosedByBroker if the queue cannot be read, and
+    ConfigError if it is a stream."""
 
     def __init__(self, connection: RabbitConnection, topic: str, offsets: itertools.count[int], arrivals: Arrivals) -> None:
         self.partition, self._offsets, self._log = Partition(topic, 0), offsets, uuid.uuid4().hex
@@ -56,6 +77,11 @@ class _Queue(Receiver):
         self._tags: dict[int, int] = {}
         super().__init__(connection, arrivals, PREFETCH)
         connection.ask(self._channel, "queue_declare", queue_of(topic), passive=True)
+        if _is_stream(connection, str(queue_of(topic))):
+            self.close()
+            raise ConfigError(
+                f"{topic!r} is a stream, and a worker would miss what comes while it is down: bind a quorum queue to the "
+                f"exchange that fills the stream and read that, or read the exchange as a topic")
 
     def read(self, max_records: int) -> tuple[list[Record], bool]:
         """Returns messages that have arrived, and whether another worker may have had one of them before. Only the first call
@@ -83,10 +109,10 @@ class QueueSubscription:
     this worker was given."""
 
     def __init__(
-        self, parameters: pika.URLParameters, group: str, topics: Sequence[str], *, url: str,
+        self, nodes: Nodes, group: str, topics: Sequence[str], *, url: str,
         assigned: Callable[[Sequence[Partition]], None], revoked: Callable[[Sequence[Partition], bool], None],
     ) -> None:
-        self._parameters, self._group, self._url = parameters, group, url
+        self._nodes, self._group, self._url = nodes, group, url
         self._assigned, self._revoked = assigned, revoked
         self._offsets = {topic: itertools.count() for topic in topics}
         """Numbers go on when a queue is opened again, so that a late acknowledgement cannot settle another message."""
@@ -125,7 +151,7 @@ class QueueSubscription:
         if len(self._queues) == len(self._offsets) or time.monotonic() < self._open_at:
             return
         if self._connection is None or not self._connection.is_open:
-            self._connection = RabbitConnection(self._parameters)
+            self._connection = self._nodes.connect()
         for topic, offsets in self._offsets.items():
             if topic not in self._queues and may_begin():
                 try:
@@ -139,7 +165,7 @@ class QueueSubscription:
         self._open_at = time.monotonic() + _AGAIN_S
         if topic not in self._refused:
             self._refused.add(topic)
-            _log.warning("topic_unavailable", consumer=self._group, topic=topic, reason=error.reply_text,
+            _log.warning("topic_unavailable", consumer=self._group, topic=topic, reason=_why(error),
                          do="declare the queue in the program that fills it, and let this user read it")
 
     def _read(self, max_records: int) -> list[Record]:

@@ -7,16 +7,17 @@ from contextlib import closing
 from dataclasses import dataclass, field
 
 import msgspec
-import pika
 from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.log.log import Topic
 from bothends.brokers.log.refusing import refusals, refused_topics
-from bothends.brokers.rabbitmq.connection import RabbitConnection
+from bothends.brokers.rabbitmq.connection import Nodes, RabbitConnection
+from bothends.brokers.rabbitmq.identity import GROUP, identity_of
 from bothends.brokers.rabbitmq.messages import ConfirmedChannel
 from bothends.brokers.rabbitmq.reading import Arrivals, StreamReader, ends_of
-from bothends.brokers.rabbitmq.topics import Notes, Retention, Topics, refusal_of
+from bothends.brokers.rabbitmq.seals import Seals
+from bothends.brokers.rabbitmq.topics import Notes, Retention, Topics, decoded, refusal_of
 from bothends.codecs.requests import TO_QUEUES
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record
@@ -24,6 +25,8 @@ from bothends.message import Record
 __all__ = ["RabbitRecords"]
 
 _DECLARE_S = 30.0
+_PING = f"{GROUP}.ping"
+"""An exchange that leads to no queue."""
 
 
 @dataclass(slots=True)
@@ -32,6 +35,7 @@ class _Session:
 
     connection: RabbitConnection
     topics: Topics
+    seals: Seals
     readers: dict[Partition, StreamReader] = field(default_factory=dict)
     publishing: ConfirmedChannel | None = None
 
@@ -40,33 +44,36 @@ class RabbitRecords:
     """Implements ``log.Records``. Each user (publisher, member, broker) has its own object and connection. While RabbitMQ
     is short of memory or disk, it stops reading from connections that publish, and consumers must go on."""
 
-    def __init__(self, parameters: pika.URLParameters, retention: Retention) -> None:
-        self._parameters, self._retention = parameters, retention
+    def __init__(self, nodes: Nodes, retention: Retention) -> None:
+        self._nodes, self._retention = nodes, retention
         self._arrivals = Arrivals()
         self._last: _Session | None = None
 
     def _session(self) -> _Session:
         """Returns the current session, or a new one if the connection was lost."""
         if self._last is None or not self._last.connection.is_open:
-            connection = RabbitConnection(self._parameters)
-            self._last = _Session(connection, Topics(connection, self._retention))
+            connection = self._nodes.connect()
+            self._last = _Session(connection, Topics(connection, self._retention), Seals(connection))
         return self._last
 
     def _patiently(self) -> closing[RabbitConnection]:
         """Opens a connection for slow requests, such as creating streams. Never used while a member polls."""
-        return closing(RabbitConnection(self._parameters, _DECLARE_S))
+        return closing(self._nodes.connect(_DECLARE_S))
 
     def identity(self) -> str:
-        return f"{self._session().connection.cluster_name}/{self._parameters.virtual_host}"
+        return identity_of(self._session().connection, self._nodes.virtual_host, self._patiently)
 
     def ping(self, timeout_s: float) -> None:
-        RabbitConnection(self._parameters, timeout_s).close()
+        self._nodes.connect(timeout_s).close()
 
     def check_publishing(self, timeout_s: float) -> None:
         """Publishes two messages that no queue takes, on a connection of its own. A server that is short of memory or disk
         accepts the first message of a connection, and tells only connections that publish."""
-        with closing(RabbitConnection(self._parameters, timeout_s)) as connection:
-            Notes(connection).publish("bothends.ping", b"", b"")
+        with closing(self._nodes.connect(timeout_s)) as connection:
+            notes = Notes(connection)
+            with notes.asking(_PING) as ask:
+                ask("exchange_declare", _PING, "fanout", durable=True)
+            notes.send(_PING, b"", b"")
 
     # Topics
 
@@ -85,33 +92,47 @@ class RabbitRecords:
     # The database of each group
 
     def owner(self, group: str, database: DatabaseId, *, adopt: bool = False) -> DatabaseId:
-        name = f"bothends-group.{group}"
-        note = None if adopt else Notes(self._session().connection).read(name)
-        if note is None:
+        name, mine = GROUP + group, msgspec.json.encode(database)
+        if adopt:
+            with self._patiently() as connection, Notes(connection).alone(name):
+                Notes(connection).write(name, mine)
+            return database
+        if (note := Notes(self._session().connection).read(name)) is None:
             with self._patiently() as connection:
-                notes = Notes(connection)
-                with notes.alone(name):
-                    note = None if adopt else notes.read(name, to_replace=True)
-                    if note is None:
-                        notes.write(name, note := msgspec.json.encode(database))
-        return msgspec.json.decode(note, type=DatabaseId)
+                note = Notes(connection).settle(name, mine)
+        return decoded(name, note, DatabaseId)
 
     def disown(self, group: str) -> None:
-        Notes(self._session().connection).remove(f"bothends-group.{group}")
+        Notes(self._session().connection).remove(GROUP + group)
 
     # Records
 
     def append(self, records: Sequence[Outgoing], timeout_s: float) -> dict[int, PublishError]:
-        session = self._session()
+        failures = self._append(records, timeout_s)
+        if any(failure.reason == "unknown_topic" for failure in failures.values()):
+            # A broken seal looks like a missing topic. This finds out which it is, and sends all records again if it can.
+            return self._append(records, timeout_s)
+        return failures
+
+    def _append(self, records: Sequence[Outgoing], timeout_s: float) -> dict[int, PublishError]:
+        session, topics = self._session(), dict.fromkeys(record.topic for record in records)
+        for topic in topics:
+            try:
+                self.topic(topic)
+            except PublishError as error:
+                if error.blame is Blame.BROKER:
+                    raise
+                return refused_topics(records, [topic], error)
         if failures := refusals(records, self.topic):
             return failures
         if session.publishing is None or session.publishing.refused:
-            session.publishing = ConfirmedChannel(session.connection, self.topic)
+            if session.publishing is not None:
+                session.publishing.close()
+            session.publishing = ConfirmedChannel(session.connection, self.topic, session.seals)
         try:
             return session.publishing.publish(records, timeout_s)
         except ChannelClosedByBroker as error:
-            topics = {record.topic for record in records}
-            culprit = next((topic for topic in topics if f"'{topic}'" in error.reply_text), next(iter(topics)))
+            culprit = next((topic for topic in topics if _is_about(topic, error.reply_text)), next(iter(topics)))
             session.topics.forget(culprit)
             refusal = refusal_of(culprit, error)
             if isinstance(refusal, ConfigError) or refusal.blame is Blame.BROKER:
@@ -148,3 +169,8 @@ class RabbitRecords:
         if self._last is not None:
             self._last.connection.close()
             self._last = None
+
+
+def _is_about(topic: str, refusal: str) -> bool:
+    names = ["'amq.default'"] if topic == TO_QUEUES else [f"'{topic}'", f"'{topic}.partitions'", f"'{topic}.seal."]
+    return any(name in refusal for name in names)

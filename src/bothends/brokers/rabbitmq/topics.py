@@ -16,8 +16,7 @@ import uuid
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 import pika
@@ -29,7 +28,9 @@ from bothends.brokers.rabbitmq.messages import PARTITION, stream
 from bothends.brokers.time_limit import time_left
 from bothends.errors import Blame, ConfigError, PublishError
 
-__all__ = ["Notes", "Retention", "Topics", "refusal_of", "stream"]
+__all__ = ["Notes", "Retention", "Topics", "decoded", "refusal_of", "stream"]
+
+T = TypeVar("T")
 
 _DENIED, _NOT_FOUND, _LOCKED, _OTHERWISE = 403, 404, 405, 406
 _BEING_WRITTEN_S = 1.0
@@ -37,7 +38,9 @@ _BEING_WRITTEN_S = 1.0
 _EMPTY_S = 5.0
 """Seconds that a writer waits for it. Then the process that began the note counts as dead, and the note is replaced."""
 _LOOK_AGAIN_S = 0.05
-_STARTING = ("is down", "replica on the local node")
+_NO_REPLICA = "replica on the local node"
+"""In answers of a node that has just started, or that joined the cluster after the stream was made."""
+_STARTING = "is down"
 """In answers of a node that has just started, and has not found its queues and streams yet."""
 _CHECK_S = 10.0
 """Seconds after which a connection looks again whether a topic still has all its exchanges and streams."""
@@ -46,17 +49,29 @@ _CHECK_S = 10.0
 def refusal_of(name: str, error: ChannelClosedByBroker) -> PublishError | ConfigError:
     """Turns the server's refusal into an error about the topic or group ``name``."""
     code, text = error.reply_code, error.reply_text
-    if any(starting in text for starting in _STARTING):
+    if _NO_REPLICA in text:
+        return unavailable(f"{error}; unless this node is still starting, give it a replica of that stream with: "
+                           f"rabbitmq-streams add_replica --vhost VHOST STREAM NODE")
+    if _STARTING in text:
         return unavailable(error)
     if code == _NOT_FOUND:
         return PublishError(f"topic {name!r} is missing or incomplete ({text}); create it with: bothends topics create",
                             blame=Blame.TOPIC, reason="unknown_topic")
     if code == _DENIED:
-        return PublishError(f"{name!r}: {text}; give this user the right to configure, to write and to read it",
+        return PublishError(f"{name!r}: access denied: {text}; give this user that permission (rabbitmqctl set_permissions)",
                             blame=Blame.TOPIC, reason="denied")
     if code == _OTHERWISE:
         return ConfigError(f"{name!r}: RabbitMQ already has an exchange or queue of that name with other settings: {text}")
     return unavailable(error)
+
+
+def decoded(name: str, note: bytes, kind: type[T]) -> T:
+    """Returns the content of the note ``name``. Raises ConfigError if another program has written it."""
+    try:
+        return msgspec.json.decode(note, type=kind)
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        raise ConfigError(f"bothends needs the stream {name!r} for a note, and another program has written to it ({error}): "
+                          f"give one of the two another name") from error
 
 
 class Notes:
@@ -67,17 +82,24 @@ class Notes:
 
     def read(self, name: str, gone: Callable[[], object] | None = None, *, to_replace: bool = False) -> bytes | None:
         """Returns the note, or None if there is none or it is empty. ``gone`` is called in the loop's thread when the note is
-        removed later. A late message looks like none, so a caller that means ``to_replace`` an empty note waits longer."""
+        removed later, or can be watched no longer. A late message looks like none, so a caller that means ``to_replace`` an
+        empty note waits longer."""
         connection, found, told = self._connection, list[bytes](), threading.Event()
-        channel = connection.channel()
 
-        def take(_: object, __: object, ___: object, body: bytes) -> None:
+        def ended(*_: object) -> None:
+            if gone is not None:
+                gone()
+
+        channel = connection.channel(closed=ended)
+
+        def take(_: object, method: Any, __: object, body: bytes) -> None:
             found.append(body)
+            if gone is not None and channel.is_open:  # else the server closes the channel after its consumer_timeout
+                channel.basic_ack(method.delivery_tag)
             told.set()
 
         def cancelled(_: object) -> None:
-            if gone is not None:
-                gone()
+            ended()
             if channel.is_open:
                 channel.close()
 
@@ -94,11 +116,11 @@ class Notes:
             connection.close_channel(channel)
         return found[0] if found else None
 
-    def exists(self, name: str) -> bool:
-        """Returns whether the note was begun, even if it is empty."""
+    def exists(self, name: str, method: str = "queue_declare") -> bool:
+        """Returns whether the note was begun, even if it is empty. With ``exchange_declare``: whether the exchange exists."""
         try:
             with self.asking(name) as ask:
-                ask("queue_declare", name, passive=True)
+                ask(method, name, passive=True)
         except PublishError as error:
             if error.reason != "unknown_topic":
                 raise
@@ -112,22 +134,55 @@ class Notes:
             ask("queue_declare", name, durable=True, arguments={"x-queue-type": "stream"})
         self.publish(name, body)
 
+    def settle(self, name: str, body: bytes) -> bytes:
+        """Writes the note unless it exists, and returns what it says. Callers at the same moment get the same answer."""
+        with self.alone(name):
+            if (note := self.read(name, to_replace=True)) is None:
+                self.write(name, note := body)
+        return note
+
     def remove(self, name: str) -> None:
         with self.asking(name) as ask:
             ask("queue_delete", name)
 
-    def publish(self, queue: str, *bodies: bytes) -> None:
-        """Sends messages to a queue and waits until the last one is confirmed."""
-        connection, confirmed = self._connection, threading.Event()
-        channel = connection.channel()
-        connection.ask(channel, "confirm_delivery",
-                       lambda frame: confirmed.set() if frame.method.delivery_tag == len(bodies) else None)
-        for body in bodies:
-            connection.run(partial(channel.basic_publish, "", queue, body, pika.BasicProperties(delivery_mode=2)))
-        if not confirmed.wait(connection.answer_s):
+    def publish(self, queue: str, body: bytes) -> None:
+        """Sends a message to a queue through an exchange of its own, since the right to write to the default exchange
+        opens every queue of the vhost. Call it inside ``alone``."""
+        exchange = f"{queue}.new"
+        with self.asking(queue) as ask:
+            ask("exchange_declare", exchange, "fanout", durable=True, auto_delete=True)
+            ask("queue_bind", queue, exchange, "")
+            self.send(exchange, body)
+            ask("exchange_delete", exchange)
+
+    def send(self, exchange: str, *bodies: bytes) -> None:
+        """Sends messages to an exchange and waits until the last one is confirmed."""
+        connection, answered, refusals = self._connection, threading.Event(), list[object]()
+
+        def refused(_: object, why: object) -> None:
+            refusals.append(why)
+            answered.set()
+
+        def confirmed(frame: Any) -> None:
+            if isinstance(frame.method, pika.spec.Basic.Nack):
+                refused(None, f"a message for {exchange!r} could not be stored")
+            elif frame.method.delivery_tag == len(bodies):
+                answered.set()
+
+        def write() -> None:
+            for body in bodies:
+                channel.basic_publish(exchange, "", body, pika.BasicProperties(delivery_mode=2))
+
+        channel = connection.channel(closed=refused)
+        connection.ask(channel, "confirm_delivery", confirmed)
+        connection.run(write)
+        if not answered.wait(connection.answer_s):
             raise unavailable(
-                connection.blocked_by or f"a message for {queue!r} was not confirmed within {connection.answer_s:g} s")
+                connection.blocked_by or f"a message for {exchange!r} was not confirmed within {connection.answer_s:g} s")
+        why = next(iter(refusals), None)
         connection.close_channel(channel)
+        if why is not None:
+            raise refusal_of(exchange, why) if isinstance(why, ChannelClosedByBroker) else unavailable(why)
 
     @contextmanager
     def asking(self, name: str) -> Iterator[Callable[..., Any]]:
@@ -188,29 +243,30 @@ class Topics:
         """Returns the topic. An incomplete one counts as missing: if another program has bound a queue, the server
         confirms messages that reach none of the topic's streams."""
         topic = self._known.get(name)
-        if topic is None or time.monotonic() >= self._check_at[name]:
+        if topic is None or time.monotonic() >= self._check_at.get(name, 0.0):
+            self.forget(name)
             topic = self._read(name)
-            if topic is not None and self._missing(name, topic.partitions):
-                self.forget(name)
+            if topic is None or self._missing(name, topic.partitions):
                 return None
             self._check_at[name] = time.monotonic() + _CHECK_S
-            if topic is not None and name not in self._known:
+            if self._known.get(name) != topic:
                 topic = self._watch(name)
         return topic
 
     def forget(self, name: str) -> None:
-        self._known.pop(name, None)
+        """Makes the next ``find`` ask the server."""
+        self._check_at.pop(name, None)
 
     def _read(self, name: str, gone: Callable[[], object] | None = None) -> Topic | None:
         note = self._notes.read(f"{name}.about", gone)
-        return None if note is None else msgspec.json.decode(note, type=Topic)
+        return None if note is None else decoded(f"{name}.about", note, Topic)
 
     def _read_or_repair(self, name: str, expected: int) -> Topic | None:
         """Returns the topic, and gives it a new id if its note is empty. A note is begun only when all streams exist, so
         they may have events, and must stay. Call it inside ``alone``."""
         about = f"{name}.about"
         if (note := self._notes.read(about, to_replace=True)) is not None:
-            return msgspec.json.decode(note, type=Topic)
+            return decoded(about, note, Topic)
         if not self._notes.exists(about):
             return None
         count = self._count(name, expected)
@@ -226,13 +282,14 @@ class Topics:
 
         def forget() -> None:
             gone.append(name)
-            self.forget(name)
+            self._known.pop(name, None)
 
+        self._known.pop(name, None)
         topic = self._read(name, forget)
         if topic is not None:
             self._known[name] = topic
             if gone:
-                self.forget(name)
+                forget()
         return topic
 
     def _missing(self, name: str, partitions: int) -> set[str]:
@@ -288,7 +345,8 @@ class Topics:
                 ask("queue_bind", stream(name, 0), f"{name}.others", "")
                 ask("exchange_bind", f"{name}.partitions", name, "#")
             if missing & streams:
-                self._notes.write(f"{name}.about", msgspec.json.encode(Topic(uuid.uuid4().hex, partitions)))
+                least_s = topic.least_s if topic else self._retention.keep_s or 0.0
+                self._notes.write(f"{name}.about", msgspec.json.encode(Topic(uuid.uuid4().hex, partitions, least_s=least_s)))
             return True
 
     def delete(self, name: str) -> None:

@@ -1,0 +1,55 @@
+"""Notices that another program has deleted a topic's exchange, even if it has declared it again at once.
+
+The new exchange has no binding to the streams, and if any other queue is bound to it, the server confirms all messages. AMQP
+cannot ask for a binding. But the server deletes an auto-delete exchange with the last binding that leads away from it. So each
+publisher binds such an exchange, its seal, to the topic's: as long as the seal exists, the topic's exchange was not deleted.
+"""
+
+from __future__ import annotations
+
+from pika.exceptions import ChannelClosedByBroker
+
+from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
+
+__all__ = ["Seals"]
+
+_LOCKED = 405
+_PUBLISHERS_MAX = 1_000
+
+
+class Seals:
+    """Makes the seals of one connection. No other publisher may make the same seal again, so an exclusive queue of its name
+    reserves it until the connection ends. Then the next publisher takes it over, so that seals do not pile up."""
+
+    def __init__(self, connection: RabbitConnection) -> None:
+        self._connection = connection
+        self._names: dict[str, str] = {}
+
+    def make(self, topic: str) -> tuple[str, str]:
+        """Seals the topic's exchange, and then binds it to the streams. Returns the exchanges that exist as long as messages
+        reach them. Raises ChannelClosedByBroker if the server refuses."""
+        if topic not in self._names:
+            self._names[topic] = self._reserve(topic)
+        connection, seal, partitions = self._connection, self._names[topic], f"{topic}.partitions"
+        channel = connection.channel()
+        try:
+            connection.ask(channel, "exchange_declare", topic, passive=True)  # a seal that was never bound would stay
+            connection.ask(channel, "exchange_declare", seal, "fanout", durable=True, auto_delete=True, internal=True)
+            connection.ask(channel, "exchange_bind", topic, seal, "")
+            connection.ask(channel, "exchange_bind", partitions, topic, "#")
+        finally:
+            connection.close_channel(channel)
+        return seal, partitions
+
+    def _reserve(self, topic: str) -> str:
+        for number in range(_PUBLISHERS_MAX):
+            name, channel = f"{topic}.seal.{number}", self._connection.channel()
+            try:
+                self._connection.ask(channel, "queue_declare", name, exclusive=True, arguments={"x-max-length": 0})
+                return name
+            except ChannelClosedByBroker as error:
+                if error.reply_code != _LOCKED:
+                    raise
+            finally:
+                self._connection.close_channel(channel)
+        raise unavailable(f"{_PUBLISHERS_MAX} relays publish to {topic!r} already: stop some")

@@ -1,0 +1,236 @@
+"""RabbitMQ is not ours alone: other programs declare anew, and write what they like."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pika
+import pytest
+from pika.adapters.thread_safe_connection import Connection
+from pika.exceptions import ChannelClosedByBroker
+
+from bothends.brokers import open_broker
+from bothends.brokers.contract import Broker, Outgoing, Partition, StartAt
+from bothends.brokers.log.log import Records, since
+from bothends.brokers.rabbitmq.messages import ConfirmedChannel, message_of, record_of
+from bothends.brokers.rabbitmq.topics import refusal_of
+from bothends.codecs.cloudevents import from_record
+from bothends.core.retention import inbox_keep_s
+from bothends.core.retry import Retry
+from bothends.errors import ConfigError, PublishError
+from bothends.message import Record, RecordPosition
+from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.topics import log_of, numbered, values
+from tests.waiting import HANG_S, until
+
+pytestmark = pytest.mark.usefixtures("patient")
+
+
+@pytest.fixture
+def topic(rabbitmq: Broker, topic_prefix: str) -> Iterator[str]:
+    name = f"{topic_prefix}shop.events"
+    rabbitmq.create_topic(name, 1)
+    yield name
+    rabbitmq.delete_topic(name)
+
+
+@pytest.fixture
+def records(amqp_url: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Records]:
+    """Never looks at its topics again by itself."""
+    monkeypatch.setattr("bothends.brokers.rabbitmq.topics._CHECK_S", 10 * HANG_S)
+    broker: Any = open_broker(amqp_url)
+    with closing(broker.open_records()) as opened:
+        yield opened
+
+
+@pytest.fixture
+def plain(amqp_url: str) -> Iterator[Connection]:
+    with Connection(pika.URLParameters(amqp_url)) as connection:
+        yield connection
+
+
+def declare_anew(plain: Connection, topic: str) -> None:
+    channel = plain.channel()
+    channel.exchange_delete(topic)
+    channel.exchange_declare(topic, "topic", durable=True)
+    channel.queue_bind(channel.queue_declare("", exclusive=True).method.queue, topic, "#")
+
+
+def foreign(routing_key: str = "key", **properties: Any) -> Record:
+    return record_of(Partition("shop.events", 0), 0, pika.BasicProperties(**properties), routing_key, b"{}", "log")
+
+
+# Exchanges and streams
+
+
+def test_no_event_is_lost_to_an_exchange_that_is_declared_anew(
+    rabbitmq: Broker, topic: str, plain: Connection, records: Records
+) -> None:
+    assert records.append(numbered(topic, 0, 21), HANG_S) == {}
+    declare_anew(plain, topic)
+    assert records.append(numbered(topic, 21, 49), HANG_S) == {}
+    assert values(log_of(rabbitmq, topic)) == [b"%d" % number for number in range(49)]
+
+
+def test_nor_if_another_relay_has_bound_it_again_before_the_confirmation(
+    rabbitmq: Broker, topic: str, plain: Connection, records: Records, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert records.append(numbered(topic, 0, 1), HANG_S) == {}
+    declare_anew(plain, topic)
+    watcher, write = plain.channel(), ConfirmedChannel._write
+    queue = watcher.queue_declare("", exclusive=True).method.queue
+    watcher.queue_bind(queue, topic, "#")
+
+    def write_and_let_another_publish(self: ConfirmedChannel, messages: Any) -> None:
+        monkeypatch.setattr(ConfirmedChannel, "_write", write)
+        for exchange, key, body, properties in messages:  # the held thread could not send them
+            watcher.basic_publish(exchange, key, body, properties)
+        until(lambda: watcher.basic_get(queue, auto_ack=True)[0] is not None)
+        publish(rabbitmq, numbered(topic, 2, 3))
+        write(self, [("", "nobody", b"", pika.BasicProperties())])
+
+    monkeypatch.setattr(ConfirmedChannel, "_write", write_and_let_another_publish)
+    assert records.append(numbered(topic, 1, 2), HANG_S) == {}
+    assert values(log_of(rabbitmq, topic)) == [b"0", b"2", b"1"]
+
+
+def test_nothing_is_confirmed_without_the_exchange_before_the_streams(topic: str, plain: Connection, records: Records) -> None:
+    declare_anew(plain, topic)
+    assert records.append(numbered(topic, 0, 1), HANG_S) == {}
+    plain.channel().exchange_delete(f"{topic}.partitions")
+    assert [error.reason for error in records.append(numbered(topic, 1, 2), HANG_S).values()] == ["unknown_topic"]
+    assert records.create(topic, 1)
+    assert records.append(numbered(topic, 1, 2), HANG_S) == {}
+
+
+def test_a_deleted_topic_leaves_no_exchange(rabbitmq: Broker, topic: str, plain: Connection) -> None:
+    publish(rabbitmq, numbered(topic, 0, 1))
+    rabbitmq.delete_topic(topic)
+    for name in (".seal.0", ".about.new", "-0.new"):
+        with pytest.raises(ChannelClosedByBroker, match="NOT_FOUND"):
+            plain.channel().exchange_declare(topic + name, passive=True)
+
+
+def test_a_topic_that_is_made_anew_after_the_server_closed_its_watcher_has_a_new_id(
+    rabbitmq: Broker, topic: str, records: Any
+) -> None:
+    """The server closes the channel for a wrong request, as it does after its ``consumer_timeout``."""
+    before, connection = records.topic(topic), records._session().connection
+    for channel in connection.run(lambda: [one for one in connection._pika._channels.values() if one.is_open]):
+        with pytest.raises(ChannelClosedByBroker):
+            connection.ask(channel, "queue_declare", f"{topic}.nothing", passive=True)
+    rabbitmq.delete_topic(topic)
+    rabbitmq.create_topic(topic, 1)
+    assert records.topic(topic).id == rabbitmq.topic_ids([topic])[topic] != before.id
+
+
+def test_a_stream_is_not_read_as_a_queue(rabbitmq: Broker, topic: str, topic_prefix: str) -> None:
+    with closing(Reader(rabbitmq, f"{topic_prefix}mails", f"queue:{topic}-0")) as reader:
+        with pytest.raises(ConfigError, match=r"is a stream.*quorum queue"):
+            reader.poll()
+
+
+def test_the_inbox_must_outlast_the_retention_that_a_topic_was_made_with(amqp_url: str, topic: str) -> None:
+    with closing(open_broker(amqp_url, retention_days=1)) as broker:
+        windows = [broker.window(topic)]
+    for short in (timedelta(seconds=3), timedelta(days=2)):
+        with pytest.raises(ConfigError, match="shorter than the 7 days"):
+            inbox_keep_s("stock", short, windows, Retry(attempts=1))
+    assert inbox_keep_s("stock", timedelta(days=8), windows, Retry(attempts=1)) == 8 * 86_400
+    assert inbox_keep_s("stock", None, windows, Retry(attempts=1)) is None
+
+
+def test_a_node_without_a_replica_is_told_how_to_get_one() -> None:
+    text = "PRECONDITION_FAILED - stream queue 'orders-0' in vhost '/' does not have a running replica on the local node"
+    assert "rabbitmq-streams add_replica" in str(refusal_of("orders", ChannelClosedByBroker(406, text)))
+
+
+# Times
+
+
+def test_a_message_without_a_time_hides_no_newer_event(rabbitmq: Broker, topic: str, plain: Connection) -> None:
+    publish(rabbitmq, numbered(topic, 0, 5))
+    plain.channel().basic_publish(topic, "order.placed", b"no time")
+    until(lambda: len(log_of(rabbitmq, topic)) == 6)
+    publish(rabbitmq, numbered(topic, 5, 9))
+    assert rabbitmq.starts([topic], StartAt(datetime(2020, 1, 1, tzinfo=UTC))) == {Partition(topic, 0): 0}
+
+
+@pytest.mark.parametrize(("log", "first"), [
+    ("nnnnn?nnnn", 0), ("oo???oonn", 7), ("oo??nn", 2), ("oonnnonnnn", 2), ("oonnooooooo", 2), ("????", 0), ("ooo", 3), ("", 0),
+])
+def test_the_search_for_a_time_skips_no_new_record(log: str, first: int) -> None:
+    """Each letter is a record: old, new, or without a time."""
+    class Log:
+        def read(self, _: Partition, offset: int, count: int) -> list[Record]:
+            return [Record(RecordPosition("t", 0, at), None, b"", [], {"o": 1, "n": 9, "?": -1}[log[at]], "log")
+                    for at in range(offset, min(len(log), offset + count))]
+
+    records: Any = Log()
+    assert since(records, Partition("t", 0), 0, len(log), 5) == first
+
+
+@pytest.mark.parametrize(("properties", "at_ms"), [
+    ({"timestamp": 1_790_000_000}, 1_790_000_000_000), ({"timestamp": 1_790_000_000_123}, 1_790_000_000_123),
+    ({"timestamp": 2**64 - 1}, -1), ({"headers": {"timestamp_in_ms": 2**63 - 1}}, -1), ({}, -1),
+])
+def test_the_time_of_a_record_is_a_date_or_unknown(properties: dict[str, Any], at_ms: int) -> None:
+    assert foreign(**properties).timestamp_ms == at_ms
+
+
+# Headers and properties
+
+
+@pytest.mark.parametrize("text", ["t" * 64, "t" * 255, "é" * 127])
+def test_a_long_type_is_the_routing_key_and_a_long_id_the_message_id(text: str) -> None:
+    _, key, _, properties = message_of(Outgoing("t", None, b"", [("ce_type", text.encode()), ("ce_id", text.encode())]), 0)
+    assert (key, properties.type, properties.message_id) == (text, text, text)
+
+
+def test_what_has_more_than_255_bytes_is_only_a_header() -> None:
+    properties = message_of(Outgoing("t", None, b"", [("ce_id", "é".encode() * 128)]), 0)[3]
+    assert (properties.message_id, properties.headers["ce_id"]) == (None, "é" * 128)
+
+
+def test_a_repeated_name_that_does_not_fit_is_the_messages_fault() -> None:
+    with pytest.raises(PublishError, match="more than 255 bytes"):
+        message_of(Outgoing("t", None, b"", [("n" * 250, b"1"), ("n" * 250, b"2")]), 0)
+
+
+@pytest.mark.parametrize("prefix", ["cloudEvents_", "cloudEvents:", "ce-", "Ce-"])
+def test_cloudevents_of_other_producers_are_recognised(prefix: str) -> None:
+    attributes = {"specversion": "1.0", "id": "4711", "source": "/till", "type": "order.placed", "partitionkey": "17",
+                  "time": datetime(2026, 3, 1, tzinfo=UTC), "datacontenttype": "application/json"}
+    record = foreign(message_id="of-the-library", headers={prefix + name: value for name, value in attributes.items()})
+    message = from_record(record)
+    assert (message.id, message.source, message.type, message.content_type, record.key) == (
+        "4711", "/till", "order.placed", "application/json", b"17")
+    assert dict(record.headers)["ce_time"] == b"2026-03-01T00:00:00+00:00"
+
+
+def test_an_empty_header_is_not_the_id_none() -> None:
+    assert from_record(foreign(message_id="m1", headers={"ce_id": None, "ce-id": None})).id == "m1"
+
+
+def test_odd_headers_stop_no_reader(rabbitmq: Broker, topic: str, plain: Connection) -> None:
+    odd: list[dict[str, Any]] = [
+        {"bothends-again-": "x"}, {"bothends-again-7": 1}, {"x-stream-offset": "soon"}, {"x-stream-offset": 700},
+        {"timestamp_in_ms": "now"}, {"bothends-key": 1.5, "x-list": [1, {"a": None}]}, {"bothends-partition": "two"}]
+    channel = plain.channel()
+    for number, headers in enumerate(odd):
+        channel.basic_publish(topic, "order.placed", b"%d" % number, pika.BasicProperties(headers=headers))
+    until(lambda: len(log_of(rabbitmq, topic)) == len(odd))
+    assert [(record.origin.offset, record.value) for record in log_of(rabbitmq, topic)] == [
+        (number, b"%d" % number) for number in range(len(odd))]
+
+
+# Clusters
+
+
+def test_the_next_host_of_the_url_is_tried(amqp_url: str, nowhere: str, topic: str) -> None:
+    with closing(open_broker(amqp_url.replace("@", f"@{nowhere},"))) as broker:
+        publish(broker, numbered(topic, 0, 1))
+        assert values(log_of(broker, topic)) == [b"0"]
