@@ -1,0 +1,143 @@
+"""Users with few permissions, and nodes with other names, on a RabbitMQ node that these tests have for themselves."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import runpy
+import sqlite3
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from bothends import running
+from bothends.brokers import open_broker
+from bothends.brokers.contract import Outgoing
+from bothends.codecs.requests import REPLY_QUEUE, TO_QUEUES
+from bothends.errors import ConfigError
+from bothends.relay import Relay
+from bothends.stores import open_store
+from bothends.stores.schema import apply
+from tests.brokers.nodes import RabbitMQNode
+from tests.cli.conftest import Cli
+from tests.waiting import HANG_S, until
+
+pytestmark = pytest.mark.needs("amqp")
+
+GUIDE = Path(__file__).parents[2] / "docs" / "how-to" / "rabbitmq.md"
+[DOCUMENTED] = re.findall(r"^NAMES='(.*)'$", GUIDE.read_text().replace("shop", "orders"), re.MULTILINE)
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RabbitMQNode]:
+    with RabbitMQNode(tmp_path_factory.mktemp("node")) as node:
+        node.up()
+        node.control("add_vhost", "orders")
+        node.control("add_user", "orders", "secret")
+        yield node
+
+
+@pytest.fixture(autouse=True)
+def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("connection.ANSWER_S", "reading.ANSWER_S", "topics._BEING_WRITTEN_S"):
+        monkeypatch.setattr(f"bothends.brokers.rabbitmq.{name}", HANG_S)
+
+
+def permitted(node: RabbitMQNode, configure: str = DOCUMENTED, write: str = DOCUMENTED, read: str = DOCUMENTED) -> str:
+    node.control("set_permissions", "-p", "orders", "orders", configure, write, read)
+    return node.url.replace("guest:guest", "orders:secret") + "/orders"
+
+
+def test_the_commands_need_only_the_documented_permissions(
+    node: RabbitMQNode, bothends: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", url := permitted(node))
+    bothends("schema", "apply")
+    bothends("topics", "create")
+    shop = runpy.run_path("shop.py")
+    with closing(sqlite3.connect("shop.db", timeout=HANG_S, check_same_thread=False)) as db:
+        with db:
+            db.execute("create table seen (id text)")
+            shop["inventory"].outbox.add(db, shop["OrderCreated"]("17"))
+
+        async def serve() -> None:
+            async with running(shop["inventory"]):
+                await asyncio.to_thread(until, lambda: db.execute("select id from seen").fetchall() == [("17",)])
+
+        asyncio.run(serve())
+    assert "order.created" in bothends("trace", "--key", "17")
+    for command in ("topics check", "status", "metrics", "purge", "consumers list", "dead list",
+                    "consumers reset stock --to 2020-01-01T00:00:00Z --yes", "consumers reset stock --to latest --yes"):
+        assert "denied" not in bothends(*command.split()) + bothends.err
+    assert "denied" not in bothends("doctor", status=1), "it cannot know the replicas"
+    with closing(open_broker(url)) as broker:
+        broker.ping(HANG_S)
+    bothends("topics", "delete", "orders.events", "--yes")
+    log = "".join(path.read_text() for path in (node.home / "logs").glob("*.log"))
+    assert "orders" in log
+    assert "access_refused" not in log
+
+
+@pytest.mark.parametrize("right", ["configure", "write", "read"])
+def test_a_missing_permission_is_named(node: RabbitMQNode, bothends: Cli, monkeypatch: pytest.MonkeyPatch, right: str) -> None:
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", permitted(node, **{right: "^$"}))
+    bothends("topics", "create", status=1)
+    assert "access denied" in bothends.err
+    assert "set_permissions" in bothends.err
+    assert f"{right} access to" in bothends.err or node._number().startswith("3."), "only 4 says which"
+
+
+@pytest.mark.parametrize("login", ["orders:wrong@{}/orders", "orders:secret@{}/%2F"])
+def test_a_refused_login_is_not_a_server_that_is_down(
+    node: RabbitMQNode, bothends: Cli, monkeypatch: pytest.MonkeyPatch, login: str
+) -> None:
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", "amqp://" + login.format(node.url.partition("@")[2]))
+    bothends("topics", "create", status=1)
+    assert "access denied" in bothends.err
+    assert "check user, password and vhost" in bothends.err
+
+
+def test_a_denied_topic_is_blamed_and_not_its_neighbour(node: RabbitMQNode) -> None:
+    broker = open_broker(permitted(node))
+    broker.create_topic("orders.events", 1)
+    mine = Outgoing("orders.events", None, b"", [])
+    with closing(broker), closing(broker.open_records()) as records:  # type: ignore[attr-defined]
+        for other, name in [(Outgoing(TO_QUEUES, None, b"", [(REPLY_QUEUE, b"caller")]), "amq.default"),
+                            (Outgoing("others", None, b"", []), "others.")]:
+            failures = records.append([mine, other], HANG_S)
+            assert [failures[0].reason, failures[1].reason] == ["not_sent", "denied"]
+            assert name in str(failures[1])
+        broker.delete_topic("orders.events")
+
+
+def relay_starts(database: str, url: str) -> None:
+    stop, ready = threading.Event(), threading.Event()
+    with closing(open_broker(url)) as broker, ThreadPoolExecutor(1) as pool:
+        ended = pool.submit(Relay(open_store(database), broker).run, stop, ready)
+        try:
+            until(lambda: ready.is_set() or ended.done())
+        finally:
+            stop.set()
+        ended.result()
+
+
+def test_outboxes_go_on_through_a_node_of_another_name(
+    node: RabbitMQNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One node that changes its name stands in for three. An earlier release has bound an outbox to each of two."""
+    outboxes = {name: f"sqlite:///{tmp_path}/{name}.db" for name in ("one", "two", "elsewhere")}
+    for name, database in outboxes.items():
+        apply(open_store(database))
+        with monkeypatch.context() as earlier:
+            earlier.setattr("bothends.brokers.rabbitmq.RabbitBroker.cluster_id", lambda _, name=name: f"rabbit@{name}//")
+            relay_starts(database, node.url)
+    for reached, started in [("one", ["one"]), ("two", ["one", "two"]), ("three", ["one", "two"])]:
+        node.control("set_cluster_name", f"rabbit@{reached}")
+        for name in started:
+            relay_starts(outboxes[name], node.url)
+    with pytest.raises(ConfigError, match="belongs to broker amqp:rabbit@elsewhere"):
+        relay_starts(outboxes["elsewhere"], node.url)
