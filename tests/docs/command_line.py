@@ -28,7 +28,10 @@ exits 1, wrong use and wrong configuration exit 2, Ctrl-C 130. An error is two l
 `schema apply` asks only before a downgrade, with the numbers of what would be lost.
 
 **Output** is a table on a terminal, tab-separated columns elsewhere, and one JSON document with `--json`. Keys that are
-not UTF-8 are written `base64:...`. `bothends --debug COMMAND` shows tracebacks.
+not UTF-8 are written `base64:...`. `bothends --debug COMMAND` shows tracebacks. Control characters from a message are
+written as `\\x1b`, here and in text logs, so that they cannot steer the terminal; `--json` has the exact text.
+
+**A new body** for `dead edit` or `keys replace` may have up to 32 MiB. A byte order mark at its start is dropped.
 
 **`bothends --version`** prints the version, the commit if pip or uv installed it from git, and the versions of the tables and
 of the embedded log that it writes.

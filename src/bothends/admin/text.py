@@ -1,18 +1,22 @@
-"""Formats counts, sizes and keys for people, and parses keys that people type."""
+"""Formats counts, sizes, keys and JSON for people, and parses keys that people type."""
 
 from __future__ import annotations
 
 import base64
 import binascii
-import difflib
 import re
+from codecs import BOM_UTF8
 from collections.abc import Iterable
+
+import msgspec
 
 from bothends.errors import ConfigError
 
-__all__ = ["FRAME", "LIBRARY", "amount", "diff", "letters_of", "parse", "shown", "size", "users_line"]
+__all__ = ["FRAME", "LIBRARY", "amount", "indented", "letters_of", "parse", "shown", "size", "users_line"]
 
 _PREFIX = "base64:"
+_INDENTATION_MAX = 300_000
+_STRUCTURE = re.compile(rb'"(?:[^"\\]++|\\.)*+"?|[][{},]')
 FRAME = re.compile(r'^  File "')
 LIBRARY = re.compile(r'^  File ".*/(site-packages|lib/python3\.\d+)/')
 
@@ -67,7 +71,16 @@ def users_line(traceback: str) -> str | None:
     return f"{found[1].rpartition('/')[2]}:{found[2]}, in {found[3]}" if found else None
 
 
-def diff(old: bytes, new: bytes) -> list[str]:
-    """Returns the lines of a unified diff; none if nothing changed."""
-    before, after = (text.decode(errors="backslashreplace").splitlines() for text in (old, new))
-    return list(difflib.unified_diff(before, after, "dead letter", "edited", lineterm=""))
+def indented(body: bytes) -> str | None:
+    """Returns JSON with a line for each value. None if it is not JSON, or so deep that the indentation would be most of it."""
+    depth, room = 0, max(_INDENTATION_MAX, 4 * len(body))
+    for token in _STRUCTURE.finditer(body):
+        if not token[0].startswith(b'"'):
+            depth += (token[0] in b"[{") - (token[0] in b"]}")
+            room -= 2 * depth
+            if room < 0:
+                return None
+    try:
+        return msgspec.json.format(body.removeprefix(BOM_UTF8), indent=2).decode()
+    except (msgspec.DecodeError, UnicodeError, RecursionError):
+        return None

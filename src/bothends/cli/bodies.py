@@ -7,9 +7,12 @@ import shlex
 import subprocess
 import sys
 import tempfile
+from codecs import BOM_UTF8
 from pathlib import Path
+from typing import BinaryIO
 
 from bothends.cli.output import WrongUse, note
+from bothends.core.relaying import BODY_MAX
 from bothends.message import Record
 from bothends.service import Consumer
 
@@ -28,9 +31,10 @@ def warn_unreadable(consumer: Consumer | None, record: Record, body: bytes | Non
 def read_body(path: Path) -> bytes:
     """Reads the new body from a file, or from stdin for ``-``."""
     if str(path) == "-":
-        return sys.stdin.buffer.read()
+        return _body_in(sys.stdin.buffer)
     try:
-        return path.read_bytes()
+        with path.open("rb") as file:
+            return _body_in(file)
     except OSError as error:
         raise WrongUse(f"--body: {error}") from error
 
@@ -46,4 +50,14 @@ def in_editor(old: bytes) -> bytes:
         done = subprocess.run([*shlex.split(editor), file.name], check=False)
         if done.returncode:
             raise WrongUse(f"the editor ended with status {done.returncode}; nothing was changed")
-        return Path(file.name).read_bytes()
+        with open(file.name, "rb") as saved:
+            new = _body_in(saved)
+    return old if new == old.removeprefix(BOM_UTF8) else new
+
+
+def _body_in(file: BinaryIO) -> bytes:
+    """Reads a body without the byte order mark that some editors write. Raises WrongUse if it is too large."""
+    body = file.read(BODY_MAX + 1)
+    if len(body) > BODY_MAX:
+        raise WrongUse(f"the new body is larger than {BODY_MAX:,} bytes, so nothing was changed; give a smaller one")
+    return body.removeprefix(BOM_UTF8)

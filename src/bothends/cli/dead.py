@@ -16,8 +16,9 @@ from bothends.admin import causes, outbox, redrive_jobs
 from bothends.admin.audit import Actor, NotThere
 from bothends.admin.console import Console, Database, actor, console
 from bothends.admin.dead import LIST_MAX, Filter, discard, edit, letters, record_of, seen_now, show
+from bothends.admin.diffs import diff
 from bothends.admin.redrive import decision, redrive, sort
-from bothends.admin.text import amount, diff, letters_of
+from bothends.admin.text import amount, letters_of
 from bothends.cli.bodies import in_editor, read_body, warn_unreadable
 from bothends.cli.dead_screen import print_groups, print_letter, print_letters
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes, duration_option
@@ -256,8 +257,7 @@ def edit_(
         new = database.redactor.restored(old, typed)
         changed = diff(editable, typed) if new != old else []
         if not json:
-            for line in changed or ["no difference"]:
-                say(line)
+            say("\n".join(changed) or "no difference")
         problem = warn_unreadable(found.declared(consumer_name), record, new)
         if problem is not None and then_redrive:
             raise WrongUse(

@@ -7,9 +7,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
-import msgspec
-
-from bothends.admin.text import FRAME, LIBRARY, amount, users_line
+from bothends.admin.text import FRAME, LIBRARY, amount, indented, users_line
 from bothends.cli.output import duration, paint, width
 
 __all__ = ["print_groups", "print_letter", "print_letters"]
@@ -163,10 +161,7 @@ def _print_runs(history: Sequence[Mapping[str, Any]]) -> None:
 def _indented(body: str | None) -> list[str]:
     if body is None:
         return ["(none: a tombstone)"]
-    try:
-        text = msgspec.json.format(body, indent=2)
-    except msgspec.DecodeError:
-        text = body
+    text = indented(body.encode(errors="backslashreplace")) or body
     return (text if len(text) <= _BODY_MAX else f"{text[:_BODY_MAX]}\n[... `--json` has all of it]").splitlines()
 
 

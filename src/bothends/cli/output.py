@@ -1,6 +1,7 @@
 """Prints tables for people, JSON for programs, and errors in two lines, and asks before a change.
 
-Libraries that draw are imported only when something is drawn, so that a supervisor starts quickly.
+Every text passes ``inert``, since it may come from a message. Libraries that draw are imported only when something is drawn,
+so that a supervisor starts quickly.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
+from bothends.core.terminal import inert
 from bothends.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -47,15 +49,15 @@ def as_json(value: object) -> None:
 
 
 def say(text: str = "") -> None:
-    """Prints one line on stdout, unchanged."""
-    _console().print(text, markup=False)
+    """Prints text on stdout, without reading markup in it."""
+    _console().print(inert(text), markup=False)
 
 
 def paint(text: str, *values: object, error: bool = False) -> None:
     """Prints one line with rich's markup. Each ``{}`` is replaced by a value, whose own text is not read as markup."""
     from rich.markup import escape
 
-    _console(error).print(text.format(*[escape(value) if isinstance(value, str) else value for value in values]))
+    _console(error).print(inert(text.format(*[escape(value) if isinstance(value, str) else value for value in values])))
 
 
 def width() -> int:
@@ -82,7 +84,7 @@ def copyable(text: str, app: str | None) -> str:
 
 def note(text: str) -> None:
     """Prints a hint on stderr. The command goes on."""
-    _console(error=True).print(f"note: {text}", markup=False)
+    _console(error=True).print(f"note: {inert(text)}", markup=False)
 
 
 def table(
@@ -91,7 +93,8 @@ def table(
     """Prints rows as a table, with numbers to the right and None as an empty cell. Of a mapping it prints the fields that
     ``columns`` name. Without a terminal, tabs separate the cells, for cut and awk."""
     cells = [[row[c.replace(" ", "_")] for c in columns] if isinstance(row, Mapping) else row for row in rows]
-    lines = [["yes" if cell is True else "" if cell is None or cell is False else str(cell) for cell in row] for row in cells]
+    lines = [["yes" if cell is True else "" if cell is None or cell is False else inert(str(cell)) for cell in row]
+             for row in cells]
     if not lines:
         say(empty)
         return
@@ -154,7 +157,7 @@ def ask(question: str, yes: bool) -> None:
 
     if not sys.stdin.isatty():
         raise WrongUse(f"{question} There is no terminal to ask at; give --yes")
-    if not typer.confirm(question, err=True):
+    if not typer.confirm(inert(question), err=True):
         raise typer.Exit(1)
 
 

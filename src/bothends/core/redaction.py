@@ -23,6 +23,8 @@ BODY_MAX = 1_000_000
 """Bytes of the largest body that is shown."""
 SEARCHED_MAX = 20_000
 """Characters of the longest text of an error or a log line in which secrets are searched for. A longer one is hidden whole."""
+_PATH_MAX = 1_000
+"""Characters of all names around a value. Below longer ones each value is hidden, since rules read them for each."""
 _QUOTED_MIN = 3
 """A hidden value is searched for in texts if it has 3 characters or more."""
 _TOKEN = re.compile(r'"(?:[^"\\]++|\\.)*+"|[][{}:]|[^][{}:,"\s]+')
@@ -54,6 +56,8 @@ class Redactor:
 
     def text(self, text: str, path: Sequence[str] = ()) -> str:
         """Redacts a free text, or the value at ``path``. If a function fails, the text is hidden whole."""
+        if self and sum(map(len, path)) > _PATH_MAX:
+            return HIDDEN
         dotted = ".".join(path)
         if path and any(map(_folded(dotted).__contains__, self._names)):
             return HIDDEN
@@ -167,7 +171,7 @@ def _values(body: bytes, *, any_size: bool = False) -> list[_Value] | None:
     if len(body) > BODY_MAX and not any_size:
         return None
     try:
-        text = body.decode()
+        text = body.decode("utf-8-sig")
         json.loads(text, parse_int=str)
     except (ValueError, RecursionError):
         return None
@@ -187,7 +191,7 @@ def _values(body: bytes, *, any_size: bool = False) -> list[_Value] | None:
 
 
 def _replaced(body: bytes, changes: Iterable[tuple[_Value, str]]) -> bytes:
-    text, parts, done = body.decode(), [], 0
+    text, parts, done = body.decode("utf-8-sig"), [], 0
     for value, new in changes:
         parts += [text[done:value.token.start()], new]
         done = value.token.end()

@@ -20,6 +20,7 @@ from functools import partialmethod
 from typing import Any, TextIO
 
 from bothends.core.error_texts import describe_error, is_small, text_of, traceback_of
+from bothends.core.terminal import inert
 
 __all__ = ["EventLogger", "JsonFormatter", "MessageFields", "TextFormatter", "about", "get", "mute", "setup"]
 
@@ -230,7 +231,7 @@ class TextFormatter(JsonFormatter):
         trace = line.pop("traceback", None)
         head = f"{line.pop('at')} {str(line.pop('level')).ljust(7)} {_one_line(str(line.pop('event')))}"
         tail = "".join(f" {name}={_quoted(value)}" for name, value in line.items())
-        return head + tail + (f"\n{trace}" if trace else "")
+        return inert(head + tail + (f"\n{trace}" if trace else ""))
 
 
 def _one_line(text: str) -> str:

@@ -8,7 +8,8 @@ import msgspec
 
 from bothends.admin.audit import Refused
 from bothends.admin.console import Console
-from bothends.admin.text import diff
+from bothends.admin.diffs import diff
+from bothends.admin.text import indented
 from bothends.core.redaction import Redactor
 from bothends.errors import ConfigError
 from bothends.handling.transactions.delivery import problem_with
@@ -26,22 +27,13 @@ def body_of(body: bytes | None) -> dict[str, Any]:
         return {"format": "tombstone", "bytes": 0, "cut": False, "text": ""}
     cut = len(body) > SHOWN_MAX
     text = body[:SHOWN_MAX].decode(errors="surrogateescape")[:-3 if cut else None]  # the cut may split a character
-    if not cut and (indented := _indented(body)) is not None:
-        return {"format": "json", "bytes": len(body), "cut": False, "text": indented}
+    if not cut and (json := indented(body)) is not None:
+        return {"format": "json", "bytes": len(body), "cut": False, "text": json}
     if "".join(text.split()).isprintable():
         return {"format": "text", "bytes": len(body), "cut": cut, "text": text}
     rows = [(at, body[at:at + 16]) for at in range(0, min(len(body), _HEX_MAX), 16)]
     return {"format": "hex", "bytes": len(body), "cut": len(body) > _HEX_MAX, "text": "\n".join(
         f"{at:04x}  {row.hex(' '):47}  {''.join(chr(byte) if 32 <= byte < 127 else '.' for byte in row)}" for at, row in rows)}
-
-
-def _indented(body: bytes) -> str | None:
-    """Returns None if ``body`` is not JSON, or is so deep that the indentation would be most of it."""
-    try:
-        text = msgspec.json.format(body, indent=2)
-        return text.decode() if len(text) <= 3 * SHOWN_MAX else None
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
-        return None
 
 
 def editable(redactor: Redactor, body: bytes | None) -> str | None:
@@ -65,7 +57,8 @@ class Edited(NamedTuple):
 def edited(console: Console, consumer: str, record: Record, typed: str) -> Edited:
     """Returns the body to store for what was typed. Hidden values are put back, and a change of layout is no change."""
     redactor, old = console.app.redactor, record.value or b""
-    before, after = editable(redactor, record.value), _indented(typed.encode())
+    typed = typed.removeprefix("\ufeff")
+    before, after = editable(redactor, record.value), indented(typed.encode())
     if before is None:
         raise Refused("this body is too large, hidden or not text; replace it with `bothends dead edit ID --body FILE`")
     changes = diff(before.encode(), (after or typed).encode())
