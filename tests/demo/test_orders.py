@@ -101,6 +101,10 @@ def test_product_codes_differ_by_case(tmp_path: Path) -> None:
         ([line("")], "InvoiceNo is empty"),
         ([line("1" * 201)], "InvoiceNo has more than 200"),
         ([line("1", product="x" * 201)], "StockCode has more than 200"),
+        ([line("1"), "Total,,,6,,3.39,,"], r"a\.csv:4: this looks like a total"),
+        (["Summe,,,6,,3.39,,"], r"a\.csv:2: this looks like a total"),
+        ([line("1", price="1,450")], "UnitPrice is not a decimal.*'1,450'"),
+        ([line("1", price="3,39"), line("1", price="1.450")], r"a\.csv:5: UnitPrice is 1.450 here and 3,39 above"),
         (["1,2,3"], "3 cells where the header has 8"),
         (['1,"2'], "not a CSV file"),
     ],
@@ -110,11 +114,32 @@ def test_a_bad_line_is_named(tmp_path: Path, rows: list[str], where: str) -> Non
         read_orders([write(tmp_path / "a.csv", *rows)])
 
 
+CLEAN = f"{HEADER}\n536365,71053,CAFÉ LANTERN,6,2010-12-01 08:26:00,3.39,17850.0,United Kingdom\n"
+SAVED = {
+    "semicolons": CLEAN.replace(",", ";").replace("3.39", "3,39").encode(),
+    "tabs in UTF-16": CLEAN.replace(",", "\t").replace("\n", "\r\n").encode("utf-16"),
+    "cp1252": CLEAN.encode("cp1252"),
+    "title": f'"Orders, December\n\n{CLEAN},,,,,,,\n'.encode(),
+    "other case": CLEAN.replace(HEADER, HEADER.upper().replace("INVOICE", "invoice ")).encode(),
+    "spaces": CLEAN.replace(",", " , ").encode(),
+}
+
+
+@pytest.mark.parametrize("how", SAVED)
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+def test_a_file_as_people_save_it_gives_the_clean_files_orders(tmp_path: Path, how: str, pack) -> None:
+    (tmp_path / "clean.csv").write_text(CLEAN, "utf-8")
+    (tmp_path / "saved.csv").write_bytes(pack(SAVED[how]))
+    (order,) = read_orders([tmp_path / "saved.csv"])
+    assert [order] == read_orders([tmp_path / "clean.csv"])
+    assert order.charge == ("charge-536365", Decimal("20.34"))
+
+
 def test_bad_files_are_named(tmp_path: Path) -> None:
     cut = tmp_path / "cut.csv.gz"
     cut.write_bytes(gzip.compress(write(tmp_path / "a.csv", *[line(str(n)) for n in range(500)]).read_bytes())[:200])
     latin = tmp_path / "latin.csv"
-    latin.write_bytes(HEADER.encode() + b"\n1,2,\xa3,1,x,1,1,UK\n")
+    latin.write_bytes(HEADER.encode() + b"\n1,\xa3,d,1,x,1,1,UK\n")
     empty = tmp_path / "empty.csv"
     empty.touch()
     columns = write(tmp_path / "columns.csv", header=HEADER.replace("StockCode", "SKU"))

@@ -22,7 +22,9 @@ EVENTS = 1_000
 def demo(
     more: Annotated[list[Path] | None, typer.Argument(metavar="[FILE]...", help="More files of orders.")] = None,
     orders: Annotated[
-        Path | None, typer.Option(help="A CSV file, or the gzip of one, in the columns of UCI's Online Retail.")
+        Path | None, typer.Option(
+            help="A CSV file, or the gzip of one, in the columns of UCI's Online Retail: with commas, semicolons or tabs, in "
+            "UTF-8 or UTF-16.")
     ] = None,
     events: Annotated[
         int | None, typer.Option(min=1, max=10_000_000, help=f"Orders to make without a file.  [default: {EVENTS}]")

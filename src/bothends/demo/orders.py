@@ -1,4 +1,4 @@
-"""Reads the orders of a run from files in the columns of UCI's Online Retail, exactly as written there.
+"""Reads the orders of a run from files in the columns of UCI's Online Retail.
 
 Lines are grouped by ``InvoiceNo`` over all files, in the position of the invoice's first line. A number that starts with
 ``C`` is a cancellation. The key is ``CustomerID`` as written in the first line, else ``InvoiceNo``.
@@ -6,20 +6,17 @@ Lines are grouped by ``InvoiceNo`` over all files, in the position of the invoic
 
 from __future__ import annotations
 
-import csv
-import gzip
-import io
-import zlib
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+import re
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from pathlib import Path
-from typing import IO, NamedTuple
+from typing import NamedTuple
 
 from bothends.demo import money
+from bothends.demo.csv_files import InvalidOrders, lines_of
 
-__all__ = ["COLUMNS", "LINES_MAX", "InvalidOrders", "InvoiceLine", "Order", "lines_of", "read_orders"]
+__all__ = ["COLUMNS", "LINES_MAX", "InvalidOrders", "InvoiceLine", "Order", "read_orders"]
 
 COLUMNS = (
     "InvoiceNo", "StockCode", "Description", "Quantity", "InvoiceDate", "UnitPrice", "CustomerID", "Country",
@@ -28,10 +25,10 @@ LINES_MAX = 10_000
 """Largest number of lines of one invoice, so that it fits into an event."""
 _NAME_MAX = 200
 _QUANTITY_MAX = 2**53
-
-
-class InvalidOrders(ValueError):
-    """A file has the wrong format. The message names the line and the expected content."""
+_READ = tuple(name for name in COLUMNS if name != "Description")
+_DECIMAL_COMMA = re.compile(r"[+-]?\d+,\d{1,2}")
+"""With three digits after it, a comma may separate thousands."""
+_TOTAL = re.compile(r"(grand |sub-?)?totals?:?", re.IGNORECASE)
 
 
 class InvoiceLine(NamedTuple):
@@ -74,44 +71,6 @@ class Order:
         return (f"charge-{self.invoice}", total) if total > 0 else None
 
 
-@contextmanager
-def _opened(path: Path) -> Iterator[IO[str]]:
-    with path.open("rb") as raw:
-        packed = raw.read(2) == b"\x1f\x8b"
-        raw.seek(0)
-        stream = gzip.GzipFile(fileobj=raw) if packed else raw
-        with io.TextIOWrapper(stream, encoding="utf-8-sig", newline="") as text:
-            yield text
-
-
-def lines_of(path: Path) -> Iterator[tuple[int, list[str]]]:
-    """Yields (line number, cells) of each line after the header, with the cells in the order of ``COLUMNS``.
-
-    Raises InvalidOrders for a missing column, a line of another length, and content that is not UTF-8 text or the gzip of
-    it.
-    """
-    try:
-        with _opened(path) as text:
-            reader = csv.reader(text, strict=True)
-            header = next(reader, [])
-            if missing := [name for name in COLUMNS if name not in header]:
-                names = ", ".join(COLUMNS)
-                raise InvalidOrders(f"{path}: column {missing[0]} is missing; the first line must name {names}")
-            order = [header.index(name) for name in COLUMNS]
-            same = order == list(range(len(header)))
-            for cells in reader:
-                if len(cells) != len(header):
-                    if not cells:
-                        continue
-                    where = f"{path}:{reader.line_num}"
-                    raise InvalidOrders(f"{where}: {len(cells)} cells where the header has {len(header)}")
-                yield reader.line_num, cells if same else [cells[i] for i in order]
-    except OSError as error:  # gzip.BadGzipFile too
-        raise InvalidOrders(f"{path}: cannot be read: {error}") from error
-    except (UnicodeDecodeError, csv.Error, EOFError, zlib.error) as error:
-        raise InvalidOrders(f"{path}: not a CSV file in UTF-8 (or the gzip of one): {error}") from error
-
-
 def read_orders(paths: Sequence[Path]) -> list[Order]:
     """Returns every invoice of the files, which are read as one input in the given order. Raises InvalidOrders."""
     return list(_grouped(paths).values())
@@ -119,23 +78,42 @@ def read_orders(paths: Sequence[Path]) -> list[Order]:
 
 def _grouped(paths: Iterable[Path]) -> dict[str, Order]:
     orders: dict[str, Order] = {}
-    prices: dict[str, Decimal] = {}  # a cache, since few prices differ
     for path in paths:
-        for number, (invoice, product, _, quantity, at, price, customer, country) in lines_of(path):
+        prices = _Prices()
+        for number, (invoice, product, quantity, at, price, customer, country) in lines_of(path, _READ):
             try:
+                if not (product or at) or _TOTAL.fullmatch(invoice):
+                    raise ValueError("this looks like a total or a note, not like a line of an invoice; remove it")
                 order = orders.get(invoice)
                 if order is None:
                     _check_names(invoice, customer)
                     order = Order(len(orders), invoice, customer or invoice, customer or None, country, at)
                     orders[invoice] = order
-                if price not in prices:
-                    prices[price] = money.parse(price)
                 order.lines.append(InvoiceLine(_checked(product, "StockCode"), _units(quantity), prices[price]))
                 if len(order.lines) > LINES_MAX:
                     raise ValueError(f"invoice {invoice} has more than {LINES_MAX} lines")
             except ValueError as error:
                 raise InvalidOrders(f"{path}:{number}: {error}") from error
     return orders
+
+
+class _Prices(dict[str, Decimal]):
+    """The prices of one file by their text. Each is parsed once, since few differ."""
+
+    _first: str | None = None
+    """The first one that has decimals."""
+
+    def __missing__(self, text: str) -> Decimal:
+        try:
+            self[text] = money.parse(text.replace(",", ".") if _DECIMAL_COMMA.fullmatch(text) else text)
+        except ValueError as error:
+            raise ValueError(f"UnitPrice is {error}; write it like 1450.50") from error
+        if "," in text or "." in text:
+            self._first = self._first or text
+            if ("," in text) != ("," in self._first):
+                raise ValueError(
+                    f"UnitPrice is {text} here and {self._first} above; use one decimal mark, and none for thousands")
+        return self[text]
 
 
 def _check_names(invoice: str, customer: str) -> None:
