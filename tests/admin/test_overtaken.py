@@ -9,7 +9,7 @@ from bothends.admin.dead import Filter, letters
 from bothends.admin.redrive import Sorted, sort
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
-from bothends.errors import Blame, PublishError
+from bothends.errors import Blame, PositionLost, PublishError
 from bothends.message import RecordPosition
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S
@@ -98,3 +98,22 @@ def test_a_broker_that_fails_leaves_it_unsure(shelf: Shelf, broker: Broker, monk
     shelf.letter("a1", b"k1", offset=0)
     monkeypatch.setattr(broker, "lag", fail)
     assert judged(shelf, broker) == ([], ["a1"], 1)
+
+
+def test_records_that_have_expired_make_it_unsure(shelf: Shelf, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    publish(broker, (b"k1", "a1"), (b"k2", "b1"), (b"k1", "a2"), (b"k2", "b2"))
+    shelf.letter("a1", b"k1", offset=0)
+    shelf.letter("b1", b"k2", offset=1)
+    shelf.inbox("b2", "p")
+    broker.set_position("inventory.stock", RecordPosition(TOPIC, 0, 4))
+    read, lag = broker.read, broker.lag
+
+    def read_from_3(_: Broker, topic: str, *, offset: int, **more: int) -> object:
+        if offset < 3:
+            raise PositionLost(topic, 0, position=offset, low=3, high=4)
+        return read(topic, offset=offset, **more)
+
+    monkeypatch.setattr(type(broker), "read", read_from_3)
+    assert judged(shelf, broker) == ([], ["a1", "b1"], 2), "they expire while they are read"
+    monkeypatch.setattr(type(broker), "lag", lambda _, *given: [one._replace(low=3) for one in lag(*given)])
+    assert judged(shelf, broker) == ([], ["a1", "b1"], 1)

@@ -101,7 +101,8 @@ def test_what_has_died_again_since_is_not_run_again(shelf: Shelf) -> None:
     wanted = Filter(seen=shelf.run(seen_now(shelf.admin)))
     number = shelf.run(start(shelf.admin, wanted, ANNA))
     shelf.run(redrive(shelf.admin, first, Actor("ben")))
-    shelf.sql("update {s}.dead_letters set state = 'open', changed_at = {in:later} where id = :id", id=first, later=1)
+    until(lambda: shelf.run(seen_now(shelf.admin)) > wanted.seen)
+    shelf.sql("update {s}.dead_letters set state = 'open', changed_at = {now} where id = :id", id=first)
     other = shelf.run(start(shelf.admin, replace(wanted, consumer="inventory.stock"), ANNA))
     assert step(shelf, number, "total skipped waiting") == (2, 1, 1)
     assert step(shelf, other, "total skipped state") == (1, 1, "finished")
@@ -159,3 +160,10 @@ def test_a_refused_letter_keeps_no_decision_and_stops_no_other(shelf: Shelf) -> 
     assert step(shelf, shelf.run(start(shelf.admin, Filter(), ANNA, decisions=made)), "refused waiting") == (1, 1)
     assert shelf.sql("select state, result from {s}.effects order by message_id, name") == [
         ("unknown", None), ("completed", b'{"a":"="}'), ("not_sent", None)]
+
+
+def test_a_dead_letter_from_before_the_clock_was_set_back_is_redriven(shelf: Shelf) -> None:
+    shelf.letter()
+    shelf.sql("update {s}.dead_letters set changed_at = {in:day_s}", day_s=86_400.0)
+    number = shelf.run(start(shelf.admin, Filter(seen=shelf.run(seen_now(shelf.admin))), ANNA))
+    assert step(shelf, number, "total waiting") == (1, 1)

@@ -15,14 +15,17 @@ import pytest
 from pika.adapters.thread_safe_connection import Connection
 
 from bothends import ConfigError, InvalidEvent, Permanent, Retry, Service, event
-from bothends.admin import keys
+from bothends.admin import consumers, keys, redrive_jobs
 from bothends.admin.audit import Actor, Refused
+from bothends.admin.dead import Filter
 from bothends.admin.redrive import redrive
 from bothends.brokers import open_broker
 from bothends.explorer import explore
+from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.message import Record
 from bothends.stores import Store
 from bothends.testing import Harness
+from bothends.worker.registration import register
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import working
@@ -222,3 +225,60 @@ def test_the_explorer_raises_no_false_alarm(gap: Any) -> None:
     report = explore(bank, [Changed("a", version) for version in (1, 3, 2)], start=start,
                      invariant=lambda db: db.execute("select versions from lines").fetchall() == [(expected,)])
     assert not report.findings, str(report)
+
+
+@kinds
+def test_patience_does_not_end_while_the_next_version_waits_for_its_run(desk: Desk, kind: str) -> None:
+    declare(desk, kind)
+    desk.deliver(*records(desk, "a3 a2 a5 a4 a7"))
+    desk.forward(901.0)
+    desk.deliver(*records(desk, "a1"))
+    with closing(desk.runner()) as runner:  # one key at a time, the longest waiting first, as behind a slow handler
+        while leases := desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=HANG_S, most=1)):
+            runner.drive(KeyRetry(desk.config, leases[0]).commands())
+    assert drain(desk, 901.0) == ["a1", "a2", "a3", "a4", "a5"]
+    assert desk.rows("message_id", "dead_letters") == [("a7",)]
+
+
+def test_patience_does_not_end_while_the_next_version_is_retried(desk: Desk) -> None:
+    declare(desk, "plain", {"a1": OSError()}, retry=Retry(first_s=10_000, cap_s=10_000))
+    desk.deliver(*records(desk, "a2 a1", keyed=True))
+    desk.retry_keys(forward_s=901.0)
+    assert desk.effects() == []
+    assert drain(desk, 10_000.0) == ["a1", "a2"]
+
+
+@pytest.mark.parametrize("absence", ["stopped", "paused"])
+def test_patience_does_not_count_time_in_which_nothing_was_read(desk: Desk, absence: str) -> None:
+    declare(desk, "plain")
+    admin, name = desk.store.admin, desk.consumer.name
+    desk.deliver(*records(desk, "a2 b2"))
+    desk.run(consumers.set_paused(admin, name, absence == "paused", ANNA))
+    desk.forward(3_600.0)
+    desk.connection.execute(admin.change("update {s}.audit set at = {ago:s} where target = :name", s=3_600.0, name=name))
+    desk.connection.execute(admin.change("update {s}.consumers set seen_at = {ago:s} where name = :name", s=3_600.0, name=name))
+    if absence == "paused":
+        desk.run(consumers.set_paused(admin, name, False, ANNA))
+    else:
+        with closing(open_broker(f"memory://{name}")) as broker:
+            register(desk.consumer, desk.store, broker, prefix="", adopt=False, services=None, go_on=lambda: True)
+    drain(desk)
+    desk.deliver(*records(desk, "a1"))
+    assert drain(desk) == ["a1", "a2"]
+    drain(desk, 901.0)
+    assert desk.rows("message_id", "dead_letters") == [("b2",)]
+
+
+@pytest.mark.parametrize("by_gap", [True, False], ids=["dead by a gap", "dead under its key"])
+def test_a_careful_redrive_job_reaches_the_version_that_the_others_wait_for(desk: Desk, by_gap: bool) -> None:
+    declare(desk, "plain", gap="dead")
+    admin = desk.store.admin
+    desk.deliver(*records(desk, "a5 a4 a3 a2", keyed=True), *records(desk, "a1", keyed=True))
+    if not by_gap:
+        desk.connection.execute(admin.change(
+            "update {s}.dead_letters set keyed = true, key = record_key where consumer = :id", id=desk.config.number))
+    number = desk.run(redrive_jobs.start(admin, Filter(consumer=desk.consumer.name), ANNA, stop_after_failures=3))
+    for _ in range(3):
+        job = redrive_jobs.advance(desk.connection, admin, number)
+        drain(desk)
+    assert (job["state"], job["done"], desk.effects()) == ("finished", 4, ["a1", "a2", "a3", "a4", "a5"])

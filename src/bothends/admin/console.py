@@ -197,6 +197,8 @@ class Console:
 
     def broker_of(self, consumer: str) -> Broker | None:
         """Returns what ``broker_or_none`` does, for the service of a consumer's full name. None for other applications."""
+        if (declared := self.declared(consumer)) is not None:
+            return self.broker_or_none(declared.service)
         return next((self.broker_or_none(one) for one in self.app.services if consumer.startswith(self.prefix(one))), None)
 
     def consumer(self, name: str) -> tuple[Service, str]:
@@ -240,8 +242,9 @@ class Console:
         return [prefix + consumer.name, *consumer.former_names(prefix)]
 
     def declared(self, name: str) -> Consumer | None:
-        """Returns the consumer of that full name, as the code declares it today."""
-        return next((one for one in self.app.declared() if self.app.full_name(one) == name), None)
+        """Returns the consumer of that full name, present or former, as the code declares it today."""
+        found = [one for one in self.app.declared() if name in self.names(one)]
+        return next((one for one in found if self.app.full_name(one) == name), found[0] if found else None)
 
     def renew(self) -> None:
         """Forgets which brokers have answered, and connections that were lost. Call it before a kept Console is used again."""

@@ -14,18 +14,20 @@ from bothends.admin.records import pages
 from bothends.admin.text import amount
 from bothends.brokers.contract import Broker, Lag, Partition, StartAt
 from bothends.codecs.cloudevents import from_record
-from bothends.errors import ConfigError, Undecodable
+from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.foreign import for_every_record
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer, Service
+from bothends.service.rules import GAP_PATIENCE_MAX
 from bothends.stores.carried_over import Carried, carried
+from bothends.stores.common.sequences import wait_longer
 from bothends.stores.consumers import WORKER_GONE_S, Recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
 __all__ = [
     "LOOKED_AT_MAX", "Effect", "Move", "as_carried", "belongings", "check_handled", "consumers", "detach", "effect", "forget",
-    "forgettable", "moves", "of_worker", "reset", "set_paused", "target", "workers",
+    "forgettable", "moves", "of_worker", "reset", "set_paused", "target", "unread_retries", "workers",
 ]
 
 _LIST_MAX = 1_000
@@ -74,6 +76,11 @@ def set_paused(admin: AdminSteps, name: str, paused: bool, actor: Actor) -> Step
         "update {s}.consumers set paused = :paused where id = :id and paused <> :paused", id=number, paused=paused)
     if done.count != 1:
         return False
+    if not paused:  # no missing version could come meanwhile
+        since = yield admin.sql("select {age:at} from {s}.audit where verb = 'consumers pause' and target = :target "
+                                "order by at desc limit 1", target=name)
+        for (paused_s,) in since.rows:
+            yield from wait_longer(admin, number, max(0.0, float(paused_s)), GAP_PATIENCE_MAX.total_seconds())
     yield from audit(admin, actor, "consumers pause" if paused else "consumers resume", name, {})
     return True
 
@@ -97,13 +104,34 @@ def belongings(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
     return counts
 
 
-def check_handled(name: str, counts: Mapping[str, int]) -> None:
+def unread_retries(console: Console, service: Service, row: Recorded) -> dict[str, int | None]:
+    """Counts as ``retries`` the records in the retry topics of the release ``deacb9c`` that no worker has read or taken over.
+    The count is None if the broker does not tell. Returns no count for a consumer without such topics."""
+    database = console.database(service)
+    note = database.ask(carried(database.store.admin, row))
+    if note is None or note.done or not (topics := note.retry_topics()):
+        return {}
+    try:
+        broker = console.answering_broker(service)
+        lags = broker.lag(note.group, there) if (there := list(broker.topic_ids(topics))) else []
+    except (ConfigError, PublishError):
+        return {"retries": None}
+    return {"retries": sum(
+        max(0, lag.high - max(lag.low, lag.position, note.positions.get(f"{lag.topic}:{lag.partition}", -1))) for lag in lags)}
+
+
+def check_handled(name: str, counts: Mapping[str, int | None]) -> None:
     """Raises Refused if the consumer has messages that would never be handled after ``forget``."""
+    if (retries := counts.get("retries", 0)) != 0:
+        raise Refused(
+            f"{name} has {'an unknown number of' if retries is None else retries} unread messages in its retry topics, which "
+            f"would never be handled; start a worker of it once, which takes them over, or add --unhandled")
     if counts["parked"] or counts["dead"]:
         raise Refused(
-            f"{name} has {amount(counts['parked'], 'parked message')} and {amount(counts['dead'], 'open dead letter')}, "
-            f"which would never be handled. If another consumer goes on with its work, give that one aliases=[{name!r}]; else "
-            f"discard them (`bothends dead discard ID --consumer {name}`), or add --unhandled")
+            f"{name} has {amount(counts['parked'] or 0, 'parked message')} and "
+            f"{amount(counts['dead'] or 0, 'open dead letter')}, which would never be handled. If another consumer goes on "
+            f"with its work, give that one aliases=[{name!r}]; else discard them (`bothends dead discard ID --consumer {name}`)"
+            f", or add --unhandled")
 
 
 def forget(admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = False) -> Steps[None]:

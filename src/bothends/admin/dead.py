@@ -142,7 +142,8 @@ def conditions(admin: AdminSteps, wanted: Filter) -> Steps[tuple[str, dict[str, 
         ("d.reason = :reason", wanted.reason), ("d.at < {ago:older}", wanted.older_than_s),
         ("d.fingerprint = :fingerprint" if whole else _begins("d.fingerprint", ":fingerprint"), wanted.fingerprint),
         (f"({' or '.join(_begins('c.name', one) for one in prefixes)})", wanted.prefixes),
-        ("d.id + 0 <= :seen_id and {at:d.changed_at} <= :seen_at", wanted.seen),
+        # A time in the future is from before the clock was set back.
+        ("d.id + 0 <= :seen_id and ({at:d.changed_at} <= :seen_at or d.changed_at > {now})", wanted.seen),
     )
     return " and ".join(text for text, given in every if given) or "true", params
 

@@ -6,7 +6,7 @@ effect of once.
 
 A dead letter is *overtaken* if later messages of its key were already handled: a redrive would apply an old event after newer
 ones. A held key has not gone on, so its dead letter is not overtaken. For other keys, the broker's log is read from the dead
-letter to the group's position, once per partition and up to a limit. What was not read to the end counts as overtaken.
+letter to the group's position, once per partition and up to a limit. What has expired or was not read counts as overtaken.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from bothends.admin.audit import Actor, Refused, audit, consumer_row
 from bothends.admin.dead import INBOX, DeadLetter, is_held, let_key_go, locked, other_holds
 from bothends.admin.records import pages
 from bothends.brokers.contract import Broker
-from bothends.errors import ConfigError, PublishError
+from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import Headers
 from bothends.stores.common.parking import KEY
 from bothends.stores.connection import Connection
@@ -188,7 +188,7 @@ def sorting(
         broker = broker_of(consumer)
         try:
             found, whole = (set[int](), False) if broker is None else (yield from _overtaken(admin, broker, group, read_max))
-        except PublishError:  # told as unsure: the redrive itself needs no broker
+        except (ConfigError, PositionLost, PublishError):  # told as unsure: the redrive itself needs no broker
             found, whole = set[int](), False
         gone |= found if whole else {letter.id for letter in group}
         unsure += 0 if whole else len(group) - len(found)
@@ -200,7 +200,7 @@ def _overtaken(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], r
     records up to the consumer's position were read."""
     one = group[0]
     topic, partition, name = one.topic, one.partition, (yield from consumer_row(admin, one.consumer)).group
-    position = next((x.position for x in broker.lag(name, [topic]) if x.partition == partition), -1)
+    position, low = next(((x.position, x.low) for x in broker.lag(name, [topic]) if x.partition == partition), (-1, 0))
     log = broker.topic_ids([topic]).get(topic, "")
     by_key: dict[bytes | None, list[tuple[int, int]]] = {}
     for letter in group:
@@ -208,6 +208,8 @@ def _overtaken(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], r
         offset = letter.offset if letter.log in ("", log) else -1
         by_key.setdefault(letter.record_key, []).append((letter.id, offset))
     begin = min(offset for letters in by_key.values() for _, offset in letters) + 1
+    expired = begin < min(low, position)
+    begin = max(begin, low)
     end = min(position, begin + read_max)
     ignored = set((yield from seen(admin, "ignored", one.consumer_id)))
     ignored -= set((yield from seen(admin, "received", one.consumer_id)))
@@ -218,7 +220,7 @@ def _overtaken(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], r
                 if offset < record.origin.offset and id_ not in found and (
                         yield from _was_processed(admin, one.consumer_id, record.headers, ignored)):
                     found.add(id_)
-    return found, end >= position
+    return found, end >= position and not expired
 
 
 def _is_held(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:

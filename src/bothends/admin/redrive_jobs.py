@@ -208,14 +208,16 @@ def _batch(admin: AdminSteps, number: int) -> Steps[None]:
 
 
 def _count_results(admin: AdminSteps, row: dict[str, Any]) -> Steps[int]:
-    """Counts in ``row`` the redriven messages that have ended. Returns how many of the others can run: those of a held key
-    may wait for a later dead letter of this very job, so they must not keep it from its turn."""
+    """Counts in ``row`` the redriven messages that have ended. Returns how many of the others can run: those of a held key,
+    and those before which a version is missing, may wait for a later dead letter of this very job, so they must not keep it
+    from its turn. A message whose key is not blocked has left that key to wait for a version."""
     found = yield admin.sql(
         """select i.letter, (
                select case when d.redrives > i.redrives + 1 or d.state in ('open', 'discarded') then 'failed_again'
                    when d.state = 'done' then 'done'
-                   when (select b.state from {s}.blocked_keys b where b.consumer = d.consumer and b.topic = d.topic
-                         and b.key = d.key and b.keyed = d.keyed) = 'held' then 'held' else 'runnable' end
+                   when d.key is null or (select b.state from {s}.blocked_keys b where b.consumer = d.consumer
+                       and b.topic = d.topic and b.key = d.key and b.keyed = d.keyed) not in ('held', 'gap') then 'runnable'
+                   else 'held' end
                from {s}.dead_letters d where d.id = i.letter)
            from {s}.redrive_letters i where i.job = :job and i.sent = 1""", job=row["id"])
     ended = {letter: result or "skipped" for letter, result in found.rows if result not in ("held", "runnable")}

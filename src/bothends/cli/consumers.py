@@ -81,7 +81,9 @@ def forget_(
         service, row = operations.forgettable(found, consumer)
         name, group = (consumer, consumer) if row is None else (row.name, row.group)
         database = found.database(service)
-        counts = {} if row is None else database.ask(operations.belongings(database.store.admin, row.id))
+        counts = {} if row is None else {
+            **database.ask(operations.belongings(database.store.admin, row.id)),
+            **operations.unread_retries(found, service, row)}
         report = {"consumer": name, "group": group, **counts}
         if dry_run:
             as_json({**report, "dry_run": True}) if json else fields(report)

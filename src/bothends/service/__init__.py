@@ -28,7 +28,7 @@ from bothends.inbox import Inbox
 from bothends.jobs import JobRun
 from bothends.outbox import Outbox
 from bothends.service.handlers import BatchHandlerDecorator, Handler, HandlerDecorator, gives_coroutines, name_of
-from bothends.service.rules import check_command, check_queues, check_ranges, check_sequence
+from bothends.service.rules import check_command, check_queues, check_ranges, check_sequence, whole
 from bothends.telemetry import logs
 from bothends.versions import chain, check_upcasters
 
@@ -340,7 +340,8 @@ class Service:
             service=self, short_name=name, declared_topics=(topic,) if isinstance(topic, str) else
             tuple(topic) if topic is not None else None, owner=owner, runbook=runbook,
             retry=retry, start=start, timeout_s=float(timeout_s),
-            format=format, aliases=tuple(aliases), concurrency=concurrency, batch_max=batch_max,
+            format=format, aliases=tuple(aliases), batch_max=whole(name, "batch_max", batch_max),
+            concurrency=None if concurrency is None else whole(name, "concurrency", concurrency),
             at_most_once=at_most_once, inbox=inbox, inbox_keep=inbox_keep, schema_patience=schema_patience,
             dead_letter_topic=dead_letter_topic, gap=gap, gap_patience=gap_patience,
             reply_to=(reply_to,) if isinstance(reply_to, str) else tuple(reply_to),

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
-from typing import Literal, Protocol
+from typing import Literal, Protocol, SupportsIndex
 
 from bothends.errors import ConfigError
 from bothends.events import is_topic, queue_of
 from bothends.foreign import ForeignJson
 from bothends.service.handlers import Handler
 
-__all__ = ["check_command", "check_queues", "check_ranges", "check_sequence"]
+__all__ = ["GAP_PATIENCE_MAX", "check_command", "check_queues", "check_ranges", "check_sequence", "whole"]
+
+GAP_PATIENCE_MAX = timedelta(days=7)
 
 
 class Declared(Protocol):
@@ -47,7 +49,10 @@ def check_command(consumer: Declared, handler: Handler, service: str) -> None:
 def check_sequence(consumer: Declared, handler: Handler) -> None:
     """Raises ConfigError if the consumer could not keep the versions of this handler's entities in order."""
     name, event = consumer.name, handler.event
-    if consumer.gap not in ("wait", "pass", "dead") or not timedelta(0) < consumer.gap_patience <= timedelta(days=7):
+    patience: object = consumer.gap_patience
+    if not isinstance(patience, timedelta):
+        raise ConfigError(f"consumer {name}: gap_patience={patience!r} is no duration; write timedelta(minutes=15)")
+    if consumer.gap not in ("wait", "pass", "dead") or not timedelta(0) < patience <= GAP_PATIENCE_MAX:
         raise ConfigError(f"consumer {name}: gap is 'wait', 'pass' or 'dead', and gap_patience above 0 and at most 7 days")
     if handler.effects and consumer.gap == "pass" and any(queue_of(topic) for topic in consumer.declared_topics or ()):
         raise ConfigError(f"consumer {name}: with gap='pass' on a queue, the outside call for an old version could end after "
@@ -57,6 +62,13 @@ def check_sequence(consumer: Declared, handler: Handler) -> None:
         if shared and isinstance(other.key, str) and isinstance(event.key, str) and other.key != event.key:
             raise ConfigError(f"consumer {name}: versions are counted per topic and key, so {other.key} 7 and {event.key} 7 "
                               f"would be one entity; make a consumer for each, or give key= a function if they are one")
+
+
+def whole(consumer: str, option: str, value: object) -> int:
+    """Returns a whole number, also one such as ``1e3``, as an int. Raises ConfigError for anything else."""
+    if isinstance(value, SupportsIndex) or (isinstance(value, float) and value.is_integer()):
+        return int(value)
+    raise ConfigError(f"consumer {consumer}: {option}={value!r} is no whole number; give an int")
 
 
 def check_ranges(consumer: Declared) -> None:

@@ -16,7 +16,9 @@ from bothends.stores.consumers import Recorded
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
-__all__ = ["Carried", "carried", "id_name", "keep", "note_row"]
+__all__ = ["RETRY", "Carried", "carried", "id_name", "keep", "note_row"]
+
+RETRY = ".retry"
 
 
 class Carried(msgspec.Struct, frozen=True):
@@ -39,6 +41,10 @@ class Carried(msgspec.Struct, frozen=True):
     """The next offset to take over, by ``<retry topic>:<partition>``."""
     done: bool = False
     """Whether nothing is left to take over."""
+
+    def retry_topics(self) -> list[str]:
+        """Returns those of ``topics`` in which failed messages of the others wait."""
+        return [topic + RETRY for topic in self.topics if topic + RETRY in self.topics]
 
     def as_then(self, record: Record) -> Record:
         """Returns a record of a carried-over topic without the topic's id, and any other unchanged. So the ids of

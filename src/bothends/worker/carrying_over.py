@@ -26,7 +26,7 @@ from bothends.handling.transactions.delivery import DecodeResult, Delivery, read
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores import Store
-from bothends.stores.carried_over import Carried, carried, keep
+from bothends.stores.carried_over import RETRY, Carried, carried, keep
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import Recorded
 from bothends.stores.inbox_types import Entry
@@ -36,7 +36,6 @@ from bothends.telemetry import logs
 
 __all__ = ["CarryOver"]
 
-_RETRY = ".retry"
 _ATTEMPTS, _NOT_BEFORE, _ERROR, _ORIGIN = _HEADERS = (
     "bothends-attempts", "bothends-not-before", "bothends-error", "bothends-origin")
 _NUMBER = re.compile(rb"[0-9]{1,12}(\.[0-9]{1,6})?")
@@ -144,8 +143,7 @@ class CarryOver:
 
     def _retry_topics(self, note: Carried) -> list[str]:
         """Leaves out a topic that the consumer declares: it reads that one anyway."""
-        return [topic + _RETRY for topic in note.topics
-                if topic + _RETRY in note.topics and topic + _RETRY not in self._consumer.topics]
+        return [topic for topic in note.retry_topics() if topic not in self._consumer.topics]
 
     def _take_over(self, topic: str, note: Carried) -> Iterator[None]:
         if not self._broker.topic_ids([topic]):
@@ -240,7 +238,7 @@ def _begin(lag: Lag, note: Carried) -> int:
 
 def _first(copy: Record) -> Record:
     """Returns the record of which ``copy`` is a retry, or ``copy`` if it does not say so."""
-    topic = copy.origin.topic.removesuffix(_RETRY)
+    topic = copy.origin.topic.removesuffix(RETRY)
     found = _POSITION.fullmatch(dict(copy.headers).get(_ORIGIN, b""))
     if found is None or found[1] != topic.encode():
         return copy

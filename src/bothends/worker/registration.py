@@ -20,11 +20,13 @@ from bothends.registry import Registry
 from bothends.service import Consumer
 from bothends.stores import Store, schema
 from bothends.stores.carried_over import Carried
+from bothends.stores.common.sequences import after_absence
 from bothends.stores.consumers import recorded
 from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.steps import run
 from bothends.telemetry import logs
 from bothends.worker.carrying_over import CarryOver
+from bothends.worker.moved_handlers import check_moves
 from bothends.worker.renaming import row_of
 
 __all__ = ["Registration", "check", "claim", "register"]
@@ -77,7 +79,9 @@ def register(
         schema.need(store, connection=connection)
         database = DatabaseId(run(inbox.database(), connection), address_of(store.url))
         find = partial(row_of, consumer, prefix, database.id, services=services)
-        known = find(run(recorded(store.admin.table), connection))
+        there = run(recorded(store.admin.table), connection)
+        known = find(there)
+        run(check_moves(store.admin, consumer, prefix, known, there, services), connection)
         group = name if known is None else known.group_for(name, database.id, adopt=adopt)
         if consumer.topics and (adopt or known is None or not known.topics or group != known.group):
             broker.claim(group, database, adopt=adopt)  # before anything is recorded, since the group may be taken
@@ -92,6 +96,8 @@ def register(
             name=name, service=consumer.service.name, owner=consumer.owner or "", start_at=start, topics=consumer.topics,
             former=consumer.former_names(prefix, own=True), database=database.id, adopt=adopt, find=find,
         ), connection)
+        if consumer.sequenced:
+            run(after_absence(store.admin, row.id, consumer.gap_patience.total_seconds()), connection)
         connection.commit()
         run(inbox.wake_schema(row.id), connection)
         return Registration(row, database, carried, run(inbox.consumed(row.id, 0), connection).now_s)

@@ -64,5 +64,12 @@ def test_the_trace_of_a_key_has_the_ids_of_the_inbox(bothends, notes):
 
 
 def test_a_forgotten_consumer_leaves_no_note(bothends, notes):
-    bothends("consumers", "forget", "inventory.gone", "--yes")
+    bothends("consumers", "forget", "inventory.gone", "--yes", "--unhandled")
     assert notes() == 1
+
+
+def test_forget_counts_unread_retries_and_does_not_drop_them_unasked(bothends, notes):
+    assert bothends.json("consumers", "forget", "inventory.gone", "--dry-run")["retries"] == 3
+    bothends("consumers", "forget", "inventory.gone", "--yes", status=2)
+    assert "3 unread messages in its retry topics" in bothends.err
+    assert notes() == 2

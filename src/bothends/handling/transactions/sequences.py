@@ -13,7 +13,7 @@ from bothends.core.consuming import fingerprint_of_reason
 from bothends.core.states import Outcome
 from bothends.errors import Undecodable
 from bothends.handling.transactions.delivery import Delivery
-from bothends.stores.common.sequences import Entity
+from bothends.stores.common.sequences import Entity, may_be_parked
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 
@@ -47,11 +47,11 @@ def out_of_turn(config: ConsumerConfig, runs: Sequence[Delivery]) -> Steps[dict[
         elif version == applied[entity] + 1 or config.consumer.gap == "pass":
             applied[entity] = version
         else:
-            found[delivery] = _gap(config, delivery, entity, version, applied[entity])
+            found[delivery] = yield from _gap(config, delivery, entity, version, applied[entity])
     return found
 
 
-def _gap(config: ConsumerConfig, delivery: Delivery, entity: Entity, version: int, applied: int) -> OutOfTurn:
+def _gap(config: ConsumerConfig, delivery: Delivery, entity: Entity, version: int, applied: int) -> Steps[OutOfTurn]:
     consumer, was = config.consumer, delivery.stored
     error = (
         f"{entity.key!r:.200} has version {version}, but version {applied + 1} has not been handled: redrive or resend it, or "
@@ -59,6 +59,8 @@ def _gap(config: ConsumerConfig, delivery: Delivery, entity: Entity, version: in
     stored = delivery.to_stored(reason=_GAP, error=error, fingerprint="")
     stored = stored._replace(queue=entity.gap_key(version, delivery.name), fingerprint=fingerprint_of_reason(_GAP, stored.type))
     wait_s = consumer.gap_patience.total_seconds() - (was.parked_s if was is not None and was.queue == stored.queue else 0.0)
+    if wait_s <= 0 and (yield from may_be_parked(config.store.admin, config.number, entity, applied + 1)):
+        wait_s = consumer.gap_patience.total_seconds()  # the next version is not missing, it only has not run yet
     # A redriven message waits under either policy, since the dead letters of one entity come back in any order.
     if wait_s > 0 and (consumer.gap == "wait" or stored.dead_letter is not None):
         return OutOfTurn(Outcome.PARKED, stored, wait_s)

@@ -7,11 +7,12 @@ from collections.abc import Iterable, Mapping
 from hashlib import sha256
 from typing import NamedTuple
 
+from bothends.stores.consumers import WORKER_GONE_S
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["JOB", "Entity", "SequenceSteps"]
+__all__ = ["JOB", "Entity", "SequenceSteps", "after_absence", "may_be_parked", "wait_longer"]
 
 
 class Entity(NamedTuple):
@@ -33,6 +34,32 @@ JOB = Entity("(job)", "runs")
 
 def _prefix(entity: Entity, version: int) -> str:
     return f"{entity.key}#{version:019}"
+
+
+def may_be_parked(texts: SqlTexts, consumer: int, entity: Entity, version: int) -> Steps[bool]:
+    """Returns whether this version has come early and waits for its run, or may be among the parked messages of its key."""
+    parked = "exists (select 1 from {s}.parked where consumer = :consumer and topic = :topic"
+    found = yield texts.sql(
+        f"select {parked} and key > :low and key < :high and not keyed) or {parked} and key = :key and keyed)",
+        consumer=consumer, topic=entity.topic, key=entity.key.encode(), low=_prefix(entity, version).encode(),
+        high=f"{_prefix(entity, version)}$".encode())
+    return bool(found.rows[0][0])
+
+
+def wait_longer(texts: SqlTexts, consumer: int, seconds: float, most_s: float) -> Steps[None]:
+    """Inside. Lets messages that wait for a version wait ``seconds`` longer, up to ``most_s`` from now. Skips locked keys."""
+    where = "where consumer = :consumer and state = 'gap'"
+    yield texts.change(
+        "update {s}.blocked_keys set next_at = case when {earlier:next_at} < {in:most_s} then {earlier:next_at} "
+        f"else {{in:most_s}} end {where} and (topic, keyed, key) in "
+        f"(select topic, keyed, key from {{s}}.blocked_keys {where} {{skip}})", consumer=consumer, by=-seconds, most_s=most_s)
+
+
+def after_absence(texts: SqlTexts, consumer: int, patience_s: float) -> Steps[None]:
+    """Inside, when a worker starts. Gives the time in which no worker ran back to the messages that wait for a version."""
+    found = yield texts.sql("select {age:seen_at} from {s}.consumers where id = :id", id=consumer)
+    if (away_s := float(found.rows[0][0])) > min(WORKER_GONE_S, patience_s):
+        yield from wait_longer(texts, consumer, away_s, patience_s)
 
 
 class SequenceSteps:

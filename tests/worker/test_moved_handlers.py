@@ -1,0 +1,80 @@
+"""A handler that moves to another consumer does not get its old messages again."""
+
+import uuid
+from contextlib import closing
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+import pytest
+
+from bothends import ConfigError, Service, command
+from bothends.brokers.contract import Outgoing
+from bothends.brokers.memory import MemoryBroker
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import TOPIC, Booked, Placed
+from tests.worker.working import Run, fast_time
+
+pytestmark = fast_time
+TOPICS = ("card.charge", TOPIC, "bookings.events")
+
+
+@command("card.charge")
+@dataclass(frozen=True)
+class Charge:
+    order: str
+
+
+@pytest.fixture
+def broker():
+    with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
+        for topic in TOPICS:
+            broker.create_topic(topic, 1)
+        yield broker
+
+
+def send(desk, broker, cls, id):
+    topic, type_, version = ("card.charge", "card.charge", 1) if cls is Charge else (TOPIC, "order.placed", 2)
+    record, publisher = desk.record(id, type=type_, version=version), broker.publisher("test")
+    publisher.send(1, [Outgoing(topic, record.key, record.value, list(record.headers))])
+    assert [report.failures for report in publisher.close(HANG_S)] == [{}]
+
+
+def work(desk, broker, name, handlers, **options):
+    """Runs the consumer ``name`` of a release with these ``handlers`` by consumer, and returns the effects so far."""
+    service = Service(desk.service.name)
+    for short, classes in handlers.items():
+        consumer = service.consumer(short, **(options if short == name else {}))
+        for cls in classes:
+            consumer.handle(cls)(lambda _, ctx: desk.note(ctx))
+    desk.consumer = service.consumers[name]
+    run = Run(desk, broker)
+    until(lambda: run.failed() or all(
+        lag.high == max(lag.position, lag.low) for lag in broker.lag(desk.consumer.name, desk.consumer.topics)))
+    run.stop()
+    return desk.effects()
+
+
+@pytest.mark.parametrize("cls", [Charge, Placed])
+def test_a_move_is_refused_until_it_has_a_start(desk, broker, cls):
+    send(desk, broker, cls, "1")
+    assert work(desk, broker, "all", {"all": [cls, Booked]}) == ["1"]
+    moved = {"all": [Booked], "own": [cls]}
+    work(desk, broker, "all", moved)  # its row no longer names the topic
+    with pytest.raises(ConfigError, match=r"\.own would handle every old .* inbox of .*\.all knows.*start=datetime"):
+        work(desk, broker, "own", moved)
+    assert work(desk, broker, "own", moved, start=datetime(2100, 1, 1, tzinfo=UTC)) == ["1"]
+    send(desk, broker, cls, "2")
+    assert work(desk, broker, "own", moved) == ["1", "2"]
+    with pytest.raises(ConfigError, match=r"\.all would handle every old"):  # moved back, it would go on from its old position
+        work(desk, broker, "all", {"all": [cls, Booked], "own": [Booked]})
+    assert desk.effects() == ["1", "2"]
+
+
+def test_a_move_to_a_consumer_that_has_run_is_refused_whatever_start_it_declares_now(desk, broker):
+    send(desk, broker, Charge, "1")
+    before = {"all": [Charge, Placed], "other": [Booked]}
+    work(desk, broker, "all", before)
+    work(desk, broker, "other", before)
+    with pytest.raises(ConfigError, match=r"every old 'card\.charge' again"):
+        work(desk, broker, "other", {"all": [Placed], "other": [Booked, Charge]}, start="latest")
+    assert desk.effects() == ["1"]
