@@ -116,6 +116,8 @@ class HandlerResult(Struct):
     """Whether the handler has rolled back, or SQLAlchemy has after a failed flush."""
     contended: BaseException | None = None
     """The error of a handler's statement that lost against another transaction. It is set even if the handler caught it."""
+    stopped: bool = False
+    """Whether ``error`` is the worker's own, which a call of ``ctx`` has met."""
 
     def is_good(self) -> bool:
         """Returns whether nothing at all went wrong, and the transaction is open."""

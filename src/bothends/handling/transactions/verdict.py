@@ -76,7 +76,9 @@ def verdict(
     """Returns the error that ends the transaction after this run, or None if it goes on. ``together`` says that the
     transaction has several messages, ``pipelined`` that writes may still wait in its pipeline."""
     error, failed = run.error, partial(HandlerFailed, deliveries=deliveries)
-    if isinstance(error, Superseded | Released | StoreUnavailable | Contended):
+    if isinstance(error, Superseded | Released | Contended):
+        return error
+    if isinstance(error, StoreUnavailable) and (run.stopped or not run.usable):  # else it is about another connection
         return error
     if pipelined and run.usable:
         if run.contended is not None:
