@@ -50,3 +50,12 @@ def test_an_event_whose_topic_is_computed_is_not_taken_for_one_without_a_topic(t
         "@event('c')\nclass C: ...\n")
     (tmp_path / "web.py").write_text("from shop import shop\nfrom events import A, B, C")
     assert topics.events_beside({"shop": str(tmp_path / "shop.py")}) == {"b": "b.events", "c": None}
+
+
+def test_the_files_of_another_application_add_no_topics(tmp_path: Path) -> None:
+    (tmp_path / "shop.py").write_text("shop = Service('shop')\n@event('a', topic='a')\nclass A: ...")
+    (tmp_path / "billing.py").write_text(
+        "from bothends import Service\nimport shop\nbilling = Service('billing')\n@event('b', topic='b')\nclass B: ...")
+    (tmp_path / "billing_web.py").write_text("from shop import A\nfrom billing import B, billing")
+    (tmp_path / "web.py").write_text("from shop import A, shop\n@event('c', topic='c')\nclass C: ...")
+    assert topics.events_beside({"shop": str(tmp_path / "shop.py")}) == {"a": "a", "c": "c"}

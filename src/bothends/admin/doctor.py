@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from bothends.admin.console import Console, Database
 from bothends.admin.purge import keep_of
-from bothends.admin.topics import in_use
+from bothends.admin.topics import in_use, needs_broker
 from bothends.brokers.contract import Broker
 from bothends.config.resolving import unknown_variables
 from bothends.config.urls import mask
@@ -38,10 +38,11 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
         settings = app.settings[one.name]
         with _about(found, f"database {mask(settings.database_url or f'of {one.name}')}") as risks:
             risks += _of_database(console.database(one, any_shape=True))
-        with _about(found, f"broker {mask(settings.broker_url or f'of {one.name}')}") as risks:
-            broker = console.answering_broker(one)
-            risks += broker.risks()
-            brokers[one.name] = broker
+        if settings.broker_url or needs_broker(one):
+            with _about(found, f"broker {mask(settings.broker_url or f'of {one.name}')}") as risks:
+                broker = console.answering_broker(one)
+                risks += broker.risks()
+                brokers[one.name] = broker
         if settings.registry_url or any(map(_reads_avro, app.declared(one.name))):
             registry = Registry(settings.registry_url)
             found[f"registry {registry.url or f'of {one.name}'}"] = list(_of_registry(registry))
@@ -135,7 +136,7 @@ def _of_consumer(consumer: Consumer, broker: Broker | None) -> Iterator[Risk]:
             check_upcasters(handler.event)
         except ConfigError as error:
             yield _error("upcaster", error)
-    if not consumer.owner:
+    if not consumer.owner and not consumer.built_in:
         yield Risk("warning", "owner", "it has no owner, so its alerts name no team", 'add owner="your-team" to the consumer')
     if consumer.at_most_once:
         yield Risk("warning", "at-most-once", "it acknowledges before it handles, so a crash loses messages",

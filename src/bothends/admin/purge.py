@@ -3,18 +3,22 @@
 Only processed inbox rows are removed; the rows of parked, dead and discarded messages stay. A row's age counts up to the
 consumer's last activity before the grace period, not up to now. So after a long outage the inbox still recognises messages
 that the broker delivers again. Several processes may purge at once, since each skips rows that another has locked.
+
+Services may share the tables. Each purges its own rows by its own retention. Rows that belong to none of them, such as audit
+rows, stay for the longest retention.
 """
 
 from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, get_args
 
 from bothends.admin.audit import in_transaction
+from bothends.admin.retentions import Retention, record
 from bothends.brokers.contract import Broker
 from bothends.config.settings import Settings
 from bothends.core.retention import inbox_keep_s
@@ -29,7 +33,6 @@ __all__ = ["Purged", "inbox_cutoff_s", "keep_of", "purge", "purge_forgotten", "p
 
 _BATCH_FIRST, _BATCH_MIN, _BATCH_MAX = 200, 20, 2_000
 _SLOW_S, _QUICK_S = 0.25, 0.05
-_DAY_S = 86_400.0
 _KEYS = {
     "inbox": "consumer, id, source", "blocked_keys": "consumer, topic, key, keyed",
     "sequences": "consumer, topic, key",
@@ -50,16 +53,19 @@ def _limited(table: str, key: str, rows: str) -> str:
 _INBOX = _limited("inbox", "consumer, id, source", """
     consumer = :consumer and state = 'p' and changed_at < {ago:cutoff_s} and expires is null order by changed_at""")
 _EXPIRED = _limited("inbox", "consumer, id, source", "expires < (select {unix}) order by expires")
-_GIVEN_IDS = _limited("given_ids", "id, source", "given_at < {ago:keep_s} order by given_at")
-_LETTERS = _limited("dead_letters", "id", "state in ('done', 'discarded') and changed_at < {ago:keep_s} order by changed_at")
+_OF_SOURCE = "(cast(:source as text) is null or e.source = :source)"
+_OF_SERVICE = "(cast(:service as text) is null or e.consumer + 0 in (select id from {s}.consumers where service = :service))"
+_GIVEN_IDS = _limited("given_ids", "id, source", _OF_SOURCE + " and given_at < {ago:keep_s} order by given_at")
+_LETTERS = _limited("dead_letters", "id", _OF_SERVICE + """
+    and state in ('done', 'discarded') and changed_at < {ago:keep_s} order by changed_at""")
 # The record of an outside call must outlive its message's inbox row: otherwise a later copy would make the call again.
-_EFFECTS = _limited("effects", "consumer, message_id, source, name", """
-    e.changed_at < {ago:keep_s} and e.state in ('completed', 'refused', 'not_sent')
+_EFFECTS = _limited("effects", "consumer, message_id, source, name", _OF_SERVICE + """
+    and e.changed_at < {ago:keep_s} and e.state in ('completed', 'refused', 'not_sent')
     and not exists (select 1 from {s}.inbox i where i.consumer = e.consumer and i.id = e.message_id and i.source = e.source)
     and not exists (select 1 from {s}.dead_letters d where d.consumer = e.consumer and d.message_id = e.message_id
                     and d.state in ('open', 'redriven'))
     order by e.changed_at""")
-_REQUESTS = _limited("requests", "id, source", "deadline < {ago:keep_s} order by deadline")
+_REQUESTS = _limited("requests", "id, source", _OF_SOURCE + " and deadline < {ago:keep_s} order by deadline")
 _JOBS = _limited("redrive_jobs", "id", "next_at is null and changed_at < {ago:keep_s}")
 _TRENDS = _limited("dead_counts", "id", "hour between 1 and (select cast({unix} / 3600 as bigint) - 48)")
 _HOLDS = _limited("dead_holds", "consumer, fingerprint", "until < {unix}")
@@ -80,30 +86,51 @@ class Purged:
     longest_s: float = 0.0
 
 
-def keep_of(consumer: Consumer, broker: Broker) -> float | None:
+def keep_of(consumer: Consumer, broker: Broker | None) -> float | None:
     """Returns the seconds that a processed inbox row is kept, from the retention of the topics; None means for ever.
+    A job has no topics, and needs no ``broker``.
 
     Raises ConfigError for a declared retention that is too short, and PublishError if the broker does not answer.
     """
     if consumer.inbox_keep == "forever":
         return None
-    return inbox_keep_s(consumer.name, consumer.inbox_keep, [broker.window(t) for t in consumer.topics], consumer.retry)
+    if broker is None and consumer.topics:
+        return None
+    windows = [] if broker is None else [broker.window(topic) for topic in consumer.topics]
+    return inbox_keep_s(consumer.name, consumer.inbox_keep, windows, consumer.retry)
 
 
 def purge(
     connection: Connection, admin: AdminSteps, keeps: Mapping[str, float | None], settings: Settings, *,
-    purged: Purged, history: bool = True, keep_going: Callable[[], bool] = _always,
+    retentions: Sequence[Retention], purged: Purged, history: bool = True, keep_going: Callable[[], bool] = _always,
 ) -> None:
-    """Purges what one service has: inboxes, given ids, and history. ``keeps``: the answer of ``keep_of`` by full name."""
+    """Purges what one service has: inboxes, given ids, and history. ``keeps``: the answer of ``keep_of`` by full name.
+    ``retentions``: the answer of ``retentions_beside``."""
     known = run(recorded(admin.table), connection)
     for name, keep_s in keeps.items():
         if keep_s is not None and (row := by_name(known, name)) is not None:
             purge_inbox(connection, admin, row.id, name, keep_s, grace_s=settings.purge_grace_s, purged=purged,
                         keep_going=keep_going)
     _batches(connection, "expired inbox rows", purged, keep_going, partial(_delete, admin, _EXPIRED))
-    purge_given_ids(connection, admin, settings.given_id_keep_days * _DAY_S, purged=purged, keep_going=keep_going)
+    stored = in_transaction(connection, partial(record, admin, retentions))
+    own, every = stored[settings.service], list(stored.values())
+    # A service that has not stored its retention yet may have the longest.
+    all_told = all(one.service in stored for one in known if one.service)
+    same_source = [one for one in every if one.source == own.source]
+
+    def remove(what: str, text: str, keep_s: float, **whose: Any) -> None:
+        _batches(connection, what, purged, keep_going, partial(_delete, admin, text, keep_s=keep_s, **whose))
+
+    for source, sharing in [(own.source, same_source), *([(None, every)] if all_told else [])]:
+        purge_given_ids(
+            connection, admin, max(one.given_ids_s for one in sharing), source=source, purged=purged, keep_going=keep_going)
+        if history:
+            remove("requests", _REQUESTS, max(one.history_s for one in sharing), source=source)
     if history:
-        purge_history(connection, admin, settings.history_keep_days * _DAY_S, purged=purged, keep_going=keep_going)
+        remove("dead letters", _LETTERS, own.history_s, service=own.service)
+        remove("effects", _EFFECTS, own.history_s, service=own.service)
+        longest_s = max(one.history_s for one in every) if all_told else None
+        purge_history(connection, admin, longest_s, purged=purged, keep_going=keep_going)
 
 
 def inbox_cutoff_s(admin: AdminSteps, consumer: int, keep_s: float, grace_s: float) -> Steps[float | None]:
@@ -126,14 +153,16 @@ def purge_inbox(
 
 
 def purge_history(
-    connection: Connection, admin: AdminSteps, keep_s: float, *, purged: Purged, keep_going: Callable[[], bool] = _always,
+    connection: Connection, admin: AdminSteps, keep_s: float | None, *, purged: Purged,
+    keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes closed dead letters, finished outside calls whose inbox row is gone, requests, redrive jobs and audit rows, all
-    older than ``keep_s``. Also removes old trends, ended holds, and the rows of forgotten consumers."""
+    older than ``keep_s`` (None: keeps them), of every service. Also removes old trends, ended holds, and the rows of
+    forgotten consumers."""
     purge_forgotten(connection, admin, purged=purged, keep_going=keep_going)
-    for what, text in (("dead letters", _LETTERS), ("effects", _EFFECTS), ("requests", _REQUESTS), ("audit", _AUDIT),
-                       ("redrive jobs", _JOBS), ("trends", _TRENDS), ("holds", _HOLDS)):
-        _batches(connection, what, purged, keep_going, partial(_delete, admin, text, keep_s=keep_s))
+    aged = {"dead letters": _LETTERS, "effects": _EFFECTS, "requests": _REQUESTS, "audit": _AUDIT, "redrive jobs": _JOBS}
+    for what, text in (({} if keep_s is None else aged) | {"trends": _TRENDS, "holds": _HOLDS}).items():
+        _batches(connection, what, purged, keep_going, partial(_delete, admin, text, keep_s=keep_s, service=None, source=None))
 
 
 def purge_forgotten(
@@ -154,10 +183,11 @@ def purge_forgotten(
 
 
 def purge_given_ids(
-    connection: Connection, admin: AdminSteps, keep_s: float, *, purged: Purged, keep_going: Callable[[], bool] = _always,
+    connection: Connection, admin: AdminSteps, keep_s: float, *, source: str | None = None, purged: Purged,
+    keep_going: Callable[[], bool] = _always,
 ) -> None:
-    """Removes ids that callers gave more than ``keep_s`` ago. They may then be used again."""
-    _batches(connection, "given ids", purged, keep_going, partial(_delete, admin, _GIVEN_IDS, keep_s=keep_s))
+    """Removes ids that callers gave for ``source`` (None: any) more than ``keep_s`` ago. They may then be used again."""
+    _batches(connection, "given ids", purged, keep_going, partial(_delete, admin, _GIVEN_IDS, keep_s=keep_s, source=source))
 
 
 def _batches(

@@ -17,13 +17,14 @@ from bothends.brokers.contract import Broker
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import ConfigError, Undecodable
 from bothends.events import EventType, find_event_type
+from bothends.jobs import JobRun
 from bothends.service import Service
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Flow", "Use", "declared", "delete", "events_beside", "flows", "in_use", "known_events", "readable", "users_of", "uses",
-    "waiting",
+    "Flow", "Use", "declared", "delete", "events_beside", "flows", "in_use", "known_events", "needs_broker", "readable",
+    "users_of", "uses", "waiting",
 ]
 
 _EVENTS_MAX, _FILES_MAX, _SIZE_MAX = 10_000, 2_000, 1_000_000
@@ -171,12 +172,17 @@ def declared(service: Service) -> dict[str, str]:
             found[dead] = _joined(found.get(dead), f"dead letters of {consumer.name}")
     names = modules_of(service)
     files = {name: file for name in sorted(names) if (file := getattr(sys.modules.get(name), "__file__", None)) is not None}
-    events = {event.type: event.topic for event in _events(names)}
+    events = {event.type: event.topic for event in _events(names) if event.cls is not JobRun}
     events = events | events_beside(files) | events  # what was imported comes first, and wins
     for type_, event_topic in events.items():
         topic = event_topic or _default_of(service)
         found[topic] = _joined(found.get(topic), type_)
     return found
+
+
+def needs_broker(service: Service) -> bool:
+    """Returns False for a service that has only jobs, and whose code knows no event."""
+    return not service.consumers or any(one.schedule is None for one in service.consumers.values()) or bool(declared(service))
 
 
 def known_events(service: Service) -> list[EventType]:
@@ -217,21 +223,26 @@ class _File(NamedTuple):
     """(type, topic if one is given, class) of each ``@event``."""
     imports: set[tuple[str, str]]
     """(module, name), the name empty for ``import module``."""
+    makes_service: bool = False
 
 
 def events_beside(modules: Mapping[str, str]) -> dict[str, str | None]:
     """Returns type and topic of events that are declared or imported in files which import one of ``modules`` (name to file).
 
     For example, a web module imports the service and the event's class, while a command imports only the service. Reads the
-    files of a module's package, or the neighbours of a top-level module, without tests; at most ``_FILES_MAX``.
+    files of a module's package, or the neighbours of a top-level module, without tests; at most ``_FILES_MAX``. A file is
+    another application's if it makes a Service, or imports nothing but event classes from ``modules``.
     """
     paths: dict[str, Path] = {}
     for name, file in modules.items():
         paths |= _files(name, Path(file))
     files = {name: _read(name, path) for name, path in list(paths.items())[:_FILES_MAX]}
     found: dict[str, str | None] = {}
-    for one in files.values():
-        if any(module in modules or f"{module}.{name}" in modules for module, name in one.imports):
+    classes = {event[2] for one in files.values() for event in one.events}
+    for own_name, one in files.items():
+        if one.makes_service and own_name not in modules:
+            continue
+        if any((module in modules and name not in classes) or f"{module}.{name}" in modules for module, name in one.imports):
             imported = (event for module, name in one.imports if module in files
                         for event in files[module].events if name in ("", "*", event[2]))
             for type_, topic, _ in (*one.events, *imported):
@@ -257,7 +268,11 @@ def _read(name: str, path: Path) -> _File:
     except (OSError, ValueError, SyntaxError, RecursionError):
         return _File([], set())  # a file that cannot be parsed cannot be imported either
     package = name.split(".") if path.name == "__init__.py" else name.split(".")[:-1]
-    return _File(list(_marked(tree)), set(_imports(tree, package)))
+    called = {ast.unparse(node.func) for node in ast.walk(tree) if isinstance(node, ast.Call)
+              and isinstance(node.func, ast.Name | ast.Attribute)}
+    imports = set(_imports(tree, package))
+    makes_service = "bothends.Service" in called or ("Service" in called and ("bothends", "Service") in imports)
+    return _File(list(_marked(tree)), imports, makes_service)
 
 
 def _imports(tree: ast.Module, package: list[str]) -> Iterator[tuple[str, str]]:

@@ -10,6 +10,7 @@ import typer
 from bothends.admin import purge as operations
 from bothends.admin.audit import audit
 from bothends.admin.console import actor, console
+from bothends.admin.retentions import retentions_beside
 from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, say
 
@@ -27,10 +28,10 @@ def purge(
         ask("Remove what is older than its retention?", yes)
         for one in found.app.chosen(service):
             database, purged = found.database(one), operations.Purged()
-            keeps = {found.app.full_name(consumer): operations.keep_of(consumer, found.broker(one))
+            keeps = {found.app.full_name(consumer): operations.keep_of(consumer, found.broker(one) if consumer.topics else None)
                      for consumer in one.consumers.values()}
-            operations.purge(database.connection, database.store.admin, keeps, found.app.settings[one.name], purged=purged,
-                       history=history)
+            operations.purge(database.connection, database.store.admin, keeps, found.app.settings[one.name],
+                             retentions=retentions_beside(found.app, one), purged=purged, history=history)
             if purged.rows.total():
                 database.transact(partial(audit, database.store.admin, actor(by, reason), "purge", one.name, purged.rows))
             total.rows.update(purged.rows)

@@ -11,7 +11,8 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from bothends.admin.topics import declared
+from bothends.admin.retentions import retentions_beside
+from bothends.admin.topics import declared, needs_broker
 from bothends.app import App, OutboxOf
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
@@ -77,7 +78,7 @@ class Assembly:
             if task["role"] in ("relay", "both"):
                 outboxes = self._app.outboxes(task.get("service"))
                 components += [self._relay(outbox, task) for outbox in outboxes]
-                purged |= {outbox.services[0]: [] for outbox in outboxes}
+                purged |= {service: [] for outbox in outboxes for service in outbox.services}
                 describes["outboxes"] = [outbox.name for outbox in outboxes]
             if task["role"] in ("work", "both"):
                 consumers = self._app.consumers(task.get("service"), task.get("consumers") or ())
@@ -150,8 +151,13 @@ class Assembly:
         return self._stores[key]
 
     def _relay(self, outbox: OutboxOf, task: Mapping[str, Any]) -> Component:
-        settings = outbox.settings
-        urls = {need_broker(self._app.settings[service.name]) for service in outbox.services}
+        publishing = [self._app.settings[service.name] for service in outbox.services
+                      if self._app.settings[service.name].broker_url or needs_broker(service)]
+        if not publishing:
+            _log.info("no_broker", outbox=outbox.name, effect="its jobs run; events that are added wait in the outbox")
+            return Component(f"relay {outbox.name}", _rest)
+        settings = publishing[0]
+        urls = set(map(need_broker, publishing))
         if len(urls) > 1:
             shown = ", ".join(sorted(map(mask, urls)))
             raise ConfigError(f"the services {outbox.name} share one outbox but name different brokers: {shown}")
@@ -200,8 +206,10 @@ class Assembly:
         settings = self._app.settings[consumer.service.name]
         by_message = need_source(settings) == "message"
         store = self.store(settings, consumer.service.schema)
+        # A job never calls its broker, so it needs no URL.
+        broker = self.broker(settings).grouped(store) if consumer.schedule is None else open_broker("memory://jobs")
         worker = Worker(
-            consumer, store, self.broker(settings).grouped(store),
+            consumer, store, broker,
             prefix=settings.group_prefix, member=f"{socket.gethostname()}-{index}", lease_s=settings.lease_s,
             loop=self._loop, resources=resources, observe=self._observe, by_message=by_message, exit=self._exit,
             registry_url=settings.registry_url,
@@ -217,7 +225,8 @@ class Assembly:
         components = []
         for service, mine in purged.items():
             settings = self._app.settings[service.name]
-            purger = Purger(self.store(settings, service.schema), self.broker(settings), mine, settings)
+            broker = self.broker(settings) if any(consumer.topics for consumer in mine) else None
+            purger = Purger(self.store(settings, service.schema), broker, mine, settings, retentions_beside(self._app, service))
             purger.check()
             if settings.purge_interval_s > 0:
                 components.append(Component(f"purger {service.name}", purger.run, helps=True))
@@ -255,6 +264,11 @@ class Assembly:
             if settings.create_topics and settings.broker_url:
                 for topic in declared(service):
                     _create_topic(self.broker(settings), topic, settings)
+
+
+def _rest(stop: threading.Event, ready: threading.Event) -> None:
+    ready.set()
+    stop.wait()
 
 
 def _create_topic(broker: Broker, topic: str, settings: Settings) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from bothends.admin.purge import Purged, keep_of, purge
+from bothends.admin.retentions import Retention
 from bothends.brokers.contract import Broker
 from bothends.config.settings import Settings
 from bothends.errors import ConfigError, PublishError, StoreUnavailable
@@ -21,11 +22,14 @@ _log = logs.get("purger")
 
 
 class Purger:
-    """Purges the inboxes of ``mine`` (consumers of one service), and the given ids and the history of the service's
-    database."""
+    """Purges the inboxes of ``mine`` (consumers of one service), and the given ids and the history of the service.
+    ``broker`` may be None if none of them reads a topic."""
 
-    def __init__(self, store: Store, broker: Broker, mine: Sequence[Consumer], settings: Settings) -> None:
-        self._store, self._broker, self._mine, self._settings = store, broker, mine, settings
+    def __init__(
+        self, store: Store, broker: Broker | None, mine: Sequence[Consumer], settings: Settings,
+        retentions: Sequence[Retention],
+    ) -> None:
+        self._store, self._broker, self._mine, self._settings, self._retentions = store, broker, mine, settings, retentions
 
     def check(self) -> None:
         """Raises ConfigError for a declared retention that is too short.
@@ -60,7 +64,8 @@ class Purger:
         settings, purged = self._settings, Purged()
         with closing(self._store.connect(name="bothends purge")) as connection:
             keeps = {settings.group_prefix + consumer.name: keep_of(consumer, self._broker) for consumer in self._mine}
-            purge(connection, self._store.admin, keeps, settings, purged=purged, keep_going=lambda: not stop.is_set())
+            purge(connection, self._store.admin, keeps, settings, retentions=self._retentions, purged=purged,
+                  keep_going=lambda: not stop.is_set())
         if any(purged.rows.values()):
             _log.info("purged", **{what.replace(" ", "_"): n for what, n in purged.rows.items() if n},
                       longest_s=round(purged.longest_s, 4))
