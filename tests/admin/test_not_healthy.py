@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from bothends.admin import health, status
-from bothends.brokers.contract import Lag
+from bothends.brokers.contract import Lag, TopicState
 from tests.admin.shelf import Shelf
 
 
@@ -24,6 +24,9 @@ def test_the_broker_no_longer_has_the_position(shelf: Shelf, position: int, lost
     class Emptied:
         def lag(self, *_: object) -> list[Lag]:
             return [Lag("orders.events", 0, position, 10, 10)]
+
+        def topic(self, _: str) -> TopicState:
+            return TopicState("ok", 1)
 
     broker: Any = Emptied()
     shelf.consumer()

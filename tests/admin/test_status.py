@@ -330,7 +330,7 @@ def test_a_rising_share_of_duplicates_is_a_finding_with_its_cause() -> None:
     status: dict[str, Any] = {
         "consumer": "c", "owner": "o", "dead": 0, "dead_on_hold": 0, "held_keys": 0, "topics_lost": [], "schema_keys": 0,
         "paused": False, "parked_full": False, "hours": [], "lag": 0, "parked": 0, "parked_keys": 0, "worker_seen_age_s": 1.0,
-        "worker_alive": True, "applications": []}
+        "worker_alive": True, "applications": [], "troubles": []}
     assert health.of_consumer(status) == []
     for rows, said in (
         ([(500, 400, 0), (500, 0, 0), (9000, 0, 0)], "29% of the latest messages were duplicates: they stand in the topic"),

@@ -53,6 +53,7 @@ def test_each_service_has_its_own_positions(
 def test_an_ignored_type_is_shown_and_a_misspelt_one_is_a_finding(
     bothends: Cli, shelf: Shelf, ignored: str, misspelt: bool,
 ) -> None:
+    bothends("topics", "create")
     number = shelf.consumer("inventory.stock")
     shelf.run(shelf.store.inbox.saw(number, "ignored", [ignored]))
     assert f"inventory.stock ignored types without a handler: {ignored} (" in bothends("status")

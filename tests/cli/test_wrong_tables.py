@@ -50,11 +50,12 @@ def test_a_missing_column_is_named_and_is_no_outage(bothends):
         bothends(*command, status=exits)
         assert "bothends_audit has no column detail" in bothends.err
     [finding] = bothends.json("health", status=1)["findings"]
-    assert (finding["kind"], finding["what"].rpartition("but ")[2]) == ("tables", "bothends_audit has no column detail")
+    assert (finding["kind"], "but bothends_audit has no column detail; undo the change" in finding["what"]) == ("tables", True)
 
 
 def test_also_on_a_connection_that_is_kept(bothends):
     bothends("schema", "apply")
+    bothends("topics", "create")
     with closing(Console(app.load("shop"))) as kept:
         assert findings(status.read(kept, None)) == []
         change("alter table bothends_delayed rename column deliver_at to due")

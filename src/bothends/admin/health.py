@@ -10,7 +10,7 @@ from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.schedule import LATE_S
 from bothends.core.sources import ON_THE_WAY
 
-__all__ = ["HealthFinding", "findings", "of_consumer", "of_outbox"]
+__all__ = ["HealthFinding", "findings", "of_consumer", "of_outbox", "unreachable"]
 
 WAITING_S = 60.0
 """Seconds that an event may wait in the outbox before this is a finding."""
@@ -62,14 +62,18 @@ def findings(numbers: Mapping[str, Any]) -> list[HealthFinding]:
         found += of_outbox(f"outbox {outbox['name']}", outbox) if "error" not in outbox else []
     for consumer in numbers["consumers"]:
         found += of_consumer(consumer)
-    wrong_tables = {outbox["name"] for outbox in numbers["outboxes"] if outbox.get("wrong_tables")}
-    for problem in numbers["problems"]:
-        where, _, what = problem.partition(": ")
-        what, _, fix = what.partition("; ")
-        found.append(HealthFinding(
-            where, what, fix or "see that it is up and that `bothends config` shows the right URL",
-            "tables" if where in wrong_tables else "unreachable"))
-    return found
+    return found + [HealthFinding(**one) for one in numbers["unknown"]]
+
+
+def unreachable(where: str, what: str) -> HealthFinding:
+    """Returns the finding about a server that gives no answer."""
+    return HealthFinding(where, what, "see that it is up and that `bothends config` shows the right URL", "unreachable")
+
+
+def _with_troubles(name: str, status: Mapping[str, Any], found: list[HealthFinding]) -> list[HealthFinding]:
+    """Puts first what workers or relays say themselves, unless a finding of that kind is there already."""
+    kinds = {one.kind for one in found}
+    return [HealthFinding(name, **trouble) for trouble in status["troubles"] if trouble["kind"] not in kinds] + found
 
 
 def of_outbox(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
@@ -107,7 +111,7 @@ def of_outbox(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
         if topic["dead"]:
             found.append(HealthFinding(name, f"{amount(topic['dead'], 'dead event')} of topic {topic['topic']}",
                                  "`bothends dead list --outbox`", "dead_events"))
-    return found
+    return _with_troubles(name, status, found)
 
 
 def _polls(name: str, relay: Mapping[str, Any]) -> list[HealthFinding]:
@@ -211,7 +215,8 @@ def of_consumer(status: Mapping[str, Any]) -> list[HealthFinding]:
             name, f"topic {lost['topic']} was deleted and made anew, noticed at {lost['at']}: events of the old one that were "
             f"not handled are lost", "add what is missing again, from the business rows; this stays for seven days",
             "topic_lost"))
-    return [one._replace(owner=status["owner"], runbook=status.get("runbook") or "") for one in found]
+    return [one._replace(owner=status["owner"], runbook=status.get("runbook") or "")
+            for one in _with_troubles(name, status, found)]
 
 
 def _stalled(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:

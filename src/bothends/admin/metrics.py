@@ -15,6 +15,7 @@ from typing import Any
 from bothends.admin import status
 from bothends.admin.audit import counted
 from bothends.admin.console import Console
+from bothends.admin.health import unreachable
 from bothends.app import App
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
@@ -56,7 +57,8 @@ class DatabaseMetrics:
         return self._numbers if self._fresh() else self._unread(f"no answer within {WAIT_S:g} s")
 
     def _unread(self, why: str) -> dict[str, Any]:
-        return {"outboxes": [], "consumers": [], "problems": [f"{self._app.name}: a database or broker cannot be read: {why}"]}
+        finding = unreachable(self._app.name, f"a database or broker cannot be read: {why}")
+        return {"outboxes": [], "consumers": [], **status.unread([finding])}
 
     def _fresh(self) -> bool:
         """Reads again if that is due. Returns False if that takes too long, and the last reading is too old."""
@@ -89,8 +91,9 @@ def gauges(console: Console, numbers: Mapping[str, Any]) -> Values:
         found |= {} if "error" in outbox else _of_outbox(outbox)
     for consumer in numbers["consumers"]:
         name = consumer["consumer"]
-        database = console.database(next(one for one in console.app.services if name.startswith(console.prefix(one))))
         declared = console.declared(name)
+        database = console.database(declared.service if declared is not None else next(
+            one for one in console.app.services if name.startswith(console.prefix(one))))
         more = database.ask(_more(database.store.admin, name, declared.timeout_s if declared is not None else 0.0))
         found |= _of_consumer(consumer | more)
     return {series: [float(value)] for series, value in found.items()}
@@ -118,6 +121,7 @@ def _of_consumer(one: Mapping[str, Any]) -> dict[Series, float]:
         "consumer_alive": one["worker_alive"], "consumer_paused": one["paused"], "parked_messages": one["parked"],
         "parked_keys": one["parked_keys"], "parked_oldest_age_seconds": one["oldest_parked_age_s"] or 0,
         "parked_full": one["parked_full"], "held_keys": one["held_keys"], "dead_letter_causes": one["fingerprints"],
+        "consumer_troubles": len(one["troubles"]) + (one["stalled_by"] is not None or one["stalled_s"] is not None),
         "dead_letters_on_hold": one["dead_on_hold"], "dead_letter_oldest_age_seconds": one["oldest_dead_age_s"] or 0,
     }
     if job is not None:

@@ -7,14 +7,16 @@ are exact.
 from __future__ import annotations
 
 import json
+import math
 import time
 from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
-from bothends.admin import causes
+from bothends.admin import causes, troubles
 from bothends.admin.audit import COUNT_MAX, SCAN_MAX, counted, named
 from bothends.admin.console import Console, WrongTables
+from bothends.admin.health import HealthFinding, unreachable
 from bothends.admin.jobs import job_status
 from bothends.brokers.contract import Broker, Lag
 from bothends.config.urls import mask
@@ -22,26 +24,27 @@ from bothends.core.capacity import drain_s, rate_per_s
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.events import queue_of
 from bothends.service import Consumer
-from bothends.stores.consumers import LOST_TOPIC, WORKER_GONE_S, applications, by_name, recorded, seen
+from bothends.stores.consumers import LOST_TOPIC, STALLED_S, WORKER_GONE_S, applications, by_name, recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.inbox_types import LAPSES_MAX
 from bothends.stores.steps import Steps
+from bothends.stores.troubles import OUTBOX, Noted, Trouble, noted
 
-__all__ = ["consumer_status", "outbox_status", "read"]
+__all__ = ["consumer_status", "outbox_status", "read", "unread"]
 
 _RECENT_MAX = 1_000
 _WINDOW_S = 60.0
-_STALLED_S = 60.0
-"""Seconds, beyond the time limit of a handler, for which live workers may finish nothing while a record waits."""
 _LOOKED_MAX = 3
+_TABLES_FIX = "`bothends schema status` shows the details"
 _LOST_S = 7 * 86_400.0
 
 
 def read(console: Console, service: str | None) -> dict[str, Any]:
-    """Returns ``outboxes``, ``consumers``, ``abandoned`` groups, and ``problems``: servers that do not answer.
+    """Returns ``outboxes``, ``consumers``, ``abandoned`` groups, and what is ``unread``.
     Consumers that only ``inbox.add`` has used are ``loops``: they have neither lag nor workers."""
     app, seen, loops = console.app, set[int](), list[dict[str, Any]]()
-    outboxes, consumers, problems, brokers = list[dict[str, Any]](), list[dict[str, Any]](), list[str](), list[Broker]()
+    outboxes, consumers = list[dict[str, Any]](), list[dict[str, Any]]()
+    unknown, brokers = list[HealthFinding](), list[Broker]()
     for one in app.chosen(service):
         try:
             database = console.database(one)
@@ -49,66 +52,99 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
             outbox = {} if id(database) in seen else database.ask(outbox_status(admin))
             rows = database.ask(consumer_status(admin))
             jobs = {name for c in app.declared(one.name) if c.schedule is not None for name in console.names(c)}
-            mine = [row for row in rows
-                    if row["consumer"] in jobs or (row["topics"] and row["consumer"].startswith(console.prefix(one)))]
+            ours = {name for c in app.declared(one.name) for name in console.names(c)}
+            mine = [row for row in rows if row["consumer"] in jobs or (
+                row["topics"] and (row["consumer"] in ours or row["consumer"].startswith(console.prefix(one))))]
             loops += [{"consumer": row["consumer"], "processed_per_s": row["processed_per_s"]}
                       for row in rows if row not in mine and not row["topics"] and row["consumer"].startswith(f"{one.name}.")]
             known = [row for row in database.ask(recorded(admin.table)) if row.topics or row.name in jobs]
-            mine += [_never_started(app.full_name(c), c) for c in app.declared(one.name)
+            mine += [_never_started(app.full_name(c), c, database.ask(noted(admin))) for c in app.declared(one.name)
                      if by_name(known, *console.names(c)) is None]
             for row in mine:
                 if (job := console.declared(row["consumer"])) is not None and job.schedule is not None:
                     row["job"] = database.ask(job_status(admin, row["consumer"], job.schedule))
         except BothendsError as error:
             outboxes.append({"name": one.name, "error": str(error), "wrong_tables": isinstance(error, WrongTables)})
-            problems.append(f"{one.name}: {error}")
+            unknown.append(HealthFinding(one.name, str(error), _TABLES_FIX, "tables") if isinstance(error, WrongTables)
+                           else unreachable(one.name, str(error)))
             continue
         if outbox:
             seen.add(id(database))
             outboxes.append({"name": one.name, "database": mask(database.store.url), **outbox})
-        broker = console.broker_or_none(one) if mine else None
+        reading = any(consumer["topics"] for consumer in mine)
+        broker = console.broker_or_none(one) if reading else None
         if broker is not None:
             brokers.append(broker)
-        elif mine:
+        elif reading:
             url = mask(app.settings[one.name].broker_url or "")
             silent = f"the broker {url or '(none configured)'} does not answer, so the lag is unknown"
-            problems += [] if any(said.endswith(silent) for said in problems) else [f"{one.name}: {silent}"]
+            unknown += [] if any(said.what == silent for said in unknown) else [unreachable(one.name, silent)]
         for consumer in mine:
             declared = console.declared(consumer["consumer"])
             consumer["runbook"] = declared.runbook if declared is not None else None
             consumer["never_received_types"] = sorted(
                 set(declared.handlers if declared is not None else ()) - set(consumer["received_types"]))
-            if broker is not None:
-                _add_lag(consumer, broker, problems, _STALLED_S + (declared.timeout_s if declared is not None else 0))
+            if not consumer["topics"]:
+                consumer |= {"lag": 0, "lag_shares": 0, "drain_s": 0.0}
+            elif broker is not None:
+                _add_lag(consumer, broker, unknown, STALLED_S + (declared.timeout_s if declared is not None else 0))
         consumers += mine
     names = {name for consumer in app.declared() for name in console.names(consumer)}
     names |= {consumer["group"] for consumer in consumers if consumer["consumer"] in names}
-    return {"app": app.name, "outboxes": outboxes, "consumers": consumers, "loops": loops,
-            "abandoned": _abandoned(brokers, names, problems), "problems": problems}
+    abandoned = _abandoned(brokers, names, unknown)
+    return {"app": app.name, "outboxes": outboxes, "consumers": consumers, "loops": loops, "abandoned": abandoned,
+            **unread(unknown)}
 
 
-def _add_lag(consumer: dict[str, Any], broker: Broker, problems: list[str], patience_s: float) -> None:
+def unread(unknown: Sequence[HealthFinding]) -> dict[str, Any]:
+    """Returns what could not be read: as findings in ``unknown``, and as lines in ``problems``."""
+    return {"unknown": [one._asdict() for one in unknown], "problems": [f"{one.where}: {one.what}" for one in unknown]}
+
+
+def _add_lag(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:
+    name = consumer["consumer"]
     try:
-        partitions = broker.lag(consumer["group"], consumer["topics"]) if consumer["topics"] else []
-    except PublishError as error:
-        problems.append(f"{consumer['consumer']}: the lag is unknown: {error}")
+        partitions = broker.lag(consumer["group"], consumer["topics"])
+        gaps = [gap for topic in consumer["topics"] if (gap := _left_out(broker, topic, partitions))]
+    except BothendsError as error:
+        unknown.append(unreachable(name, f"the lag is unknown: {error}"))
+        return
+    consumer["positions_lost"] = [
+        f"{one.topic}[{one.partition}]" for one in partitions
+        if one.position >= 0 and not one.low <= one.position <= one.high and not consumer["worker_alive"]]
+    if gaps:
+        consumer["troubles"].append(Trouble(
+            "topic_unavailable", f"the lag is unknown: {', '.join(gaps)}",
+            "`bothends topics check` says why; `bothends topics create` makes a missing topic, and the program that fills a "
+            "queue declares it. Unread messages of a deleted one are lost")._asdict())
         return
     lags = [(one.topic, max(0, one.high - max(one.position, one.low))) for one in partitions]
     consumer["lag"] = sum(lag for _, lag in lags)
     # How many workers can share the lag: a partition has one reader, a queue any number.
     consumer["lag_shares"] = sum(min(1, lag) if queue_of(topic) is None else lag for topic, lag in lags)
-    consumer["positions_lost"] = [
-        f"{one.topic}[{one.partition}]" for one in partitions
-        if one.position >= 0 and not one.low <= one.position <= one.high and not consumer["worker_alive"]]
     # Without a live worker, the recent rate does not predict when the backlog will be done.
     rate = consumer["processed_per_s"] if consumer["worker_alive"] else 0.0
     consumer["drain_s"] = drain_s(consumer["lag"], 0.0, rate)
-    if consumer["worker_alive"] and consumer["idle_s"] > patience_s and not (consumer["paused"] or consumer["parked_full"]):
+    # A start is no progress: a worker that crashes starts again and again.
+    still_s = math.inf if consumer["progress_age_s"] is None else consumer["progress_age_s"]
+    if consumer["worker_alive"] and not rate and still_s > patience_s and not (consumer["paused"] or consumer["parked_full"]):
         try:
             if (waited_s := _waited_s(broker, partitions)) > patience_s:
-                consumer["stalled_s"] = _rounded(min(waited_s, consumer["idle_s"]))
+                consumer["stalled_s"] = _rounded(min(waited_s, still_s))
         except (PublishError, PositionLost) as error:
-            problems.append(f"{consumer['consumer']}: its next record cannot be read: {error}")
+            unknown.append(unreachable(name, f"its next record cannot be read: {error}"))
+
+
+def _left_out(broker: Broker, topic: str, partitions: Sequence[Lag]) -> str | None:
+    """Says what the broker has left out of its answer about a topic or queue."""
+    answered = sum(one.topic == topic for one in partitions)
+    if (queue := queue_of(topic)) is not None:
+        return None if answered else f"queue {queue} is missing"
+    found = broker.topic(topic)
+    if answered >= max(1, found.partitions):
+        return None
+    why = {"missing": "is missing", "denied": "is denied", "no_leader": "has a partition without a leader"}
+    return f"topic {topic} " + why.get(found.state, f"has an answer for {answered} of its {found.partitions} partitions")
 
 
 def _waited_s(broker: Broker, partitions: Sequence[Lag]) -> float:
@@ -121,14 +157,14 @@ def _waited_s(broker: Broker, partitions: Sequence[Lag]) -> float:
     return max((time.time() - record.timestamp_ms / 1000 for record in records if record.timestamp_ms > 0), default=0.0)
 
 
-def _abandoned(brokers: list[Broker], declared: set[str], problems: list[str]) -> dict[str, int]:
+def _abandoned(brokers: list[Broker], declared: set[str], unknown: list[HealthFinding]) -> dict[str, int]:
     """Returns consumer groups that belong to no consumer of the application, but keep the broker from removing records."""
     found: dict[str, int] = {}
     for broker in dict.fromkeys(brokers):
         try:
             found |= broker.abandoned()
         except PublishError as error:
-            problems.append(f"abandoned groups: {error}")
+            unknown.append(unreachable("abandoned groups", str(error)))
     return {group: records for group, records in found.items() if group not in declared}
 
 
@@ -181,6 +217,7 @@ def outbox_status(admin: AdminSteps) -> Steps[dict[str, Any]]:
         "topics": [{**t, "oldest_age_s": _rounded(t["oldest_age_s"])} for _, t in sorted(topics.items())],
         "relays": [{**row, "up_s": round(row["up_s"], 1)}
                    for row in named(relays, "name host pid state detail wants source reason up_s lanes")],
+        "troubles": troubles.present((yield from noted(admin)), [OUTBOX], 0.0 if relays.rows else None),
         "slots": slots, "slots_lost": [{"at": at, "slot": slot, "why": why, **detail} for at, slot, why, detail in lost[:10]],
     }
 
@@ -228,6 +265,7 @@ def consumer_status(admin: AdminSteps) -> Steps[list[dict[str, Any]]]:
         "select id, name, group_name, owner, paused, parked_full, {age:seen_at}, former, topics, {age:started_at} "
         "from {s}.consumers order by name limit 1000")
     lost = yield from _lost(admin, LOST_TOPIC)
+    reported = yield from noted(admin)
     rows = []
     for number, name, group, owner, paused, full, seen_age_s, former, topics, age_s in found.rows:
         keys = yield admin.sql(
@@ -263,6 +301,9 @@ def consumer_status(admin: AdminSteps) -> Steps[list[dict[str, Any]]]:
             "positions_lost": [], "idle_s": _rounded(min([age_s, *received_types.values(), *ignored.values()])),
             "stalled_s": None, "stalled_by": next((error for error, age in stalls.items() if age <= WORKER_GONE_S), None),
             "exclusive": (yield from _exclusive(admin, number)),
+            "progress_age_s": _rounded(min([*received_types.values(), *ignored.values()], default=None)),
+            "troubles": [*troubles.present(reported, [name, *json.loads(former)], seen_age_s),
+                         *(yield from troubles.crashes(admin, number))],
         })
     return rows
 
@@ -294,7 +335,7 @@ def _processed_per_s(admin: AdminSteps, consumer: int) -> Steps[float]:
     return float(within / (max(oldest_s, 0.001) if within == rows > 1 else _WINDOW_S))
 
 
-def _never_started(name: str, consumer: Consumer) -> dict[str, Any]:
+def _never_started(name: str, consumer: Consumer, reported: Sequence[Noted]) -> dict[str, Any]:
     """Returns the numbers of a consumer that has never run on this database, in the form of ``consumer_status``."""
     return {
         "consumer": name, "group": name, "owner": consumer.owner or "", "paused": False, "topics": list(consumer.topics),
@@ -303,4 +344,5 @@ def _never_started(name: str, consumer: Consumer) -> dict[str, Any]:
         "oldest_dead_age_s": None, "processed_per_s": 0.0, "lag": None, "drain_s": None, "topics_lost": [], "hours": [],
         "positions_lost": [], "dead_on_hold": 0, "fingerprints_on_hold": 0, "causes": [], "key_ages_s": {}, "pause": None,
         "received_types": [], "ignored_types": [], "idle_s": None, "stalled_s": None, "stalled_by": None, "exclusive": [],
+        "progress_age_s": None, "troubles": troubles.present(reported, [name], None),
     }

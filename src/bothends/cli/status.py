@@ -43,6 +43,8 @@ def status(
             f"{outbox['delayed']} delayed; in {outbox['in_per_s']}/s, out {outbox['out_per_s']}/s, "
             f"{_outbox_drained(outbox)}; {amount(len(outbox['relays']), 'relay')}")
         _say_sources(outbox)
+        for trouble in outbox["troubles"]:
+            say(f"  {trouble['what']}")
         table(("topic", "waiting", "oldest", "held", "dead"),
               [[t["topic"], t["waiting"], duration(t["oldest_age_s"]), t["held"], t["dead"]] for t in outbox["topics"]],
               empty=f"  nothing waits{where}")
@@ -62,6 +64,8 @@ def status(
         if job := consumer.get("job"):
             say(f"job {consumer['consumer']} ({job['schedule']}): last success {job['last_success'] or 'none'}, "
                 f"next {job['next']}" + (f"; open: {job['open']} {job['error']}".rstrip() if job["open"] else ""))
+        for trouble in consumer["troubles"]:
+            say(f"{consumer['consumer']}: {trouble['what']}")
         if consumer["parked_full"]:
             say(f"{consumer['consumer']} takes in nothing new: the limit of parked messages is reached")
         for one in consumer["exclusive"]:
@@ -112,6 +116,8 @@ def _outbox_drained(outbox: dict[str, Any]) -> str:
 def _drained(numbers: dict[str, Any], kept: int) -> str:
     """Says when the readable backlog will be done. Held and parked messages are left out, since their time is unknown."""
     left = numbers["drain_s"]
+    if numbers.get("lag", 0) is None:
+        return "not known"
     if left is None:
         return "not draining"
     if left == 0 and kept:

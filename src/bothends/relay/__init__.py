@@ -19,6 +19,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import fault_of
 from bothends.stores.steps import run
+from bothends.stores.troubles import OUTBOX, clear_stops, note_stop
 from bothends.system.wakeup import WakeUp, database_of
 from bothends.telemetry import logs, outages
 
@@ -63,6 +64,9 @@ class Relay:
         wake_up = WakeUp(database_of(self._store.url, self._store.schema), self._settings.runtime_dir)
         try:
             self._terms(stop, stop_timeout_s, wake_up, ready)
+        except Exception as error:
+            note_stop(self._store, OUTBOX, error)
+            raise
         finally:
             wake_up.close()
 
@@ -112,6 +116,7 @@ class Relay:
             self._check_tables(connection)
             self._check_identity(steps, connection)
             self._check_broker(steps, connection)
+            run(clear_stops(self._store.admin, OUTBOX), connection)
             lease = RelayLease(
                 steps, steps.executor(connection), self._broker, self._settings, self._name, wake_up, self._observe,
                 self._former, replicate, self._sessions)

@@ -10,7 +10,8 @@ from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Sql, Steps
 
 __all__ = [
-    "LOST_TOPIC", "SEEN_MAX", "WORKER_GONE_S", "Recorded", "Seen", "applications", "by_name", "recorded", "seen", "seen_row",
+    "LOST_TOPIC", "SEEN_MAX", "STALLED_S", "WORKER_GONE_S", "Recorded", "Seen", "applications", "by_name", "recorded", "seen",
+    "seen_row",
 ]
 
 _CONSUMERS_MAX = 10_000
@@ -18,6 +19,8 @@ LOST_TOPIC = "lost a topic"
 """Verb of the audit rows about topics that were deleted and created again."""
 WORKER_GONE_S = 30.0
 """Seconds without a report after which a worker counts as gone. Workers report every ten seconds."""
+STALLED_S = 60.0
+"""Seconds, beyond the time limit of a handler, for which live workers may finish nothing while a message waits."""
 Seen = Literal["application", "worker", "received", "ignored", "stall"]
 """What workers report of a consumer: their application, their name, the types of events with and without a handler, and
 errors that keep them from going on."""

@@ -67,6 +67,7 @@ OF_DATABASES = {
     "outbox_retained_bytes": Metric("gauge", "outbox", "Write-ahead log that the relays' slots hold back."),
     "consumer_info": Metric("gauge", "consumer owner runbook", "Always 1. Join it to send alerts to the owner."),
     "consumer_alive": Metric("gauge", "consumer", "1 if a worker is alive."),
+    "consumer_troubles": Metric("gauge", "consumer", "Above 0 if workers have stopped, crash, are stuck, or lack a topic."),
     "consumer_paused": Metric("gauge", "consumer", "1 if an operator has paused the consumer."),
     "consumer_lag": Metric("gauge", "consumer", "Messages at the broker that the consumer has not yet finished."),
     "consumer_drain_seconds": Metric("gauge", "consumer", "Time to handle the lag at the current rate; +Inf for never."),

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from bothends.config.urls import mask
 from bothends.telemetry import logs
 
-__all__ = ["AGAIN_S", "back", "lost"]
+__all__ = ["AGAIN_S", "back", "lasting", "lost"]
 
 AGAIN_S = 60.0
 """Seconds between two lines about one outage."""
@@ -31,6 +32,8 @@ class _Outage:
     told_at: float
     told: bool = False
     failures: int = 0
+    error: object = None
+    """The latest one."""
     failing: dict[str, float] = field(default_factory=dict)
     """Relays and consumers that cannot use the server, and the time of their last try. Empty: the outage is over."""
 
@@ -52,6 +55,7 @@ def lost(url: str, user: str, error: object) -> None:
         if not outage.failing:
             outage.began_at, outage.failures, outage.told = now, 0, False
         outage.failures += 1
+        outage.error = error
         outage.failing[user] = now
         if now - outage.told_at < (AGAIN_S if outage.told else APART_S):
             return
@@ -62,6 +66,15 @@ def lost(url: str, user: str, error: object) -> None:
         _log.warning("outage_began", **fields)
     else:
         _log.warning("outage_lasts", **fields, outage_s=lasts_s, failures=failures)
+
+
+def lasting(users: Collection[str], least_s: float) -> tuple[str, object] | None:
+    """Returns the URL and the latest error of an outage in which one of ``users`` has just failed, if it had lasted
+    ``least_s`` seconds by then."""
+    now = time.monotonic()
+    with _lock:
+        return next(((url, outage.error) for url, outage in _outages.items() for user, at in outage.failing.items()
+                     if user in users and now - at < SILENT_S and at - outage.began_at >= least_s), None)
 
 
 def back(url: str, user: str) -> None:
@@ -75,6 +88,8 @@ def back(url: str, user: str) -> None:
             return
         outage.failing.pop(user, None)
         outage.failing = {name: at for name, at in outage.failing.items() if now - at < SILENT_S}
+        if not outage.failing:
+            outage.error = None
         if outage.failing or not outage.told:
             return
         outage.told_at = now

@@ -27,6 +27,7 @@ from bothends.worker.heartbeat import Heartbeat
 from bothends.worker.identity import application_of
 from bothends.worker.redriving import Redriver
 from bothends.worker.shared_state import SharedState
+from bothends.worker.troubles import TroubleReport
 
 __all__ = ["Maintenance"]
 
@@ -61,6 +62,7 @@ class Maintenance:
         self._compare_at = self._stall_at = 0.0
         self.error: ConfigError | None = None
         """Why the worker must stop. This thread writes it, and the poll thread reads it."""
+        self.troubles = TroubleReport(shared)
         self._user = f"{shared.group} maintenance"
         self._reported_at = self._renew_at = self._measure_at = self._newer_at = self._redrive_at = 0.0
         self._unstored: Counter[str] = Counter()
@@ -103,6 +105,7 @@ class Maintenance:
                 pause_s = _BUSY_S if self._busy else _IDLE_S
             except Exception as error:
                 self._heartbeat.close()
+                self.troubles.excuse()
                 if misfit := schema.misfit(self._config.store, error):
                     self.error = misfit
                 else:
@@ -115,6 +118,7 @@ class Maintenance:
             self._report(force=True)
             if self._applications:
                 self._ask(self._inbox.leaves(self._number, self._application, self._process))
+            self._ask(self.troubles.end())
         except Exception as error:
             _log.debug("last_round_failed", error=error)
         self._heartbeat.close()
@@ -128,7 +132,7 @@ class Maintenance:
         self._heartbeat.connection()  # this takes a while, in which partitions may be assigned
         for duty in (
             self._find_suspects, self._lapse, self._report, self._note_topics, self._compare_applications, self._report_stalls,
-            self._lease, self._measure, self._try_newer, self._redrive, self._void,
+            self._report_trouble, self._lease, self._measure, self._try_newer, self._redrive, self._void,
         ):
             self._heartbeat.beat()
             self._renew()
@@ -194,6 +198,9 @@ class Maintenance:
             self._stall_at = now + _STALL_S
             self._ask(self._inbox.saw(self._number, "stall", errors))
 
+    def _report_trouble(self) -> None:
+        self._ask(self.troubles.report())
+
     def _try_newer(self) -> None:
         """Makes keys due that wait for a newer worker. In a rolling release, an old worker may park an event after the last
         new one has started."""
@@ -233,6 +240,8 @@ class Maintenance:
             return
         with self._monitor as in_flight:
             counts = in_flight.counts.take()
+        if counts:
+            self.troubles.moved()
         try:
             said = self._ask(self._inbox.consumed(
                 self._number, counts["processed"], joined=self._membership is not None))

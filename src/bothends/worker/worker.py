@@ -33,6 +33,7 @@ from bothends.service import Consumer
 from bothends.stores import Store, schema
 from bothends.stores.faults import fault_of
 from bothends.stores.rows import queue_key
+from bothends.stores.troubles import note_stop
 from bothends.system.processes import this_process
 from bothends.telemetry import logs, outages
 from bothends.versions import chain
@@ -106,8 +107,15 @@ class Worker:
         seconds later.
 
         Raises ConfigError for a configuration that can never work, PositionLost if the topic no longer has the stored
-        position.
+        position. Stores any error for ``health`` before it raises it.
         """
+        try:
+            self._run(stop, ready, stop_timeout_s)
+        except Exception as error:
+            note_stop(self.store, self.group, error)
+            raise
+
+    def _run(self, stop: threading.Event, ready: threading.Event, stop_timeout_s: float) -> None:
         check(self.consumer, self.broker, self._registry, has_loop=self._loop is not None)
         registration = self._when_there(partial(
             register, self.consumer, self.store, self.broker, prefix=self._prefix, adopt=self._adopt, services=self._services,
@@ -121,12 +129,16 @@ class Worker:
                 ready.set()
                 while self._goes_on(stop):
                     self._watch_threads()
+                    self._note_idle()
                     stop.wait(_IDLE_POLL_S)
                 return
             self._when_there(self._subscribe, stop, self.broker.url, self.store.url)
             ready.set()
             while self._goes_on(stop):
                 self._turn()
+        except Exception:
+            self._maintenance.troubles.failed()
+            raise
         finally:
             self._drain(stop_timeout_s)
 
@@ -214,6 +226,19 @@ class Worker:
             return
         if records:
             self._take_in(records)
+        else:
+            self._note_idle()
+
+    def _note_idle(self) -> None:
+        """Counts it as getting on if nothing was there to read and nothing runs. A worker without partitions proves nothing."""
+        with self.monitor as in_flight:
+            if len(in_flight) or in_flight.unsettled():
+                return
+            reads = bool(in_flight.partitions) or self.consumer.schedule is not None
+        if reads:
+            self._maintenance.troubles.moved()
+        else:
+            self._maintenance.troubles.excuse()
 
     def _take_in(self, records: list[Record]) -> None:
         if (carried := self._registration.carried) is not None:

@@ -1,0 +1,43 @@
+"""Decides which troubles of workers and relays still hold, from what they have stored and from their start markers."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Any
+
+from bothends.stores.consumers import WORKER_GONE_S
+from bothends.stores.contract import AdminSteps
+from bothends.stores.steps import Steps
+from bothends.stores.troubles import Noted, Trouble
+
+__all__ = ["crashes", "present"]
+
+_OUTLIVED_S = 60.0
+"""A stop is over once others have worked for so many seconds after it. Workers of an older release clear nothing."""
+_CRASHED_S = 600.0
+"""Seconds for which a start marker tells of crashes. An operator may have skipped its message since."""
+
+
+def present(noted: Sequence[Noted], places: Collection[str], seen_age_s: float | None) -> list[dict[str, Any]]:
+    """Returns the latest trouble of each kind. ``seen_age_s`` is the time since a worker or relay of these places was alive."""
+    found: dict[str, dict[str, Any]] = {}
+    for one in noted:
+        outlived = seen_age_s is not None and one.age_s - seen_age_s > _OUTLIVED_S
+        if one.place in places and (one.age_s <= WORKER_GONE_S if one.reporter else not outlived):
+            found.setdefault(one.trouble.kind, one.trouble._asdict())
+    return list(found.values())
+
+
+def crashes(admin: AdminSteps, consumer: int) -> Steps[list[dict[str, Any]]]:
+    """Returns a trouble if processes have died at least twice with a message that is still not done. A marker counts the
+    deaths after the first one, and that of a lapsed run one more in advance."""
+    found = yield admin.sql(
+        """select 1 from {s}.runs r where r.consumer = :consumer and not r.voided and r.opened > {ago:since_s}
+           and r.crashes + r.lapses > case when r.alone then 0 else 1 end
+           and exists (select 1 from {pairs:r.messages} m where not exists (select 1 from {s}.inbox i
+               where i.consumer = r.consumer and i.source = m.source and i.id = m.id and i.state <> 'k')) limit 1""",
+        consumer=consumer, since_s=_CRASHED_S)
+    return [Trouble(
+        "crashing", "its process has died again and again while it handled the same message",
+        "see `child_died` in the log, and look for a memory limit; if the crashes go on, the message becomes a dead letter",
+    )._asdict() for _ in found.rows]

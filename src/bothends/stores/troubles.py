@@ -1,0 +1,104 @@
+"""Keeps the present troubles of workers and relays in the table ``meta``, where ``status`` reads them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from contextlib import closing
+from hashlib import sha256
+from typing import NamedTuple
+
+from bothends.core.error_texts import describe_error
+from bothends.errors import ConfigError, PositionLost, PublishError
+from bothends.stores import Store, schema
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.steps import Steps, run
+from bothends.telemetry import logs
+
+__all__ = ["OUTBOX", "Noted", "Trouble", "clear", "clear_stops", "note", "note_stop", "noted", "told"]
+
+OUTBOX = ""
+"""The place of a relay's trouble. That of a worker's is the full name of its consumer."""
+_ROWS_MAX = 2_000
+_KEPT_S = 3_600.0
+"""Seconds after which a row that a killed worker has left is removed."""
+_log = logs.get("troubles")
+
+
+class Trouble(NamedTuple):
+    """Says what keeps a worker or relay from its work. The texts never quote a message."""
+
+    kind: str
+    what: str
+    fix: str
+
+
+class Noted(NamedTuple):
+    row: str
+    place: str
+    reporter: str
+    """Names the live worker that renews the row. Empty if the worker or relay has stopped."""
+    trouble: Trouble
+    age_s: float
+
+
+def told(error: object) -> str:
+    """Returns what may be stored of an error. The text of any but these may quote a message."""
+    return describe_error(error) if isinstance(error, ConfigError | PositionLost | PublishError) else type(error).__name__
+
+
+def note(texts: SqlTexts, place: str, reporter: str, trouble: Trouble) -> Steps[None]:
+    """Stores a trouble with the database's time, in place of the reporter's last one."""
+    yield texts.change(
+        "insert into {s}.meta (name, value) values (:name, cast({unix} as text) || ' ' || cast(:value as text)) "
+        "on conflict (name) do update set value = excluded.value",
+        name=_row(place, reporter), value=json.dumps([place, reporter, *trouble]))
+
+
+def noted(texts: SqlTexts) -> Steps[list[Noted]]:
+    """Returns the stored troubles, the latest first."""
+    found = yield texts.sql(
+        "select name, value, {unix} from {s}.meta where name like :rows order by value desc limit :most",
+        rows="trouble:%", most=_ROWS_MAX)
+    troubles = []
+    for row, value, now_s in found.rows:
+        at_s, _, fields = value.partition(" ")
+        place, reporter, kind, what, fix, *_ = json.loads(fields)
+        troubles.append(Noted(row, place, reporter, Trouble(kind, what, fix), max(0.0, now_s - float(at_s))))
+    return troubles
+
+
+def clear(texts: SqlTexts, place: str, reporter: str) -> Steps[None]:
+    yield from _delete(texts, [_row(place, reporter)])
+
+
+def clear_stops(texts: SqlTexts, place: str) -> Steps[None]:
+    """Removes what stopped or killed processes have left about ``place``. Writes only if there is something."""
+    found = yield from noted(texts)
+    yield from _delete(texts, [one.row for one in found if one.place == place and (not one.reporter or one.age_s > _KEPT_S)])
+
+
+def note_stop(store: Store, place: str, error: Exception) -> None:
+    """Stores the error with which a worker or relay stops, on a connection of its own. Never raises, so that ``error`` is
+    the one that is reported: ``status`` finds by itself that a database is away or has the wrong tables."""
+    who, command = ("relay", "relay") if place == OUTBOX else ("worker", "work")
+    if isinstance(error, PositionLost):
+        kind, fix = "position_lost", f"`bothends consumers reset {place} --to earliest`, then start `bothends work`"
+    else:
+        event = "member_stopped" if isinstance(error, ConfigError) else "broke"
+        kind, fix = f"{who}_stopped", f"see `{event}` in its log, remove the cause, and start `bothends {command}`"
+    try:
+        with closing(store.connect(name=f"bothends {who} stop")) as connection:
+            schema.need(store, connection=connection)
+            run(note(store.admin, place, "", Trouble(kind, f"a {who} has stopped: {told(error)}", fix)), connection)
+    except Exception as failure:
+        _log.debug("stop_not_noted", error=failure)
+
+
+def _delete(texts: SqlTexts, rows: Sequence[str]) -> Steps[None]:
+    for row in rows:
+        yield texts.change("delete from {s}.meta where name = :name", name=row)
+
+
+def _row(place: str, reporter: str) -> str:
+    return f"trouble:{sha256(json.dumps([place, reporter]).encode()).hexdigest()[:32]}"

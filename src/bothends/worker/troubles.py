@@ -1,0 +1,84 @@
+"""Finds out whether a worker gets on, and tells the database while it does not."""
+
+from __future__ import annotations
+
+import math
+import time
+import uuid
+
+from bothends.config.urls import mask
+from bothends.stores import troubles
+from bothends.stores.consumers import STALLED_S
+from bothends.stores.steps import Steps
+from bothends.stores.troubles import Trouble
+from bothends.telemetry import outages
+from bothends.worker.shared_state import SharedState
+
+__all__ = ["TroubleReport"]
+
+_OUTAGE_S = 15.0
+"""Seconds for which a server must fail this worker before that is a trouble."""
+_RENEW_S = 10.0
+_STEADY_S = 5.0
+"""Seconds for which a new worker must get on before the stop of an earlier one is over. One that stops again at its first
+record does not get that far."""
+
+
+class TroubleReport:
+    """Only the maintenance thread may use this, except where a method says otherwise."""
+
+    def __init__(self, shared: SharedState) -> None:
+        self._shared, self._texts, self._reporter = shared, shared.config.store.admin, uuid.uuid4().hex
+        self._moved_at = time.monotonic()
+        self._first_moved_at = math.inf
+        self._written: Trouble | None = None
+        self._renew_at = 0.0
+        self._stops_cleared = self._failed = False
+
+    def moved(self) -> None:
+        """Notes that messages were finished, or that there was nothing to do. The poll thread may call it too."""
+        self._moved_at = time.monotonic()
+        self._first_moved_at = min(self._first_moved_at, self._moved_at)
+
+    def excuse(self) -> None:
+        """Leaves out the time until now, in which this worker had no cause or no means to finish anything. The poll thread may
+        call it too."""
+        self._moved_at = time.monotonic()
+
+    def failed(self) -> None:
+        """Notes that the worker stops with an error. The poll thread calls it."""
+        self._failed = True
+
+    def report(self) -> Steps[None]:
+        now, trouble = time.monotonic(), self._present()
+        if trouble is None:
+            yield from self._clear(stops=self._moved_at - self._first_moved_at >= _STEADY_S)
+        elif self._written is None or now >= self._renew_at:
+            self._written = trouble  # first, since a write without an answer may have landed
+            yield from troubles.note(self._texts, self._shared.group, self._reporter, trouble)
+            self._renew_at = now + _RENEW_S
+
+    def end(self) -> Steps[None]:
+        yield from self._clear(stops=self._first_moved_at < math.inf)
+
+    def _clear(self, *, stops: bool) -> Steps[None]:
+        if self._written is not None:
+            yield from troubles.clear(self._texts, self._shared.group, self._reporter)
+            self._written = None
+        if stops and not (self._stops_cleared or self._failed):
+            yield from troubles.clear_stops(self._texts, self._shared.group)
+            self._stops_cleared = True
+
+    def _present(self) -> Trouble | None:
+        config = self._shared.config
+        if (outage := outages.lasting({self._shared.group, config.group}, _OUTAGE_S)) is not None:
+            url, error = outage
+            return Trouble("worker_cut_off", f"a worker cannot use {mask(url)}: {troubles.told(error)}",
+                           "see `outage_lasts` in its log, and check the URL, the rights and the network of that process")
+        still_s = time.monotonic() - self._moved_at
+        if still_s <= STALLED_S + config.consumer.timeout_s:
+            return None
+        return Trouble(
+            "stalled", f"a worker is alive, but for {still_s:.0f} s it has neither finished a message nor found nothing to do",
+            "see in the database whether it waits for a lock, in its log whether it reaches the broker, and in "
+            "`bothends status` whether a crash suspect runs exclusively")

@@ -1,0 +1,350 @@
+"""Each way of being stuck turns ``health`` red and names its cause, on each broker, and ``health`` is green again afterwards.
+
+Without a server, workers run on simulated time with their true limits, so the documented times are checked too. With one, the
+limits are short.
+"""
+
+import subprocess
+import sys
+import threading
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, nullcontext
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bothends import ConfigError, Service
+from bothends.admin import metrics, status
+from bothends.admin.console import Console
+from bothends.admin.health import findings, of_consumer, of_outbox
+from bothends.app import of
+from bothends.brokers import open_broker
+from bothends.errors import Blame, PublishError
+from bothends.explorer.world.clock import lend_to_sqlite
+from bothends.message import RecordPosition
+from bothends.relay import Relay, RelaySettings
+from bothends.stores import troubles
+from bothends.stores.troubles import Trouble
+from bothends.worker import Worker
+from bothends.worker.in_flight import InFlight
+from tests.admin.shelf import Shelf
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import TOPIC, Desk, prepared
+from tests.worker.simulated import Stage, staged
+from tests.worker.working import Run, join, publish
+
+SERVERS = {"kafka": "kafka", "rabbitmq": "amqp", "queue": "amqp", "redis": "redis"}
+TIMEOUT_S = 1.0
+PRIVATE = "ada@example.org"
+
+
+class Site:
+    """One consumer, at most one worker, and an operator's console."""
+
+    def __init__(self, desk: Desk, broker: Any, topic: str, console: Console) -> None:
+        self.desk, self.broker, self.topic, self.console = desk, broker, topic, console
+        self.run: Run | None = None
+        self.sent = 0
+
+    def start(self) -> None:
+        self.run = Run(self.desk, self.broker)
+
+    def stop(self) -> None:
+        run, self.run = self.run, None
+        if run is not None and not run.failed():
+            run.stop()
+
+    def create(self) -> None:
+        self.broker.create_topic(self.topic, 1)
+
+    def delete(self) -> None:
+        self.broker.delete_topic(self.topic)
+
+    def send(self) -> None:
+        self.sent += 1
+        publish(self.broker, self.desk, [(f"m{self.sent}", "o1")], self.topic)
+
+    def works(self) -> None:
+        self.send()
+        until(lambda: f"m{self.sent}" in self.desk.effects())
+
+    def numbers(self) -> dict[str, Any]:
+        return status.read(self.console, None)
+
+    def health(self) -> dict[str, str]:
+        return {one.kind: one.what for one in findings(self.numbers())}
+
+
+class QueueSite(Site):
+    @contextmanager
+    def channel(self) -> Iterator[Any]:
+        import pika
+
+        with pika.BlockingConnection(pika.URLParameters(self.broker.url)) as connection:
+            yield connection.channel()
+
+    def create(self) -> None:
+        with self.channel() as channel:
+            channel.queue_declare(self.topic.removeprefix("queue:"), durable=True)
+
+    def delete(self) -> None:
+        with self.channel() as channel:
+            channel.queue_delete(self.topic.removeprefix("queue:"))
+
+    def send(self) -> None:
+        import pika
+
+        self.sent += 1
+        with self.channel() as channel:
+            channel.confirm_delivery()
+            channel.basic_publish("", self.topic.removeprefix("queue:"), b'{"order":"o1"}',
+                                  pika.BasicProperties(message_id=f"m{self.sent}", type="order.placed"))
+
+
+@contextmanager
+def position_is_lost(site: Site) -> Iterator[None]:
+    site.stop()
+    site.broker.set_position(site.desk.consumer.name, RecordPosition(site.topic, 0, 100))
+    site.start()
+    until(site.run.failed)
+    yield
+    site.broker.set_position(site.desk.consumer.name, RecordPosition(site.topic, 0, 0))
+    site.start()
+
+
+@contextmanager
+def topic_is_deleted(site: Site) -> Iterator[None]:
+    site.stop()
+    site.send()
+    site.delete()
+    site.start()
+    yield
+    assert site.numbers()["consumers"][0]["lag"] is None
+    site.create()
+
+
+@contextmanager
+def worker_breaks(site: Site) -> Iterator[None]:
+    def fail(*_: object) -> None:
+        raise ValueError(PRIVATE)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Worker, "_take_in", fail)
+        site.send()
+        until(site.run.failed)
+        yield
+    site.start()
+
+
+@contextmanager
+def nothing_finishes(site: Site) -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(InFlight, "hand_out", lambda *_: None)
+        site.send()
+        yield
+    site.send()  # wakes the handler threads
+
+
+@contextmanager
+def worker_is_denied(site: Site) -> Iterator[None]:
+    def deny(*_: object) -> None:
+        raise PublishError("access is denied", blame=Blame.BROKER, reason="denied")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(type(site.run.worker._subscription), "poll", deny)
+        yield
+
+
+@contextmanager
+def process_keeps_dying(site: Site) -> Iterator[None]:
+    inbox, number = site.desk.store.inbox, site.run.worker._shared.config.number
+    marker = site.desk.run(inbox.mark_start(number, "dead", '[["orders", "poison"]]', alone=True, crashes=1))
+    yield
+    site.desk.run(inbox.void("dead", [marker]))
+
+
+WAYS = [  # the way, the kind of its finding, a part of its text, and the seconds that docs/how-to/operate.md allows
+    (position_is_lost, "position_lost", "the stored position 100 is beyond", 1),
+    (topic_is_deleted, "topic_unavailable", "is missing", 1),
+    (worker_breaks, "worker_stopped", "a worker has stopped: ValueError", 1),
+    (nothing_finishes, "stalled", "a worker is alive", 60 + TIMEOUT_S + 5),
+    (worker_is_denied, "worker_cut_off", "access is denied", 20),
+    (process_keeps_dying, "crashing", "died again and again", 1),
+]
+ROWS = [
+    pytest.param(name, *way, id=f"{'server-' * (name in SERVERS)}{name}-{way[0].__name__}",
+                 marks=[pytest.mark.needs("postgresql", SERVERS[name])] if name in SERVERS else [])
+    for name in ("memory", "embedded", *SERVERS) for way in WAYS if (name, way[0]) != ("queue", position_is_lost)]
+
+
+@pytest.fixture
+def broker(request: pytest.FixtureRequest, name: str, tmp_path: Path) -> Iterator[Any]:
+    url = {"memory": f"memory://{uuid.uuid4().hex}", "embedded": f"embedded:///{tmp_path}/events.db"}.get(name)
+    with closing(open_broker(url or request.getfixturevalue(f"{SERVERS[name]}_url"))) as opened:
+        yield opened
+
+
+@pytest.fixture
+def site(
+    request: pytest.FixtureRequest, name: str, broker: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+) -> Iterator[Site]:
+    monkeypatch.setattr("bothends.admin.console._PING_S", HANG_S)
+    monkeypatch.setattr("bothends.admin.console.limited", lambda steps, *_: steps)  # its thread knows no simulated time
+    url, topic = f"sqlite:///{tmp_path}/shop.db", TOPIC
+    if name in SERVERS:
+        url, topic = request.getfixturevalue("pg_database"), f"{request.getfixturevalue('topic_prefix')}orders"
+        for limit in ("_OUTAGE_S", "_STEADY_S"):
+            monkeypatch.setattr(f"bothends.worker.troubles.{limit}", 0.2)
+    with nullcontext() if name in SERVERS else staged(), closing(Desk(prepared(url))) as desk:
+        desk.service = Service(desk.service.name, database=url, broker=broker.url)
+        topic, options = (f"queue:{topic}", {"ordered": False}) if name == "queue" else (topic, {})
+        desk.declare(lambda event, ctx: desk.note(ctx), topic=topic, timeout_s=TIMEOUT_S if Stage.current else HANG_S, **options)
+        if name in SERVERS:  # so that the long time limit of the handler does not add to the wait
+            monkeypatch.setattr("bothends.worker.troubles.STALLED_S", 1 - HANG_S)
+        with closing(Console(of(desk.service))) as console:
+            if Stage.current is not None:
+                lend_to_sqlite(console.database(desk.service).connection.driver, Stage.current.clock)
+            found = (QueueSite if name == "queue" else Site)(desk, broker.grouped(desk.store), topic, console)
+            found.create()
+            try:
+                yield found
+            finally:
+                found.stop()
+                found.delete()
+                found.broker.forget(desk.consumer.name)
+
+
+def _look_later() -> None:
+    time.sleep(3.0 if Stage.current else 0.05)
+
+
+@pytest.mark.parametrize(("name", "way", "kind", "cause", "within_s"), ROWS)
+def test_health_turns_red_names_the_cause_and_turns_green_again(
+    site: Site, way: Any, kind: str, cause: str, within_s: float,
+) -> None:
+    site.start()
+    site.works()
+    until(lambda: not site.health(), said=site.health, meanwhile=_look_later)
+    with way(site):
+        began_s = time.monotonic()
+        until(lambda: cause in site.health().get(kind, ""), said=site.health, meanwhile=_look_later)
+        assert Stage.current is None or time.monotonic() - began_s <= within_s
+        numbers = site.numbers()
+        assert PRIVATE not in str(numbers)
+        assert metrics.gauges(site.console, numbers)["consumer_troubles", site.desk.consumer.name] >= [1]
+    site.works()
+    # The loss of a topic stays for seven days.
+    until(lambda: set(site.health()) <= ({"topic_lost"} if way is topic_is_deleted else set()),
+          said=site.health, meanwhile=_look_later)
+
+
+@pytest.mark.parametrize("name", ["memory"])
+def test_a_worker_with_nothing_to_read_stays_healthy(site: Site) -> None:
+    site.start()
+    time.sleep(70)  # simulated
+    assert site.health() == {}
+
+
+def _kinds(shelf: Shelf) -> list[str]:
+    return [one.kind for row in shelf.run(status.consumer_status(shelf.admin)) for one in of_consumer(row)]
+
+
+def _age(shelf: Shelf, seconds: float) -> None:
+    for name, value in shelf.sql("select name, value from {s}.meta where name like :rows", rows="trouble:%"):
+        at_s, _, rest = value.partition(" ")
+        shelf.sql("update {s}.meta set value = :value where name = :name", name=name, value=f"{float(at_s) - seconds} {rest}")
+
+
+@pytest.mark.parametrize(("reporter", "others_work", "stays"), [("", False, True), ("", True, False), ("killed", False, False)])
+def test_a_trouble_that_nobody_clears_ends_unless_it_is_still_true(
+    shelf: Shelf, reporter: str, others_work: bool, stays: bool,
+) -> None:
+    """Workers of an older release clear nothing, and neither does a killed one."""
+    shelf.consumer()
+    shelf.run(troubles.note(shelf.admin, "inventory.stock", reporter, Trouble("some", "what", "fix")))
+    _age(shelf, 3_600)
+    shelf.sql("update {s}.consumers set seen_at = {ago:age_s}", age_s=0 if others_work else 3_600)
+    assert _kinds(shelf) == ["some"] * stays
+
+
+def test_restarts_are_no_progress(shelf: Shelf, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    shelf.consumer()
+    shelf.sql("update {s}.consumers set started_at = {now}, seen_at = {in:day_s}", day_s=86_400)
+    monkeypatch.setattr(status, "_waited_s", lambda *_: 3_600.0)
+    [consumer] = shelf.run(status.consumer_status(shelf.admin))
+    with closing(open_broker(f"embedded:///{tmp_path}/log.db")) as broker:
+        broker.create_topic(TOPIC, 1)
+        status._add_lag(consumer, broker, [], patience_s=600)
+    assert [one.kind for one in of_consumer(consumer)] == ["stalled"]
+
+
+def test_a_partition_that_the_broker_leaves_out_is_not_counted_as_empty(
+    shelf: Shelf, tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    shelf.consumer()
+    [consumer] = shelf.run(status.consumer_status(shelf.admin))
+    with closing(open_broker(f"embedded:///{tmp_path}/log.db")) as broker:
+        broker.create_topic(TOPIC, 2)
+        whole = broker.lag("inventory.stock", [TOPIC])
+        monkeypatch.setattr(broker, "lag", lambda *_: whole[:1])
+        status._add_lag(consumer, broker, [], patience_s=600)
+    [finding] = of_consumer(consumer)
+    assert (consumer["lag"], finding.what.endswith("for 1 of its 2 partitions")) == (None, True)
+
+
+def test_a_service_with_only_jobs_needs_no_broker(shelf: Shelf) -> None:
+    service = Service("inventory", database=shelf.store.url)
+    service.job("tick", every=timedelta(hours=1))(lambda run, ctx: None)
+    with closing(Console(of(service))) as console:
+        assert [one.kind for one in findings(status.read(console, None))] == ["no_worker"]
+
+
+@pytest.mark.usefixtures("patient")
+def test_a_relay_says_why_it_has_stopped_until_the_next_one_runs(shelf: Shelf, tmp_path: Path) -> None:
+    def found() -> list[Any]:
+        return of_outbox("orders", shelf.run(status.outbox_status(shelf.admin)))
+
+    shelf.sql("insert into {s}.meta (name, value) values ('broker', 'kafka:other')")
+    stop, ready = threading.Event(), threading.Event()
+    with closing(open_broker(f"embedded:///{tmp_path}/log.db")) as broker:
+        with pytest.raises(ConfigError):
+            Relay(shelf.store, broker).run(stop)
+        [finding] = found()
+        assert (finding.kind, "belongs to broker kafka:other" in finding.what) == ("relay_stopped", True)
+        thread = threading.Thread(
+            target=Relay(shelf.store, broker, settings=RelaySettings(adopt=True)).run, args=(stop, ready), daemon=True)
+        thread.start()
+        try:
+            assert ready.wait(HANG_S)
+        finally:
+            stop.set()
+            join(thread)
+    assert found() == []
+
+
+DYING = """
+import os, sys, threading
+from bothends import Service
+from bothends.brokers import open_broker
+from bothends.stores import open_store
+from bothends.worker import Worker
+from tests.worker.conftest import Placed
+
+consumer = Service("inventory").consumer("stock")
+consumer.handle(Placed)(lambda event: os._exit(9))
+Worker(consumer, open_store(sys.argv[1]), open_broker(sys.argv[2]), member="only").run(threading.Event(), threading.Event())
+"""
+
+
+def test_processes_that_really_die_on_one_record(shelf: Shelf, tmp_path: Path) -> None:
+    url = f"embedded:///{tmp_path}/log.db"
+    with closing(Desk(shelf.store)) as desk, closing(open_broker(url)) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, desk, [("m1", "o1")])
+    for crashing in (False, False, True):
+        done = subprocess.run([sys.executable, "-c", DYING, shelf.store.url, url], timeout=HANG_S, check=False)
+        assert (done.returncode, "crashing" in _kinds(shelf)) == (9, crashing)
