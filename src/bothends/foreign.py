@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import copy
+import re
+from codecs import BOM_UTF8
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 from typing import Any, Final, Literal, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
 from bothends.codecs.cloudevents import ATTRIBUTE_MAX, STRUCTURED, from_record, is_text
-from bothends.core.hashing import content_hash
+from bothends.core.hashing import canonical, content_hash
 from bothends.errors import ConfigError, InvalidEvent, Undecodable
 from bothends.events import VERSION_MAX
 from bothends.message import Message, Record
@@ -21,6 +24,7 @@ __all__ = ["ForeignJson", "for_every_record"]
 Rule: TypeAlias = "str | Callable[[Message], str]"
 _UNITS = {"ms": timedelta(milliseconds=1), "s": timedelta(seconds=1)}
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_NUMBER = re.compile(r"-?[0-9]{1,40}(\.[0-9]{1,40})?([eE][-+]?[0-9]{1,2})?")
 
 
 def _position(message: Message) -> str:
@@ -50,7 +54,7 @@ class ForeignJson:
     record). ``type`` and ``source`` are constants or functions; ``type_field`` and ``source_field`` name a field instead.
     ``data`` names the field with the event itself; without it the event is the whole object. A dot leads into nested
     objects and lists: ``"headers.traceId"``, ``"messageType.0"``. ``time_unit``: the time is a number of ``"ms"`` or ``"s"``
-    since 1970; without it the time is text.
+    since 1970; without it the time is text. A key or version such as ``2.0`` is the whole number.
 
     Deduplication is as good as the id. ``ForeignJson.POSITION`` (topic, partition, offset, and the topic's id) tells copies of
     a record apart only by where they lie: what a producer sends twice is handled twice. A topic that was deleted and made anew
@@ -93,7 +97,7 @@ class ForeignJson:
         else ``undecodable``.
         """
         native = None if self._every_record else _cloud_event(record)
-        if native is not None and not self._wraps(record, native):
+        if native is not None and self._is_native(record, native):
             return native
         fields = self._fields(record)
         topic, partition, offset = record.origin
@@ -110,12 +114,32 @@ class ForeignJson:
             message = replace(message, source=self.source)
         key = _found(message, fields, "key", self.key)
         time = _found(message, fields, "time", self.time)
+        version = _found(message, fields, "version", self.version)
         message = replace(
             message, key=record.key if key is None else key.encode("utf-8", "surrogatepass"),
             time=time if time is None or self.time_unit is None else _as_text(time, _UNITS[self.time_unit]),
-            version=_version(message, _found(message, fields, "version", self.version)) or (native.version if native else None),
+            version=_version(message, version, self.version) or (native.version if native else None),
         )
-        return replace(message, id=_needed(message, fields, "id", self.id, "no_id"), body=self._data(message, fields))
+        # An id that a function makes from the key, time or version must never change, so it does not see the other values.
+        id = _needed(message, fields, "id", self.id, "no_id")
+        if key is None and self.key and (other := _other(fields, self.key)) is not None:
+            message = replace(message, key=other.encode())
+        if time is None and self.time and (other := _other(fields, self.time)) is not None:
+            message = replace(message, time=other if self.time_unit is None else _exactly(other, _UNITS[self.time_unit]))
+        if version is None and self.version and (other := _other(fields, self.version)) is not None:
+            message = replace(message, version=_version(message, other, self.version))
+        return replace(message, id=id, body=self._data(message, fields))
+
+    def _is_native(self, record: Record, native: Message) -> bool:
+        """Returns whether a CloudEvent is read as such. Where this format can do without parsing, a structured one behind a
+        byte order mark keeps the format's id, by which inboxes know it."""
+        if record.value is not None and record.value.startswith(BOM_UTF8):
+            return native.body == record.value or self._names_fields()
+        return not self._wraps(record, native)
+
+    def _names_fields(self) -> bool:
+        rules = (self.id, self.key, self.time, self.version, self.type_field, self.source_field, self.data)
+        return any(isinstance(rule, str) and rule for rule in rules)
 
     def _wraps(self, record: Record, native: Message) -> bool:
         """Returns whether a CloudEvent's body is this envelope, as ``Service(format=...)`` writes it."""
@@ -128,11 +152,10 @@ class ForeignJson:
 
     def _fields(self, record: Record) -> dict[str, msgspec.Raw]:
         """Returns the top-level fields, each still undecoded. Empty if no rule names a field."""
-        rules = (self.id, self.key, self.time, self.version, self.type_field, self.source_field, self.data)
-        if record.value is None or not any(isinstance(rule, str) and rule for rule in rules):
+        if record.value is None or not self._names_fields():
             return {}
         try:
-            return _object.decode(record.value)
+            return _object.decode(record.value.removeprefix(BOM_UTF8))
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise Undecodable(f"record {':'.join(map(str, record.origin))} is no JSON object: {error}") from error
 
@@ -163,6 +186,7 @@ class ForeignJson:
 
         Raises InvalidEvent if ``data`` is not JSON.
         """
+        data = data.removeprefix(BOM_UTF8)
         try:
             msgspec.json.decode(data, type=msgspec.Raw)
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
@@ -267,11 +291,32 @@ def _text(raw: msgspec.Raw | None) -> str | None:
     return None
 
 
-def _version(message: Message, text: str | None) -> int | None:
+def _other(fields: dict[str, msgspec.Raw], rule: Rule) -> str | None:
+    """Returns a field that is neither text nor an integer: ``4711.0`` as ``4711``, any other value as its canonical JSON.
+    Returns None for a function, an absent field and null."""
+    raw = _field(fields, rule) if isinstance(rule, str) else None
+    if raw is None or (text := canonical(bytes(raw)).decode(errors="replace")) == "null":
+        return None
+    if not _NUMBER.fullmatch(text):
+        return text
+    digits = format(Decimal(text), "f")
+    return digits.rstrip("0").rstrip(".") if "." in digits else digits
+
+
+def _exactly(number: str, unit: timedelta) -> str:
+    """Formats a number with a fraction as ``_as_text`` does a whole one, to the microsecond."""
+    if not _NUMBER.fullmatch(number):
+        return number
+    micros = str(int(Decimal(number) * (unit // timedelta.resolution)))
+    return number if (text := _as_text(micros, timedelta.resolution)) == micros else text
+
+
+def _version(message: Message, text: str | None, rule: Rule | None) -> int | None:
     if text is None:
         return None
     if not text.isdecimal() or not text.isascii() or not 1 <= int(text[:12]) <= VERSION_MAX:
-        raise Undecodable(f"record {_position(message)}: its version {text[:40]!r} is no whole number from 1 on")
+        field = f" (field {rule!r})" if isinstance(rule, str) else ""
+        raise Undecodable(f"record {_position(message)}: its version {text[:40]!r} is no whole number from 1 on{field}")
     return int(text)
 
 

@@ -10,10 +10,9 @@ from contextlib import closing
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn, ParamSpec, TypeVar, get_type_hints
 
-from bothends.codecs.json import codec_for, encode
+from bothends.codecs.json import body_hash, codec_for, encode
 from bothends.codecs.outbox_rows import check_text
 from bothends.config.resolving import need_database, resolve
-from bothends.core.hashing import content_hash
 from bothends.errors import ConfigError, HandlerEndedTransaction, InvalidEvent, NoResult, PayloadConflict
 from bothends.events import UNSET, check_consumer_name
 from bothends.stores import Store, open_store
@@ -259,7 +258,7 @@ def _adding(key: MarkerKey, body: object, result: object, keep: timedelta | None
     keep_s = math.inf if keep is None else keep.total_seconds()
     if keep_s <= 0:
         raise ConfigError(f"{key.consumer}: keep={keep!r} would forget the message at once; give a time above 0")
-    hash, stored = _hash(body), None if result is UNSET else _stored(result)
+    hash, stored = body_hash(body), None if result is UNSET else _stored(result)
 
     def steps(markers: MarkerSteps) -> Steps[bool]:
         known = yield from markers.add(key, hash, stored, keep_s=keep_s, wait=wait)
@@ -312,14 +311,6 @@ def _reading(key: MarkerKey, kind: Any, markers: MarkerSteps, *, optional: bool 
 def _state(key: MarkerKey, markers: MarkerSteps) -> Steps[InboxState]:
     known = yield from markers.read(key)
     return "unseen" if known is None else _STATES[known.state]
-
-
-def _hash(body: object) -> bytes:
-    if body is None:
-        return b""
-    if isinstance(body, str):
-        body = body.encode(errors="surrogatepass")
-    return content_hash(bytes(body) if isinstance(body, bytes | bytearray | memoryview) else encode(body))
 
 
 def _stored(result: object, kind: Any = Any) -> bytes:

@@ -1,6 +1,7 @@
 """Records of producers that know nothing of CloudEvents."""
 
 import contextlib
+from hashlib import sha256
 from typing import Any
 
 import pytest
@@ -8,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends import ConfigError, ForeignJson, Message
+from bothends.codecs.cloudevents import from_record
 from bothends.core.hashing import content_hash
 from bothends.errors import Undecodable
 from bothends.message import Record, RecordPosition
@@ -117,3 +119,40 @@ def test_a_cloud_event_keeps_its_identity_when_a_format_is_added(
     """Under another id, an event that was handled before the format was declared would take effect again."""
     message = format.message(Record(RecordPosition("orders", 0, 5), None, value, headers, 0))
     assert (message.id, message.source, message.type, message.body) == ("e1", "shop", "placed", b'{"no":7}')
+
+
+FLOATS = {"id": "id", "type": "t", "key": "customer", "version": "version", "time": "time", "time_unit": "s"}
+
+
+def test_numbers_with_a_point_are_read() -> None:
+    read = ForeignJson(**FLOATS).message(record(b'{"id": "a-1", "customer": 4711.0, "version": 2.0, "time": 1772366400.5}'))
+    assert (read.key, read.version, read.time) == (b"4711", 2, "2026-03-01T12:00:00.500000Z")
+
+
+@pytest.mark.parametrize(("token", "key"), [
+    (b"4.7E3", b"4700"), (b"100.00", b"100"), (b"1.50", b"1.5"), (b"true", b"true"), (b'{"b": 1, "a": 2}', b'{"a":2,"b":1}'),
+    (b"1e999999999", b"1e999999999"),
+])
+def test_no_key_is_dropped(token: bytes, key: bytes) -> None:
+    assert ForeignJson(**FLOATS).message(record(b'{"id":1,"time":1e99,"customer":%s}' % token, None)).key == key
+
+
+@pytest.mark.parametrize("token", [b"2.5", b"true", b"[2]", b"0.0"])
+def test_what_is_no_version_names_its_field(token: bytes) -> None:
+    with pytest.raises(Undecodable, match="field 'version'"):
+        ForeignJson(**FLOATS).message(record(b'{"id":1,"version":%s}' % token))
+
+
+def test_an_id_made_from_key_time_and_version_stays_what_inboxes_know() -> None:
+    format = ForeignJson(**FLOATS | {"id": lambda m: f"{m.key} {m.time} {m.version}"})
+    assert format.message(record(b'{"customer": 4711.0, "version": 2.0, "time": 1.5}')).id == "b'raw' None None"
+
+
+def test_a_byte_order_mark_is_skipped_and_changes_no_id() -> None:
+    body = b'\xef\xbb\xbf{"shipmentId": "S-1"}'
+    assert SHIPMENT.message(record(body)).id == "S-1"
+    assert ForeignJson(type="t", id=ForeignJson.BODY_HASH).message(record(body)).id == sha256(body).hexdigest()
+    structured = record(b'\xef\xbb\xbf{"specversion":"1.0","id":"e1","source":"s","type":"t","data":{}}',
+                        headers=[("content-type", b"application/cloudevents+json")])
+    assert from_record(structured).id == SHIPMENT.message(structured).id == "e1"
+    assert ForeignJson(type="t", id=ForeignJson.POSITION).message(structured).id == "legacy.shipments:1:42"

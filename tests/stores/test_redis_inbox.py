@@ -117,3 +117,12 @@ def test_wrong_use_is_never_taken_for_a_copy_or_a_success(client: redis.Redis, t
     with pytest.raises(ConfigError):
         RedisInbox(client, topic_prefix, lease=timedelta(0), keep=timedelta(1))
     assert RedisInbox(client, topic_prefix, **TIMES).run(list, id="m1")
+
+
+def test_a_body_is_what_inbox_add_takes(run: Run) -> None:
+    bodies = ({"a": "é", "b": 1}, '{"b": 1, "a": "é"}', memoryview('{"a":"é", "b":1}'.encode()))
+    assert [run(list, body=body) for body in bodies] == [True, False, False]
+    with pytest.raises(PayloadConflict):
+        run(die, body="plain text")
+    with pytest.raises(InvalidEvent, match=r"body\.a"):
+        run(die, body={"a": object()})

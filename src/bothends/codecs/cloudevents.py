@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import re
+from codecs import BOM_UTF8
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any
@@ -156,7 +157,7 @@ def _structured(record: Record, content_type: str) -> Message:
     if record.value is None:
         raise Undecodable(f"{_place(record)}: structured mode without a value", reason="no_id")
     try:
-        members = _structured_event.decode(record.value)
+        members = _structured_event.decode(record.value.removeprefix(BOM_UTF8))
         data, data_base64 = members.pop("data", None), members.pop("data_base64", None)
         found = {name: text for name, raw in members.items() if (text := _member(name, raw)) is not None}
         body = _data(data, data_base64, found)

@@ -3,22 +3,25 @@
 ``Decimal``, ``UUID``, aware ``datetime``, ``date``, ``time`` and ``bytes`` are JSON strings (RFC 3339; base64),
 integers are JSON numbers of at most 64 bits. Values are checked against the annotations of their fields before anything
 is written (``codecs/checks.py``). Reading ignores unknown fields, honours defaults, and reads a ``Decimal`` from a
-string or from a number token, never by way of a float.
+string or from a number token, never by way of a float. It skips a UTF-8 byte order mark.
 """
 
 from __future__ import annotations
 
-from functools import lru_cache
+from codecs import BOM_UTF8
+from collections.abc import Callable
+from functools import lru_cache, partial
 from typing import Any, Protocol
 
 import msgspec
 
 from bothends.codecs.checks import Checks, Mismatch, as_base, check_plain, checker_for, find_unencodable
 from bothends.core.error_texts import quote_error
+from bothends.core.hashing import content_hash
 from bothends.errors import BothendsError, ConfigError, InvalidEvent, Undecodable
 from bothends.events import EventType, is_pydantic
 
-__all__ = ["Codec", "codec_for", "decode", "encode", "encode_plain"]
+__all__ = ["Codec", "body_hash", "codec_for", "decode", "encode", "encode_plain"]
 
 
 class Codec(Protocol):
@@ -30,6 +33,10 @@ class Codec(Protocol):
 
     def decode(self, body: bytes) -> Any:
         """Raises Undecodable: reason ``schema`` for valid JSON of another shape, ``undecodable`` for no JSON."""
+        ...
+
+    def convert(self, values: Any) -> Any:
+        """Reads parsed JSON that also holds what JSON cannot write, such as NaN or bytes. Raises Undecodable."""
         ...
 
 
@@ -51,6 +58,15 @@ def decode(body: bytes | None, event: EventType) -> object:
     if body is None:
         return None
     return codec_for(event.cls).decode(body)
+
+
+def body_hash(body: object) -> bytes:
+    """The hash of an inbox's ``body=``: bytes, text, or a value that JSON carries. Empty for None. Raises InvalidEvent."""
+    if body is None:
+        return b""
+    if isinstance(body, str):
+        body = body.encode(errors="surrogatepass")
+    return content_hash(bytes(body) if isinstance(body, bytes | bytearray | memoryview) else encode(body))
 
 
 @lru_cache(maxsize=4096)
@@ -87,11 +103,14 @@ class _RawCodec:
     def decode(self, body: bytes) -> bytes:
         return self._kind(body)
 
+    convert = decode
+
 
 class _JsonCodec:
     def __init__(self, name: str, decoder: msgspec.json.Decoder[Any], checks: Checks) -> None:
         self._name, self._check, self._proof = name, checks.check, checks.constrained
         self._decode = decoder.decode
+        self._convert: Callable[[Any], Any] = partial(msgspec.convert, type=decoder.type, str_keys=True)
         self._encode = msgspec.json.Encoder(enc_hook=as_base, order="deterministic" if checks.sort else None).encode
 
     def encode(self, value: Any) -> bytes:
@@ -113,12 +132,23 @@ class _JsonCodec:
     def decode(self, body: bytes) -> Any:
         try:
             return self._decode(body)
-        except msgspec.ValidationError as error:
-            raise Undecodable(f"the body does not fit this consumer's {self._name}: {error}", reason="schema") from error
-        except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-            raise Undecodable(f"{self._name}: no JSON: {error}") from error
         except Exception as error:  # a __post_init__ of the user's may raise anything; a consumer must not die of it
-            raise Undecodable(f"{self._name}: {quote_error(error)}", reason="schema") from error
+            if body[:3] != BOM_UTF8 or body[3:6] == BOM_UTF8:
+                raise self._undecodable(error) from error
+        return self.decode(body[3:])
+
+    def convert(self, values: Any) -> Any:
+        try:
+            return self._convert(values)
+        except Exception as error:
+            raise self._undecodable(error) from error
+
+    def _undecodable(self, error: Exception) -> Undecodable:
+        if isinstance(error, msgspec.ValidationError):
+            return Undecodable(f"the body does not fit this consumer's {self._name}: {error}", reason="schema")
+        if isinstance(error, (msgspec.DecodeError, UnicodeError, RecursionError)):
+            return Undecodable(f"{self._name}: no JSON: {error}")
+        return Undecodable(f"{self._name}: {quote_error(error)}", reason="schema")
 
 
 encode_plain = _JsonCodec("body", msgspec.json.Decoder(), Checks(check_plain, constrained=False, sort=False)).encode

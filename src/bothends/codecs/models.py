@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
-from collections.abc import Iterator
+from codecs import BOM_UTF8
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from decimal import Decimal
+from enum import Enum
 from typing import Any
 
 import msgspec
 from pydantic import BaseModel, ValidationError
 from pydantic_core import PydanticSerializationError
 
+from bothends.codecs.checks import as_base
 from bothends.core.error_texts import quote_error
 from bothends.errors import InvalidEvent, Undecodable
 
-__all__ = ["ModelCodec"]
+__all__ = ["ModelCodec", "mentions"]
+
+_BASE64 = 'give the model, and those of its consumers, ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")'
 
 
 class ModelCodec:
@@ -26,7 +32,7 @@ class ModelCodec:
         self._dump = cls.__pydantic_serializer__.to_json
         self._read = cls.__pydantic_validator__.validate_json
         self._read_python = cls.__pydantic_validator__.validate_python
-        self._decimals = _mentions_decimal(cls.__pydantic_core_schema__)
+        self._decimals = mentions(cls.__pydantic_core_schema__, lambda part: part.get("type") == "decimal")
 
     def encode(self, value: BaseModel) -> bytes:
         try:
@@ -39,29 +45,43 @@ class ModelCodec:
             where = ".".join(str(step) for step in first["loc"])
             raise InvalidEvent(f"{self._name}.{where}: no reader would accept it: {first['msg']}") from None
         except (PydanticSerializationError, UnicodeEncodeError) as error:
-            raise InvalidEvent(f"{self._name}{self._unwritable(value)}: cannot be written as JSON: {error}") from None
+            advice = f"; for binary bytes {_BASE64}" if "utf-8 sequence" in str(error) or "utf-8 byte" in str(error) else ""
+            raise InvalidEvent(f"{self._name}{self._unwritable(value)}: cannot be written as JSON: {error}{advice}") from None
         except RecursionError:
             raise InvalidEvent(f"{self._name}: nested too deeply, or contains itself") from None
-        if (place := _difference(value, back, "")) is not None:
+        if _difference(value, back, "", False) is None:
+            return body
+        if (place := _difference(value, back, "", True)) is not None:
             raise InvalidEvent(f"{self._name}{place}: would not arrive as it is")
-        return body
+        return self._dump(back, by_alias=True, round_trip=True, warnings=False)  # each value in its declared type's form
 
     def decode(self, body: bytes) -> Any:
         try:
             if self._decimals and (exact := _exact_numbers(body)) is not None:
                 return self._read_exactly(body, exact)
             return self._read(body)
-        except ValidationError as error:
-            errors = error.errors(include_url=False, include_input=False)
-            reason = "undecodable" if errors[0]["type"] == "json_invalid" else "schema"
-            text = "; ".join(f"{'.'.join(map(str, e['loc']))}: {e['msg']}" for e in errors[:5])
-            raise Undecodable(f"the body does not fit this consumer's {self._name}: {text}", reason=reason) from error
-        except (UnicodeError, RecursionError) as error:
-            raise Undecodable(f"{self._name}: no JSON: {error}") from error
         except Undecodable:
             raise
         except Exception as error:  # a validator of the user's may raise anything; a consumer must not die of it
-            raise Undecodable(f"{self._name}: {quote_error(error)}", reason="schema") from error
+            if body[:3] != BOM_UTF8 or body[3:6] == BOM_UTF8:
+                raise self._undecodable(error) from error
+        return self.decode(body[3:])
+
+    def convert(self, values: Any) -> Any:
+        try:
+            return self._read_python(values, strict=False)  # times and UUIDs are still text
+        except Exception as error:
+            raise self._undecodable(error) from error
+
+    def _undecodable(self, error: Exception) -> Undecodable:
+        if isinstance(error, ValidationError):
+            errors = error.errors(include_url=False, include_input=False)
+            reason = "undecodable" if errors[0]["type"] == "json_invalid" else "schema"
+            text = "; ".join(f"{'.'.join(map(str, e['loc']))}: {e['msg']}" for e in errors[:5])
+            return Undecodable(f"the body does not fit this consumer's {self._name}: {text}", reason=reason)
+        if isinstance(error, (UnicodeError, RecursionError)):
+            return Undecodable(f"{self._name}: no JSON: {error}")
+        return Undecodable(f"{self._name}: {quote_error(error)}", reason="schema")
 
     def _read_exactly(self, body: bytes, exact: Any) -> Any:
         """pydantic reads numbers as floats first. So it gets Decimals, or strings where a strict model wants JSON."""
@@ -100,7 +120,8 @@ def _exact_numbers(body: bytes) -> Any:
     return value if rounded else None
 
 
-def _mentions_decimal(schema: Any) -> bool:
+def mentions(schema: Any, sought: Callable[[dict[str, Any]], bool]) -> bool:
+    """Whether any part of a model's core schema is ``sought``."""
     stack, seen = [schema], set[int]()
     while stack:
         part = stack.pop()
@@ -108,7 +129,7 @@ def _mentions_decimal(schema: Any) -> bool:
             continue
         seen.add(id(part))
         if isinstance(part, dict):
-            if part.get("type") == "decimal":
+            if sought(part):
                 return True
             stack.extend(part.values())
         elif isinstance(part, (list, tuple)):
@@ -130,24 +151,51 @@ def _refused(value: Any, path: str) -> Iterator[tuple[str, str]]:
     elif isinstance(value, datetime):
         if value.utcoffset() is None:
             yield path, "a datetime without a time zone; use datetime.now(timezone.utc)"
-    elif isinstance(value, (float, Decimal)) and not math.isfinite(value):
+    elif (isinstance(value, float) and not math.isfinite(value)) or (isinstance(value, Decimal) and not value.is_finite()):
         yield path, "NaN and infinity are no JSON"
 
 
-def _difference(value: Any, back: Any, path: str) -> str | None:
-    """Where what was read back differs, in type or value; None where it does not."""
-    if type(value) is not type(back):
-        return path
-    if isinstance(value, BaseModel):
-        place = _difference(value.__dict__, back.__dict__, path)
-        return place if place is not None else _difference(value.__pydantic_extra__, back.__pydantic_extra__, path)
-    if isinstance(value, dict):
+def _difference(value: Any, back: Any, path: str, others: bool) -> str | None:
+    """Where what was read back means something else; None where it does not. ``others``: one type may stand for another."""
+    if isinstance(value, dict) and isinstance(back, dict):
         if value.keys() != back.keys():
             return path
-        return next((p for k, v in value.items() if (p := _difference(v, back[k], f"{path}.{k}")) is not None), None)
-    if isinstance(value, (list, tuple)):
+        return next((p for k, v in value.items() if (p := _difference(v, back[k], f"{path}.{k}", others)) is not None), None)
+    if isinstance(value, (list, tuple)) and (type(back) is list or type(back) is type(value)):
         if len(value) != len(back):
             return path
         pairs = enumerate(zip(value, back, strict=True))
-        return next((p for n, (v, b) in pairs if (p := _difference(v, b, f"{path}[{n}]")) is not None), None)
-    return None if value == back else path
+        return next((p for n, (v, b) in pairs if (p := _difference(v, b, f"{path}[{n}]", others)) is not None), None)
+    if type(value) is not type(back):
+        return None if others and _stands_for(value, back) else path
+    if isinstance(value, BaseModel):
+        fields = value.__dict__
+        if value.model_config.get("use_enum_values"):  # it does not apply to defaults
+            fields = {k: v.value if isinstance(v, Enum) and v is not back.__dict__.get(k) else v for k, v in fields.items()}
+        place = _difference(fields, back.__dict__, path, others)
+        return place if place is not None else _difference(value.__pydantic_extra__, back.__pydantic_extra__, path, others)
+    if _equal(value, back):
+        return None
+    return _difference(_fields(value), _fields(back), path, others) if dataclasses.is_dataclass(value) else path
+
+
+def _fields(value: Any) -> dict[str, Any]:
+    return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
+
+
+def _stands_for(value: Any, back: Any) -> bool:
+    """Whether a value of another type arrives unchanged: a subclass of a plain type, or a whole number, as in a default of 0."""
+    if type(value) is int:
+        return type(back) in (float, Decimal) and bool(value == back)
+    if isinstance(value, (bool, Enum)):
+        return False
+    try:
+        base = as_base(value)
+    except TypeError:
+        return False
+    return type(base) is type(back) and _equal(base, back)
+
+
+def _equal(value: Any, back: Any) -> bool:
+    """In the hour that a zone has twice, Python calls no time equal to one of another zone."""
+    return bool(value == back) or (isinstance(value, datetime) and value.utcoffset() == back.utcoffset() and not value - back)

@@ -10,8 +10,8 @@ from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from bothends.codecs.json import body_hash
 from bothends.codecs.outbox_rows import check_text
-from bothends.core.hashing import content_hash
 from bothends.errors import ConfigError, InProgress, PayloadConflict
 
 if TYPE_CHECKING:
@@ -62,14 +62,14 @@ class RedisInbox:
         self._client: Any = client
         self._consumer, self._times_ms = consumer, (lease // _MS, keep // _MS)
 
-    def run(self, function: Callable[[], object], *, id: str, source: str = "", body: bytes | None = None) -> bool:
+    def run(self, function: Callable[[], object], *, id: str, source: str = "", body: object = None) -> bool:
         """Calls ``function`` and returns True, or returns False for a copy. ``id``, ``source`` and ``body`` are as in
         ``Inbox.add``. Errors of the function and of the client pass through; deliver the message again after them.
 
         Raises:
             InProgress: If another run has the message. Do not acknowledge it, since that run may fail.
             PayloadConflict: If the id is known with another ``body``.
-            InvalidEvent: For an id or source that cannot be stored.
+            InvalidEvent: For an id, source or body that cannot be stored.
             TypeError: If the client or the function is asynchronous.
         """
         step = self._steps(id, source, body)
@@ -84,7 +84,7 @@ class RedisInbox:
         return True
 
     async def run_async(
-        self, function: Callable[[], Awaitable[object]], *, id: str, source: str = "", body: bytes | None = None,
+        self, function: Callable[[], Awaitable[object]], *, id: str, source: str = "", body: object = None,
     ) -> bool:
         """Awaits a function as ``run`` calls one, with its parameters. A cancelled run keeps the key until its lease ends."""
         step = self._steps(id, source, body)
@@ -98,14 +98,13 @@ class RedisInbox:
         self._owns(id, await step("complete"))
         return True
 
-    def _steps(self, id: str, source: str, body: bytes | None) -> Callable[[str], Any]:
+    def _steps(self, id: str, source: str, body: object) -> Callable[[str], Any]:
         """Returns a function that sends one step of a new run to Redis."""
         check_text("id", id, _NAME_MAX)
         if source != "":
             check_text("source", source, _NAME_MAX)
         key = f"bothends-inbox:{self._consumer}:{json.dumps([source, id])}"
-        hash = "" if body is None else content_hash(body).hex()
-        return partial(self._client.eval, _SCRIPT, 1, key, secrets.token_hex(16), hash, *self._times_ms)
+        return partial(self._client.eval, _SCRIPT, 1, key, secrets.token_hex(16), body_hash(body).hex(), *self._times_ms)
 
     def _owns(self, id: str, answer: int) -> bool:
         if answer == _IN_PROGRESS:
