@@ -153,6 +153,10 @@ class Relay:
         recorded = run(steps.leases.stamp(BROKER, mine), steps.executor(connection))
         if recorded == mine:
             return
+        scheme, _, cluster = str(recorded).partition(":")
+        had_id = getattr(self._broker, "had_cluster_id", None)  # RabbitMQ's nodes each have a name of their own
+        if had_id is not None and mine.startswith(f"{scheme}:") and had_id(cluster):
+            return
         if not self._settings.adopt:
             raise ConfigError(
                 f"the outbox in this database belongs to broker {recorded}, this relay publishes to {mine}: give the "
