@@ -202,7 +202,8 @@ def site(
     with nullcontext() if name in SERVERS else staged(), closing(Desk(prepared(url))) as desk:
         desk.service = Service(desk.service.name, database=url, broker=broker.url)
         topic, options = (f"queue:{topic}", {"ordered": False}) if name == "queue" else (topic, {})
-        desk.declare(lambda event, ctx: desk.note(ctx), topic=topic, timeout_s=TIMEOUT_S if Stage.current else HANG_S, **options)
+        timeout_s = HANG_S if name in SERVERS else TIMEOUT_S
+        desk.declare(lambda event, ctx: desk.note(ctx), topic=topic, timeout_s=timeout_s, **options)
         if name in SERVERS:  # so that the long time limit of the handler does not add to the wait
             monkeypatch.setattr("bothends.worker.troubles.STALLED_S", 1 - HANG_S)
         with closing(Console(of(desk.service))) as console:

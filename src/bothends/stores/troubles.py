@@ -81,12 +81,12 @@ def clear_stops(texts: SqlTexts, place: str) -> Steps[None]:
 def note_stop(store: Store, place: str, error: Exception) -> None:
     """Stores the error with which a worker or relay stops, on a connection of its own. Never raises, so that ``error`` is
     the one that is reported: ``status`` finds by itself that a database is away or has the wrong tables."""
-    who, command = ("relay", "relay") if place == OUTBOX else ("worker", "work")
+    kind, who, command = ("relay_stopped", "relay", "relay") if place == OUTBOX else ("worker_stopped", "worker", "work")
     if isinstance(error, PositionLost):
         kind, fix = "position_lost", f"`bothends consumers reset {place} --to earliest`, then start `bothends work`"
     else:
         event = "member_stopped" if isinstance(error, ConfigError) else "broke"
-        kind, fix = f"{who}_stopped", f"see `{event}` in its log, remove the cause, and start `bothends {command}`"
+        fix = f"see `{event}` in its log, remove the cause, and start `bothends {command}`"
     try:
         with closing(store.connect(name=f"bothends {who} stop")) as connection:
             schema.need(store, connection=connection)

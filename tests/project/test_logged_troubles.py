@@ -1,0 +1,70 @@
+"""What workers and relays log as an error or a lasting warning must also reach ``health``. Decide it here for each new line."""
+
+import ast
+from pathlib import Path
+
+import bothends
+
+SOURCE = Path(bothends.__file__).parent
+LOGGING = ("worker", "relay", "brokers", "handling", "runtime", "telemetry/outages.py")
+FINDING = ("admin/health.py", "admin/status.py", "admin/troubles.py", "stores/troubles.py", "worker/troubles.py")
+
+FINDINGS = {
+    "broke": "worker_stopped relay_stopped",
+    "cannot_start": "no_worker no_relay",
+    "child_died": "crashing no_worker no_relay",
+    "child_not_ready": "no_worker no_relay",
+    "child_silent": "crashing no_worker no_relay",
+    "consumer_shared": "consumer_shared",
+    "engine_broke": "stalled",
+    "event_dead": "dead_events",
+    "events_lost": "slot_lost",
+    "handler_abandoned": "dead_letters stalled",
+    "log_not_read": "relay_polls",
+    "loop_stuck": "stalled outbox_late",
+    "member_stopped": "position_lost worker_stopped relay_stopped",
+    "message_dead": "dead_letters",
+    "not_ready": "no_worker no_relay unreachable",
+    "outage_began": "unreachable worker_cut_off relay_trouble stalled",
+    "outage_lasts": "unreachable worker_cut_off relay_trouble stalled",
+    "publication_missing": "relay_polls",
+    "publish_failed": "outbox_late",
+    "slot_not_dropped": "slot",
+    "slot_over_budget": "relay_polls",
+    "too_many_handlers_stuck": "stalled",
+    "too_much_parked": "parked_full",
+    "topic_made_anew": "topic_lost",
+    "topic_not_created": "topic_unavailable",
+    "topic_unavailable": "topic_unavailable",
+}
+"""The kinds of findings that show what a line tells, if it lasts."""
+PASSING = {
+    "batch_failed", "child_killed", "database_restored", "failures_repeated", "frozen_worker_ended", "handler_holds_sqlite",
+    "handler_still_running", "job_runs_missed", "member_name_taken", "not_drained", "pipeline_failed", "positions_not_stored",
+    "record_not_read", "redrive_interrupted", "redrive_refused", "relay_fenced", "reply_undeliverable", "request_expired",
+    "retry_topic_missing", "run_failed", "slot_recreated", "stopped",
+}
+"""Warnings about one moment, after which the work goes on."""
+ONLY_LOGGED = {"group_used_from_another_address", "not_purged", "retry_mode_ignored", "workers_not_watched"}
+"""Lasting warnings that keep no message waiting. docs/how-to/operate.md names them."""
+
+
+def _nodes(places: tuple[str, ...]) -> list[ast.AST]:
+    files = [file for place in places for file in SOURCE.glob(place if place.endswith(".py") else f"{place}/**/*.py")]
+    return [node for file in files for node in ast.walk(ast.parse(file.read_text()))]
+
+
+def test_each_error_and_each_lasting_warning_has_a_finding() -> None:
+    logged = {(node.func.attr, node.args[0].value) for node in _nodes(LOGGING)
+              if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.args
+              and node.func.attr in ("warning", "error", "critical") and isinstance(node.args[0], ast.Constant)
+              and ast.unparse(node.func.value).lower().endswith("log")}
+    assert {event for level, event in logged if level != "warning"} - set(FINDINGS) == set()
+    assert {event for _, event in logged} == {*FINDINGS, *PASSING, *ONLY_LOGGED}
+
+
+def test_the_findings_exist_and_the_exceptions_are_documented() -> None:
+    texts = {node.value for node in _nodes(FINDING) if isinstance(node, ast.Constant)}
+    assert {kind for kinds in FINDINGS.values() for kind in kinds.split()} - texts == set()
+    page = (Path(__file__).parents[2] / "docs/how-to/operate.md").read_text()
+    assert [event for event in ONLY_LOGGED if f"`{event}`" not in page] == []
