@@ -160,6 +160,7 @@ def test_consumers_detach_asks_and_leaves_an_audit_row(bothends: Cli, shelf: She
 
 
 def test_status_shows_what_waits_without_anybody_at_work(bothends: Cli, shelf: Shelf) -> None:
+    bothends("topics", "create")
     shelf.outbox(3)
     shelf.letter("m1", age_s=7300)
     shelf.block()
@@ -186,6 +187,7 @@ def test_status_without_its_broker_still_shows_the_rest(
 
 
 def test_health_finds_and_says_the_fix(bothends: Cli, shelf: Shelf) -> None:
+    bothends("topics", "create")
     assert bothends("health") == "healthy\n"
     shelf.outbox(1)
     shelf.letter("m1")
@@ -470,8 +472,9 @@ def test_a_declared_consumer_that_never_started_is_shown_and_missed(bothends: Cl
     [consumer] = bothends.json("status")["consumers"]
     assert (consumer["consumer"], consumer["owner"], consumer["worker_alive"]) == ("inventory.stock", "team-stock", False)
     assert "never started: inventory.stock\n" in bothends("status")
-    assert bothends("health") == "healthy\n"
+    assert "topic orders.events is missing" in bothends("health", status=1)
     bothends("topics", "create")
+    assert bothends("health") == "healthy\n"
     broker = open_broker("embedded:///events.db")
     publish(broker, [Outgoing("orders.events", b"k", b"{}", [])] * 5)
     broker.close()
@@ -486,6 +489,7 @@ def test_a_declared_consumer_that_never_started_is_shown_and_missed(bothends: Cl
 
 def test_dead_letters_are_those_of_the_application_as_in_health(bothends: Cli, shelf: Shelf) -> None:
     """Another application has its consumers in the same database: what it gave up on is its own."""
+    bothends("topics", "create")
     shelf.letter("theirs", consumer="billing.invoices", fingerprint="f1")
     assert bothends("health") == "healthy\n"
     assert bothends.json("dead", "list") == []

@@ -35,6 +35,7 @@ def test_with_a_prefix_the_printed_name_is_understood_everywhere(prefixed: Cli, 
 
 
 def test_what_health_advises_can_be_typed(prefixed: Cli) -> None:
+    prefixed("topics", "create")
     fixes = [finding["fix"] for finding in prefixed.json("health", status=1)["findings"]]
     assert f"`bothends dead list --group fingerprint --consumer {PREFIXED}`" in fixes
     for fix in fixes:
@@ -134,6 +135,7 @@ def test_a_renamed_consumer_still_owns_its_dead_letters(bothends: Cli, shelf: Sh
 def test_printed_commands_have_the_application_that_was_given(
     bothends: Cli, shelf: Shelf, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    bothends("topics", "create")
     shelf.letter("m1")
     monkeypatch.setenv("BOTHENDS_APP", "no_such_module")
     fixes = [one["fix"] for one in bothends.json("health", "--app", "shop", status=1)["findings"]]
