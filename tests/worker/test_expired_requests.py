@@ -6,9 +6,8 @@ from typing import Any
 import pytest
 
 from bothends import Permanent, command
-from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Begin
+from bothends.handling.transactions.commands import Begin, Released
 from bothends.message import Record
 from tests.worker.conftest import TOPIC, Desk
 
@@ -46,9 +45,9 @@ def test_a_run_that_was_cut_off_before_it_wrote_anything_keeps_it_from_expiring(
     def handler(_: Cancel, ctx: Any) -> None:
         calls.append("a gateway that drops copies by itself")
         if len(calls) == 1:
-            raise StoreUnavailable("cut off")
+            raise Released("cut off")
 
-    with pytest.raises(StoreUnavailable):
+    with pytest.raises(Released):
         desk.declare(handler, event=Cancel, effects=True).deliver(request(desk))
     set_clock(desk, 11)
     assert (desk.deliver(request(desk)), expired(desk)) == (["processed"], [False])
