@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -10,19 +10,21 @@ from typing import Any
 import pika
 import pytest
 from pika.adapters.thread_safe_connection import Connection
-from pika.exceptions import ChannelClosedByBroker
+from pika.exceptions import ChannelClosedByBroker, ProbableAccessDeniedError
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing, Partition, StartAt
 from bothends.brokers.log.log import Records, since
+from bothends.brokers.rabbitmq.connection import unavailable
 from bothends.brokers.rabbitmq.messages import ConfirmedChannel, message_of, record_of
-from bothends.brokers.rabbitmq.topics import refusal_of
+from bothends.brokers.rabbitmq.topics import Retention, refusal_of
 from bothends.codecs.cloudevents import from_record
 from bothends.core.retention import inbox_keep_s
 from bothends.core.retry import Retry
 from bothends.errors import ConfigError, PublishError
 from bothends.message import Record, RecordPosition
 from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.neighbours import NeighbourConformance
 from bothends.testing.conformance.topics import log_of, numbered, values
 from tests.waiting import HANG_S, until
 
@@ -106,10 +108,30 @@ def test_nothing_is_confirmed_without_the_exchange_before_the_streams(topic: str
     assert records.append(numbered(topic, 1, 2), HANG_S) == {}
 
 
+@pytest.mark.parametrize("made_by", ["this release", "an earlier one"])
+def test_no_event_is_lost_to_a_stream_that_is_declared_anew(
+    rabbitmq: Broker, topic: str, plain: Connection, records: Records, made_by: str
+) -> None:
+    channel, before = plain.channel(), rabbitmq.topic_ids([topic])
+    if made_by == "an earlier one":
+        for queue in (".about", "-0"):
+            channel.exchange_delete(f"{topic}{queue}.seal")
+        assert not records.create(topic, 1)
+    declare_anew(plain, topic)
+    assert records.append(numbered(topic, 0, 3), HANG_S) == {}
+    channel.queue_delete(f"{topic}-0")
+    channel.queue_declare(f"{topic}-0", durable=True, arguments=Retention(7 * 86_400, 100).arguments())
+    assert [error.reason for error in records.append(numbered(topic, 3, 5), HANG_S).values()] == ["unknown_topic"] * 2
+    assert records.create(topic, 1)
+    assert records.append(numbered(topic, 3, 5), HANG_S) == {}
+    until(lambda: rabbitmq.topic_ids([topic]) not in (before, {}))
+    assert values(log_of(rabbitmq, topic)) == [b"3", b"4"]
+
+
 def test_a_deleted_topic_leaves_no_exchange(rabbitmq: Broker, topic: str, plain: Connection) -> None:
     publish(rabbitmq, numbered(topic, 0, 1))
     rabbitmq.delete_topic(topic)
-    for name in (".seal.0", ".about.new", "-0.new"):
+    for name in (".seal.0", ".about.seal", "-0.seal", ".about.new", "-0.new"):
         with pytest.raises(ChannelClosedByBroker, match="NOT_FOUND"):
             plain.channel().exchange_declare(topic + name, passive=True)
 
@@ -128,9 +150,9 @@ def test_a_topic_that_is_made_anew_after_the_server_closed_its_watcher_has_a_new
 
 
 def test_a_stream_is_not_read_as_a_queue(rabbitmq: Broker, topic: str, topic_prefix: str) -> None:
-    with closing(Reader(rabbitmq, f"{topic_prefix}mails", f"queue:{topic}-0")) as reader:
-        with pytest.raises(ConfigError, match=r"is a stream.*quorum queue"):
-            reader.poll()
+    reader = Reader(rabbitmq, f"{topic_prefix}mails", f"queue:{topic}-0")
+    with closing(reader), pytest.raises(ConfigError, match=r"is a stream.*quorum queue"):
+        reader.poll()
 
 
 def test_the_inbox_must_outlast_the_retention_that_a_topic_was_made_with(amqp_url: str, topic: str) -> None:
@@ -146,6 +168,28 @@ def test_the_inbox_must_outlast_the_retention_that_a_topic_was_made_with(amqp_ur
 def test_a_node_without_a_replica_is_told_how_to_get_one() -> None:
     text = "PRECONDITION_FAILED - stream queue 'orders-0' in vhost '/' does not have a running replica on the local node"
     assert "rabbitmq-streams add_replica" in str(refusal_of("orders", ChannelClosedByBroker(406, text)))
+
+
+@pytest.mark.parametrize(("text", "reason"), [
+    ("NOT_ALLOWED - access to vhost 'shop' refused for user 'u'", "denied"),
+    ("NOT_ALLOWED - access to vhost 'shop' refused for user 'u': connection limit (5) is reached", "unavailable"),
+    ("INTERNAL_ERROR - access to vhost 'shop' refused for user 'u': vhost 'shop' is down", "unavailable"),
+])
+def test_a_refusal_that_ends_by_itself_is_an_outage(text: str, reason: str) -> None:
+    assert unavailable(ProbableAccessDeniedError(text)).reason == reason
+
+
+class TestNeighbours(NeighbourConformance):
+    @pytest.fixture
+    def broker(self, rabbitmq: Broker) -> Broker:
+        return rabbitmq
+
+    def write(self, broker: Broker, topic: str, bodies: Sequence[bytes]) -> None:
+        with Connection(pika.URLParameters(broker.url)) as connection:
+            channel, odd = connection.channel(), pika.BasicProperties(headers={"bothends-again-": None}, timestamp=1)
+            for body in bodies:
+                channel.basic_publish(topic, "", body, odd)
+            until(lambda: values(log_of(broker, topic))[-len(bodies):] == list(bodies))
 
 
 # Times

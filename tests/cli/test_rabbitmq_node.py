@@ -29,7 +29,7 @@ from tests.waiting import HANG_S, until
 pytestmark = pytest.mark.needs("amqp")
 
 GUIDE = Path(__file__).parents[2] / "docs" / "how-to" / "rabbitmq.md"
-[DOCUMENTED] = re.findall(r"^NAMES='(.*)'$", GUIDE.read_text().replace("shop", "orders"), re.MULTILINE)
+[DOCUMENTED] = re.findall(r"^NAMES='(.*)'$", GUIDE.read_text().replace("shop", "(orders|inventory)"), re.MULTILINE)
 
 
 @pytest.fixture(scope="module")

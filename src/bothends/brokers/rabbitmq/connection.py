@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import re
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, InvalidStateError
@@ -29,7 +30,8 @@ T = TypeVar("T")
 ANSWER_S = 3.0
 """A server that takes longer for one answer counts as away, and the connection is closed."""
 _CLOSE_S = 0.25
-_REFUSED = ("ACCESS_REFUSED", "refused for user")
+_REFUSED = re.compile(r"ACCESS_REFUSED|NOT_ALLOWED - access to vhost '.*' refused for user '[^']*'(?!:)")
+"""A refusal that goes on to give a cause, such as a limit on connections or a vhost that is starting, ends by itself."""
 _THREAD = "bothends-rabbitmq"
 _numbers = itertools.count(1)
 
@@ -37,7 +39,7 @@ _numbers = itertools.count(1)
 def unavailable(error: object) -> PublishError:
     text = f"{type(error).__name__}: {error}" if isinstance(error, BaseException) else str(error)
     # pika also guesses these two when the network fails during the login. Then they have no answer of the server.
-    if isinstance(error, ProbableAuthenticationError | ProbableAccessDeniedError) and any(word in text for word in _REFUSED):
+    if isinstance(error, ProbableAuthenticationError | ProbableAccessDeniedError) and _REFUSED.search(text):
         return PublishError(f"RabbitMQ: access denied: {text}; check user, password and vhost in the URL, and that the user "
                             f"has permissions in that vhost", blame=Blame.BROKER, reason="denied")
     return PublishError(f"RabbitMQ: {text}", blame=Blame.BROKER, reason="unavailable")

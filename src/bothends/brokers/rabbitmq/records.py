@@ -53,7 +53,8 @@ class RabbitRecords:
         """Returns the current session, or a new one if the connection was lost."""
         if self._last is None or not self._last.connection.is_open:
             connection = self._nodes.connect()
-            self._last = _Session(connection, Topics(connection, self._retention), Seals(connection))
+            topics = Topics(connection, self._retention)
+            self._last = _Session(connection, topics, Seals(connection, topics.seals))
         return self._last
 
     def _patiently(self) -> closing[RabbitConnection]:
@@ -172,5 +173,6 @@ class RabbitRecords:
 
 
 def _is_about(topic: str, refusal: str) -> bool:
-    names = ["'amq.default'"] if topic == TO_QUEUES else [f"'{topic}'", f"'{topic}.partitions'", f"'{topic}.seal."]
-    return any(name in refusal for name in names)
+    if topic == TO_QUEUES:
+        return "'amq.default'" in refusal
+    return any(f"'{topic}{rest}" in refusal for rest in ("'", ".partitions'", ".seal.", "-0.seal'"))

@@ -7,25 +7,33 @@ publisher binds such an exchange, its seal, to the topic's: as long as the seal 
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
 
-__all__ = ["Seals"]
+__all__ = ["Seals", "seal_of"]
 
 _LOCKED = 405
 _PUBLISHERS_MAX = 1_000
 
 
+def seal_of(queue: str) -> str:
+    """Returns the name of a stream's seal. All publishers share it, since only the topic's creation makes it."""
+    return f"{queue}.seal"
+
+
 class Seals:
     """Makes the seals of one connection. No other publisher may make the same seal again, so an exclusive queue of its name
-    reserves it until the connection ends. Then the next publisher takes it over, so that seals do not pile up."""
+    reserves it until the connection ends. Then the next publisher takes it over, so that seals do not pile up.
+    ``of_streams`` returns further seals to check for a topic."""
 
-    def __init__(self, connection: RabbitConnection) -> None:
-        self._connection = connection
+    def __init__(self, connection: RabbitConnection, of_streams: Callable[[str], list[str]]) -> None:
+        self._connection, self._of_streams = connection, of_streams
         self._names: dict[str, str] = {}
 
-    def make(self, topic: str) -> tuple[str, str]:
+    def make(self, topic: str) -> tuple[str, ...]:
         """Seals the topic's exchange, and then binds it to the streams. Returns the exchanges that exist as long as messages
         reach them. Raises ChannelClosedByBroker if the server refuses."""
         if topic not in self._names:
@@ -39,7 +47,7 @@ class Seals:
             connection.ask(channel, "exchange_bind", partitions, topic, "#")
         finally:
             connection.close_channel(channel)
-        return seal, partitions
+        return seal, partitions, *self._of_streams(topic)
 
     def _reserve(self, topic: str) -> str:
         for number in range(_PUBLISHERS_MAX):

@@ -5,7 +5,9 @@ partition's number to the streams ``shop.events-0``, ``shop.events-1`` ..., whic
 ``shop.events.others`` sends messages without a number to the first stream. The note ``shop.events.about`` has the topic's id
 and its number of partitions.
 
-Each stream begins with a message that describes it. So a stream is never empty, and its end can always be found.
+Each stream begins with a message that describes it. So a stream is never empty, and its end can always be found. Each
+stream has a seal (see ``seals.py``), so that one which another program has declared anew counts as missing. The note has one
+if all streams were given theirs, which earlier releases did not do.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from pika.exceptions import ChannelClosedByBroker
 from bothends.brokers.log.log import Topic
 from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
 from bothends.brokers.rabbitmq.messages import PARTITION, stream
+from bothends.brokers.rabbitmq.seals import seal_of
 from bothends.brokers.time_limit import time_left
 from bothends.errors import Blame, ConfigError, PublishError
 
@@ -238,6 +241,8 @@ class Topics:
         self._connection, self._notes, self._retention = connection, Notes(connection), retention
         self._known: dict[str, Topic] = {}
         self._check_at: dict[str, float] = {}
+        self._sealed: dict[str, bool] = {}
+        """By a topic's id. It is asked once, since the server logs each request for a missing exchange."""
 
     def find(self, name: str) -> Topic | None:
         """Returns the topic. An incomplete one counts as missing: if another program has bound a queue, the server
@@ -246,7 +251,7 @@ class Topics:
         if topic is None or time.monotonic() >= self._check_at.get(name, 0.0):
             self.forget(name)
             topic = self._read(name)
-            if topic is None or self._missing(name, topic.partitions):
+            if topic is None or self._missing(name, topic.partitions) or self._unsealed(name, topic):
                 return None
             self._check_at[name] = time.monotonic() + _CHECK_S
             if self._known.get(name) != topic:
@@ -256,6 +261,25 @@ class Topics:
     def forget(self, name: str) -> None:
         """Makes the next ``find`` ask the server."""
         self._check_at.pop(name, None)
+
+    def seals(self, name: str) -> list[str]:
+        """Returns the seal of a known topic's first stream, if it has one. That stream gets what the others cannot take."""
+        topic = self._known.get(name)
+        return [seal_of(stream(name, 0))] if topic is not None and self._sealed.get(topic.id) else []
+
+    def _unsealed(self, name: str, topic: Topic) -> set[str]:
+        """Returns the streams that have lost their seal."""
+        if topic.id not in self._sealed:
+            self._sealed[topic.id] = self._notes.exists(seal_of(f"{name}.about"), "exchange_declare")
+        streams = [stream(name, number) for number in range(topic.partitions if self._sealed[topic.id] else 0)]
+        seals = {seal_of(queue): queue for queue in streams}
+        return {seals[seal] for seal in self._absent(name, [("exchange_declare", seal) for seal in seals])}
+
+    def _seal(self, name: str, partitions: int) -> None:
+        with self._notes.asking(name) as ask:
+            for queue in [*(stream(name, number) for number in range(partitions)), f"{name}.about"]:
+                ask("exchange_declare", seal_of(queue), "fanout", durable=True, auto_delete=True, internal=True)
+                ask("queue_bind", queue, seal_of(queue), "")
 
     def _read(self, name: str, gone: Callable[[], object] | None = None) -> Topic | None:
         note = self._notes.read(f"{name}.about", gone)
@@ -295,19 +319,24 @@ class Topics:
     def _missing(self, name: str, partitions: int) -> set[str]:
         """Returns the names of the topic's exchanges and streams that do not exist. If all do, binds the first exchange again:
         another program may have deleted it and made it anew."""
-        missing = set[str]()
-        left = deque([("exchange_declare", f"{name}{part}") for part in ("", ".partitions", ".others")])
-        left += [("queue_declare", stream(name, number)) for number in range(partitions)]
+        parts = [("exchange_declare", f"{name}{part}") for part in ("", ".partitions", ".others")]
+        parts += [("queue_declare", stream(name, number)) for number in range(partitions)]
+        if not (missing := self._absent(name, parts)):
+            with self._notes.asking(name) as ask:
+                ask("exchange_bind", f"{name}.partitions", name, "#")
+        return missing
+
+    def _absent(self, name: str, parts: list[tuple[str, str]]) -> set[str]:
+        """Returns the names of the ``parts`` that do not exist. Each is the method that declares it, and its name."""
+        missing, left = set[str](), deque(parts)
         while left:
             try:
                 with self._notes.asking(name) as ask:
                     while left:
                         ask(*left[0], passive=True)
                         left.popleft()
-                    if not missing:
-                        ask("exchange_bind", f"{name}.partitions", name, "#")
             except PublishError as error:
-                if error.reason != "unknown_topic" or not left:
+                if error.reason != "unknown_topic":
                     raise
                 missing.add(left.popleft()[1])
         return missing
@@ -319,8 +348,10 @@ class Topics:
             topic = self._read_or_repair(name, partitions)
             partitions = topic.partitions if topic else partitions
             streams = {stream(name, number) for number in range(partitions)}
-            missing = self._missing(name, partitions)
+            missing = self._missing(name, partitions) | (self._unsealed(name, topic) if topic else set())
             if topic is not None and not missing:
+                if not self._sealed[topic.id]:
+                    self._seal(name, partitions)
                 return False
             if topic is None:
                 if f"{name}.partitions" in missing and (taken := sorted(streams - missing)):
@@ -347,6 +378,7 @@ class Topics:
             if missing & streams:
                 least_s = topic.least_s if topic else self._retention.keep_s or 0.0
                 self._notes.write(f"{name}.about", msgspec.json.encode(Topic(uuid.uuid4().hex, partitions, least_s=least_s)))
+            self._seal(name, partitions)
             return True
 
     def delete(self, name: str) -> None:
