@@ -9,7 +9,7 @@ from bothends import Service
 from bothends.admin.causes import until_of
 from bothends.app import load
 from bothends.config.resolving import resolve
-from bothends.errors import ConfigError
+from bothends.errors import Blame, ConfigError, PublishError
 
 DURATIONS = {"90s": 90, "30m": 1800, "30 min": 1800, "0.5h": 1800, "1500ms": 1.5, "2d": 172_800, " 12h\n": 43_200}
 
@@ -70,6 +70,15 @@ def test_a_table_that_may_be_another_applications_is_reported(bothends, project,
     assert "[invetory] in bothends.toml sets nothing" in bothends("doctor", status=1)
     assert load("shop").check(service=None, relays=True, workers=True, consumers=[])
     assert [r.table for r in caplog.records if getattr(r, "event", "") == "settings_unused"] == ["[invetory] in bothends.toml"]
+
+
+def test_a_broker_that_denies_is_not_said_to_be_down(bothends, monkeypatch):
+    def denied(*_):
+        raise PublishError("denied: no right to read", blame=Blame.BROKER, reason="denied")
+
+    monkeypatch.setattr("bothends.cli.trace.console", denied)
+    bothends("trace", "m1", status=1)
+    assert "grants it this right" in bothends.err
 
 
 def test_a_log_level_is_read_in_any_case(project, monkeypatch):

@@ -13,7 +13,7 @@ from typing import Any
 import typer
 
 from bothends.cli.output import complain, copyable
-from bothends.errors import Blame, BothendsError
+from bothends.errors import Blame, BothendsError, PublishError
 from bothends.runtime.spawning import SpareProcess
 
 __all__ = ["build", "execute"]
@@ -22,6 +22,7 @@ EXIT_FAILED, EXIT_WRONG_USE, EXIT_INTERRUPTED = 1, 2, 130
 
 _EXTRA = re.compile(r"unexpected extra argument\S* \(([^\s)]+)")
 _LOOK_AT = {Blame.BROKER: "see that the broker is up, and that `bothends config` shows the right URL"}
+_RIGHTS = "see that `bothends config` shows the right user, and that the broker grants it this right"
 _COMMANDS = {
     "relay": "processes", "work": "processes", "run": "processes", "status": "status", "config": "status", "trace": "trace",
     "health": "status", "init": "init", "purge": "purge", "check": "check", "demo": "demo", "web": "web",
@@ -106,7 +107,8 @@ def _told(error: Exception, app: str | None, *, migrates: bool) -> int:
     """Prints an error in two lines, what is wrong and what to do, and returns the exit status."""
     if isinstance(error, BothendsError):
         what, _, fix = str(error).partition("; ")
-        complain(what, copyable(fix or _LOOK_AT.get(error.blame, ""), app))
+        denied = isinstance(error, PublishError) and error.reason == "denied"
+        complain(what, copyable(fix or (_RIGHTS if denied else _LOOK_AT.get(error.blame, "")), app))
         return EXIT_FAILED if error.blame in (Blame.DATABASE, Blame.BROKER, Blame.TOPIC) else EXIT_WRONG_USE
     from bothends.stores.faults import sqlstate_of
 

@@ -328,7 +328,7 @@ def _redrive(
     if surely := len(parts.overtaken) - parts.unsure:
         line += f", {surely} overtaken (later events of the key have been handled)"
     if parts.unsure:
-        line += f", {parts.unsure} perhaps overtaken (the broker did not answer, or has too many later events to read)"
+        line += f", {parts.unsure} perhaps overtaken (the broker did not answer, or later events have expired or are too many)"
     counts = {"total": len(chosen), "ready": len(parts.ready), "overtaken": len(parts.overtaken), "unsure": parts.unsure,
               "overtaken_ids": [letter.id for letter in parts.overtaken]}
     if dry_run:
