@@ -15,7 +15,9 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
+import pika
 import pytest
+from pika.adapters.thread_safe_connection import Connection
 
 from bothends import ConfigError, Service
 from bothends.admin import metrics, status
@@ -82,9 +84,7 @@ class Site:
 class QueueSite(Site):
     @contextmanager
     def channel(self) -> Iterator[Any]:
-        import pika
-
-        with pika.BlockingConnection(pika.URLParameters(self.broker.url)) as connection:
+        with Connection(pika.URLParameters(self.broker.url)) as connection:
             yield connection.channel()
 
     def create(self) -> None:
@@ -96,13 +96,11 @@ class QueueSite(Site):
             channel.queue_delete(self.topic.removeprefix("queue:"))
 
     def send(self) -> None:
-        import pika
-
         self.sent += 1
         with self.channel() as channel:
-            channel.confirm_delivery()
             channel.basic_publish("", self.topic.removeprefix("queue:"), b'{"order":"o1"}',
                                   pika.BasicProperties(message_id=f"m{self.sent}", type="order.placed"))
+            channel.queue_declare(self.topic.removeprefix("queue:"), passive=True)  # is answered after the message is taken
 
 
 @contextmanager
