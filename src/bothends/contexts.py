@@ -38,6 +38,7 @@ K = TypeVar("K", bound="sqlite3.Connection | psycopg.Connection[Any] | psycopg.A
 class _Run(Protocol):
     begun: bool
     over: bool
+    expected: list[tuple[str, Any]]
 
     def waiting(self) -> list[str]: ...
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import Callable
 from typing import Any
 
@@ -12,7 +13,9 @@ from sqlalchemy.ext.asyncio import async_sessionmaker
 
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Released
 from tests.worker.conftest import Booked, Desk, Placed
+from tests.worker.test_handlers_settings import POSTGRESQL
 
 INSERT = "insert into log (consumer, id, attempt) values ('{}', '{}', 1)"
 CALLS: dict[str, Callable[[Desk, Any], Any]] = {
@@ -20,6 +23,47 @@ CALLS: dict[str, Callable[[Desk, Any], Any]] = {
     "ctx.connection.execute": lambda desk, ctx: ctx.connection.execute(INSERT.format(desk.service.name, ctx.message.id)),
     "outbox.add_async": lambda desk, ctx: desk.service.outbox.add_async(ctx.session, Booked(ctx.message.id)),
     "outbox.add_async ": lambda desk, ctx: desk.service.outbox.add_async(ctx.connection, Booked(ctx.message.id)),
+}
+
+
+async def forget_with_a_cursor(ctx: Any) -> None:
+    made = ctx.connection.cursor()
+    (await made if inspect.isawaitable(made) else made).execute("select 1")
+
+
+async def forget_many(ctx: Any) -> None:
+    (await ctx.connection.execute("select 1")).executemany("delete from stock", [()])
+
+
+async def forget_to_fetch(ctx: Any) -> None:
+    assert (await ctx.connection.execute("select 1 where 1 = 0")).fetchone()
+
+
+async def forget_a_rollback(ctx: Any) -> None:
+    ctx.session.rollback()
+
+
+async def forget_a_savepoints_rollback(ctx: Any) -> None:
+    (await ctx.session.begin_nested()).rollback()
+
+
+async def forget_on_the_sessions_connection(ctx: Any) -> None:
+    (await ctx.session.connection()).execute(text("select 1"))
+
+
+async def forget_once_without_effects(ctx: Any) -> None:
+    ctx.once("charge", asyncio.sleep, result=str)
+
+
+async def forget_a_row(ctx: Any) -> None:
+    async with ctx.connection.cursor().copy("copy stock from stdin") as copy:
+        copy.write_row(("a", 1))
+
+
+FORGETFUL = {
+    "cursor.execute": forget_with_a_cursor, "cursor.executemany": forget_many, "cursor.fetchone": forget_to_fetch,
+    "ctx.session.rollback": forget_a_rollback, "savepoint.rollback": forget_a_savepoints_rollback,
+    "connection.execute": forget_on_the_sessions_connection, "ctx.once": forget_once_without_effects,
 }
 
 
@@ -68,3 +112,62 @@ async def test_coroutines_that_are_awaited_together_are_fine(desk: Desk) -> None
 
     desk.declare(handler)
     assert await deliver(desk, desk.record("1", "a"), desk.record("2", "b")) == ["processed"] * 2
+
+
+async def fails_and_names(desk: Desk, forget: Any, called: str) -> None:
+    async def handler(event: Placed, ctx: Any) -> None:
+        await CALLS["ctx.session.execute"](desk, ctx)
+        if event.order == "forgetful":
+            await forget(ctx)
+
+    desk.service.session_factory = async_sessionmaker()
+    desk.declare(handler)
+    assert await deliver(desk, desk.record("1", "forgetful"), desk.record("2", "b")) == ["parked", "processed"]
+    assert f"the handler called {called} without await" in desk.rows("error", "parked")[0][0]
+    assert desk.effects() == ["2"]
+
+
+@pytest.mark.parametrize("called", FORGETFUL)
+async def test_what_a_session_or_connection_hands_on_must_be_awaited_too(desk: Desk, called: str) -> None:
+    await fails_and_names(desk, FORGETFUL[called], called)
+
+
+@POSTGRESQL
+async def test_a_row_of_a_copy_must_be_awaited(desk: Desk) -> None:
+    await fails_and_names(desk, forget_a_row, "copy.write_row")
+
+
+@pytest.mark.parametrize("called", ["ctx.once", "ctx.begin"])
+async def test_an_order_is_not_paid_without_its_charge(desk: Desk, called: str) -> None:
+    async def charge(key: str) -> str:
+        return "receipt"
+
+    async def handler(event: Placed, ctx: Any) -> None:
+        charging = ctx.once("charge", charge, result=str)
+        if (event.order, called) != ("forgetful", "ctx.once"):
+            await charging
+        beginning = ctx.begin()
+        if (event.order, called) != ("forgetful", "ctx.begin"):
+            await beginning
+            await CALLS["ctx.connection.execute"](desk, ctx)
+
+    desk.declare(handler, effects=True)
+    assert await deliver(desk, desk.record("1", "forgetful"), desk.record("2", "b")) == ["parked", "processed"]
+    assert f"the handler called {called} without await" in desk.rows("error", "parked")[0][0]
+    assert desk.effects() == ["2"]
+
+
+async def test_a_cancelled_run_leaves_no_blame_for_the_next(desk: Desk) -> None:
+    async def handler(event: Placed, ctx: Any) -> None:
+        if event.order == "cancelled":
+            ctx.connection.execute("select 1")
+            runner.cancel()
+            await asyncio.Event().wait()
+
+    desk.declare(handler)
+    runner, following = AsyncRunner(desk.config), desk.read(desk.record("2", "b"))
+    with pytest.raises(Released):
+        await runner.drive(Batch(desk.config, desk.read(desk.record("1", "cancelled"))).commands())
+    await runner.drive(Batch(desk.config, following).commands())
+    await runner.close()
+    assert following[0].outcome.value == "processed"

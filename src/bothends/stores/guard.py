@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import lru_cache
 from operator import attrgetter
+from threading import get_ident
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from bothends.contexts import RUNNING
@@ -86,6 +87,8 @@ class Guard:
     """Gets the seconds for which a server has not answered. If it returns False, the connection is closed."""
     meanwhile: Callable[[], bool] | None = None
     """Does a little other work in place of waiting for a server's BEGIN or COMMIT. Returns whether there is more."""
+    thread: int | None = None
+    """The thread of a synchronous runner. Other threads may send statements only while a handler runs."""
     pipelining = False
     """Whether writes of the running handler may wait in the pipeline."""
 
@@ -215,11 +218,17 @@ class Guard:
         self.stay()
         if self.revoked is not None and self.revoked():
             raise StoreUnavailable("the connection was given up")
-        if self.phase is _OUTSIDE and not self._own:
+        if self.phase is _HANDLER or self._own:
+            return
+        if self.phase is _OUTSIDE:
             raise EffectNotAllowed(
                 "an effects=True handler uses the worker's connection outside of a transaction, where a retry would repeat "
                 "what it writes: call ctx.begin() first (ctx.reading() gives the connection for its block only)"
             )
+        if self.thread is not None and self.thread != get_ident():
+            raise EffectNotAllowed(
+                "a thread uses the worker's connection after the handler has returned or failed: wait in the handler for the "
+                "threads that it starts")
 
     def refuse_after_the_end(self) -> NoReturn:
         """Refuses a statement of a handler whose transaction has ended, since it would be committed at once."""

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Callable, Sequence
+import types
+from collections.abc import Callable, Coroutine, Generator, Sequence
+from contextvars import copy_context
 from typing import Any, cast
 
-from bothends.contexts import AsyncBatchContext, AsyncContext
+from bothends.contexts import AsyncBatchContext
 from bothends.core.consuming import HandlerTimeout
 from bothends.handling.running.forks import end_if_forked
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.runner_core import RunnerCore
+from bothends.handling.running.unawaited import WatchedContext
 from bothends.handling.transactions.commands import Command, Commands, HandlerCall, Released
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import AsyncConnection
@@ -25,10 +28,30 @@ async def _make(call: Callable[[], Any]) -> Any:
     return await result if inspect.isawaitable(result) else result
 
 
+@types.coroutine
+def _apart(coroutine: Coroutine[Any, Any, None]) -> Generator[Any, Any, None]:
+    """Awaits a coroutine with a copy of the context variables, so that the next message does not see what it sets. A task
+    would do the same, at the cost of two turns of the event loop."""
+    run = copy_context().run
+    step: Callable[[Any], Any] = coroutine.send
+    given: Any = None
+    while True:
+        try:
+            waited_for = run(step, given)
+        except StopIteration:
+            return
+        finally:
+            given = None  # an error's traceback would hold this frame, and so itself
+        try:
+            step, given = coroutine.send, (yield waited_for)
+        except BaseException as error:
+            step, given = coroutine.throw, error
+
+
 class AsyncRunner(RunnerCore[AsyncConnection]):
     """Runs coroutine handlers. All calls must be made on one event loop, ``cancel`` and ``close`` included."""
 
-    is_async, contexts = True, (AsyncContext, AsyncBatchContext)
+    is_async, contexts = True, (WatchedContext, AsyncBatchContext)
 
     cancelled = False
     """Whether ``cancel`` has ended the current work, so that the handler is not taken for the cause."""
@@ -82,12 +105,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         limit = asyncio.timeout(timeout_s)
         try:
             async with limit:
-                try:
-                    await call()
-                finally:
-                    end_if_forked(self.process)
-                if (finishing := orm.finish()) is not None:
-                    await finishing
+                await _apart(self._call_and_finish(call, orm))
         except TimeoutError as error:
             return HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}") if limit.expired() else error
         except asyncio.CancelledError as error:
@@ -97,6 +115,14 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         except BaseException as error:
             return error
         return None
+
+    async def _call_and_finish(self, call: Callable[[], Any], orm: Orm) -> None:
+        try:
+            await call()
+        finally:
+            end_if_forked(self.process)
+        if (finishing := orm.finish()) is not None:
+            await finishing
 
     async def wait_for(self, calls: Calls[Any]) -> Any:
         return await drive_async(calls, _make)

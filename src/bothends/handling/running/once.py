@@ -7,6 +7,7 @@ do. ``core/effecting.py`` makes that decision.
 
 from __future__ import annotations
 
+import inspect
 import uuid
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, nullcontext
@@ -17,7 +18,7 @@ from typing import Any, Literal
 from bothends.codecs.json import Codec, codec_for
 from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.core.effecting import EffectMove, EffectState, next_move
-from bothends.errors import EffectNotAllowed, NotSent, Permanent, Undecodable
+from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, NotSent, Permanent, Undecodable
 from bothends.events import NotDone
 from bothends.handling.transactions.commands import Pause
 from bothends.stores.contract import EffectSteps
@@ -31,6 +32,9 @@ KEY_MAX = 255
 RESULT_MAX = 900_000
 """Most bytes of a stored result."""
 _WAIT_S = 0.1
+_UNFIT = "its result does not fit result=: "
+"""Begins the stored error of a call that has returned."""
+_QUOTED_MAX = 300
 _SPACE = uuid.UUID("5f0c9d4e-6c2b-5d0e-9d52-3c8a1c1f7b11")
 
 IfUnknown = Literal["hold", "repeat"] | Callable[[str], Any]
@@ -77,6 +81,7 @@ class Effects:
         """Makes the call, or returns its stored result. The connection must be in no transaction. Raises what ``call`` raises,
         EffectNotAllowed, and OutcomeUnknown (``if_unknown="hold"``)."""
         self._check(name, key)
+        _check_call(name, call)
         codec: Codec = codec_for(result)  # type: ignore[arg-type]
         effect = EffectKey(self.consumer, self.source, self.message_id, name)
         wanted_key = key if key is not None else effect_key(self.consumer_name, self.source, self.message_id, name)
@@ -123,7 +128,7 @@ class Effects:
                 continue
             if move is EffectMove.HOLD:
                 yield from self._end(effect, claimed, EffectState.UNKNOWN, row.error or "the worker died in the call")
-                raise _unknown(effect.name, key)
+                raise _unknown(effect.name, key, row.error)
             if move is EffectMove.CALL:
                 return claimed
             found = yield from self._find_out(effect, claimed, key, if_unknown)
@@ -147,9 +152,11 @@ class Effects:
             raise
 
     def _call(self, effect: EffectKey, key: str, call: Callable[[str], Any], codec: Codec, run: int) -> _Script:
+        returned = False
         try:
             with self.calling(effect):
                 value = yield partial(call, key)
+            returned = True
             stored = _encoded(codec, value, effect.name)
         except Permanent as error:
             yield from self._end(effect, run, EffectState.REFUSED, describe_error(error, self.hide))
@@ -158,7 +165,10 @@ class Effects:
             yield from self._end(effect, run, EffectState.NOT_SENT, describe_error(error, self.hide))
             raise
         except Exception as error:  # a timeout, a lost connection, a bug after the answer: the effect may have happened
-            yield from self._end(effect, run, EffectState.UNKNOWN, describe_error(error, self.hide))
+            said = (_UNFIT if returned and isinstance(error, InvalidEvent) else "") + describe_error(error, self.hide)
+            if effect.name in self.unknown:
+                self.unknown[effect.name] = _unknown(effect.name, key, said)
+            yield from self._end(effect, run, EffectState.UNKNOWN, said)
             raise
         return (yield from self._keep(effect, stored))
 
@@ -177,10 +187,31 @@ class Effects:
         self._used.add(name)
 
 
-def _unknown(name: str, key: str) -> OutcomeUnknown:
+def _check_call(name: str, call: Callable[[str], Any]) -> None:
+    """Refuses a function that cannot take the key, before its TypeError could be taken for an unknown outcome."""
+    try:
+        signature = inspect.signature(call, follow_wrapped=False)  # a decorator may give the other arguments
+    except (TypeError, ValueError):  # some built-in functions have no signature
+        return
+    try:
+        signature.bind("key")
+    except TypeError as error:
+        raise EffectNotAllowed(
+            f"the function for ctx.once({name!r}) must take one argument, the idempotency key ({error}); no call was made: "
+            f"write `lambda key: ...`") from None
+
+
+def _unknown(name: str, key: str, error: str | None = None) -> OutcomeUnknown:
+    """``error`` is what the call has ended with, redacted."""
+    quoted = (error or "")[:_QUOTED_MAX]
+    if quoted.startswith(_UNFIT):
+        return OutcomeUnknown(
+            f"{name!r} (key {key}) has returned, but {quoted}. Correct the handler, look the result up, then "
+            f"`bothends dead redrive ID --effect {name}=done:JSON`")
+    ending = f". The call ended with {quoted}" if quoted else ""
     return OutcomeUnknown(
         f"whether {name!r} (key {key}) has happened is not known: find out, then "
-        f"`bothends dead redrive ID --effect {name}=repeat|not-done|done:JSON`")
+        f"`bothends dead redrive ID --effect {name}=repeat|not-done|done:JSON`" + ending)
 
 
 def _decoded(codec: Codec, stored: bytes, name: str) -> Any:
@@ -195,6 +226,9 @@ def _decoded(codec: Codec, stored: bytes, name: str) -> Any:
 def _encoded(codec: Codec, value: Any, name: str) -> bytes:
     if value is NotDone.NOT_DONE:
         raise TypeError(f"the call of ctx.once({name!r}) returned NOT_DONE, which only if_unknown may")
+    if inspect.iscoroutine(value):
+        value.close()
+        raise NotAwaited(f"the function for ctx.once({name!r}) returned a coroutine, which has not run: write await there")
     stored: bytes = codec.encode(value)
     if len(stored) > RESULT_MAX:
         raise EffectNotAllowed(f"the result of ctx.once({name!r}) has {len(stored)} bytes; {RESULT_MAX} at most: store less")

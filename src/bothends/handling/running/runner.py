@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from contextvars import copy_context
 from operator import call as make
+from threading import get_ident
 from typing import Any
 
 from bothends.contexts import BatchContext, Context
@@ -44,6 +46,7 @@ class Runner(RunnerCore[Connection]):
     def perform(self, command: Command) -> Any:
         link = self.link
         if link is not None:
+            link.guard.thread = get_ident()
             if isinstance(command, Sql):
                 return link.connection.execute(command)
             if isinstance(command, HandlerCall):
@@ -56,12 +59,13 @@ class Runner(RunnerCore[Connection]):
         if not self.permit.enter(culprits):
             raise Released("the process is stopping, or too many handlers are stuck")
         error: BaseException | None = None
+        apart = copy_context().run  # the next message must not see the context variables that this one sets
         try:
             try:
-                call()
+                apart(call)
             finally:
                 end_if_forked(self.process)
-            orm.finish()
+            apart(orm.finish)
         except BaseException as raised:
             error = raised
         if not self.permit.leave():

@@ -21,7 +21,7 @@ from bothends.handling.running.permit import Permit
 from bothends.handling.running.scope import BatchHandlerScope, EffectsScope, HandlerScope, Link
 from bothends.handling.running.sqlalchemy_orm import listen, orm_of
 from bothends.handling.running.tracing import traced_call
-from bothends.handling.running.unawaited import CONNECTION, Unawaited
+from bothends.handling.running.unawaited import forgotten, watch
 from bothends.handling.transactions.commands import (
     Begin,
     Command,
@@ -68,7 +68,6 @@ class RunnerCore(ABC, Generic[K]):
         self.link: Link[K] | None = None
         self._first = Sql("")
         """The statement that began the transaction."""
-        self._unawaited = Unawaited() if self.is_async else None
         self._handlers: dict[int, Callable[[Any, Any], Any]] = {}
         listen()
 
@@ -121,10 +120,9 @@ class RunnerCore(ABC, Generic[K]):
         finally:
             RUNNING.set(None)
             scope.over = True
+            not_awaited = forgotten(scope.expected) if scope.expected else None
 
-        if self._unawaited is not None:
-            forgotten = self._unawaited.take()
-            error = forgotten if error is None else error
+        error = not_awaited if error is None else error
         try:
             if (releasing := link.orm.release()) is not None:
                 yield lambda: releasing
@@ -142,7 +140,9 @@ class RunnerCore(ABC, Generic[K]):
                 yield partial(self.ask, self._settings_back(guard), link.connection)
             except Exception as left:  # the settings cannot be reset
                 error = left
-        return _facts(link, error, begun=scope.begun)
+        facts = _facts(link, error, begun=scope.begun)
+        facts.stopped = scope.failed is not None
+        return facts
 
     def _send_pipeline(self, deliveries: Sequence[Delivery], link: Link[K]) -> Calls[HandlerResult]:
         """Sends pipelined writes as if that were a handler, so that ``timeout_s`` and a stop end it in the same way."""
@@ -246,7 +246,7 @@ class RunnerCore(ABC, Generic[K]):
             return
         yield from self._close()
         config, store = self.config, self.config.store
-        orm = orm_of(config.consumer, store.dialect, self._unawaited)
+        orm = orm_of(config.consumer, store.dialect, is_async=self.is_async)
         connection: K = yield partial(
             store.connect_async if self.is_async else store.connect, name=f"bothends {config.consumer.name}",
             factory=orm.connection_class(store.guard_class(is_async=self.is_async)))
@@ -259,8 +259,8 @@ class RunnerCore(ABC, Generic[K]):
             yield connection.close
             raise
         guard.keep(connection.driver, partial(add_emitted, config), lambda steps: self.ask(steps, connection))
-        if self._unawaited is not None:
-            self._unawaited.watch(connection.driver, "ctx.connection", CONNECTION)
+        if self.is_async:
+            watch(connection.driver, "ctx.connection")
         self.link = Link(connection, guard, orm)
 
     def _close(self) -> Calls[None]:

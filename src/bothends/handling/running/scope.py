@@ -4,6 +4,7 @@ the open transaction; handlers with ``effects=True`` begin it themselves, and ma
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
@@ -74,6 +75,8 @@ class HandlerScope:
         self._runner, self._link = runner, link
         self._delivery = delivery
         self._emitted = 0
+        self.expected: list[tuple[str, Any]] = []
+        """The coroutines that the handler has got and must await, each with the name of its call."""
 
     def _only_within(self, what: str) -> None:
         if self.over:
@@ -210,6 +213,10 @@ class EffectsScope(HandlerScope):
 
     def once(self, name: str, call: Any, *, result: Any, key: Any, if_unknown: Any) -> Any:
         self._only_before(f"once({name!r})")
+        if not self._runner.is_async and inspect.iscoroutinefunction(call):
+            raise EffectNotAllowed(
+                f"ctx.once({name!r}) got a coroutine function, which this handler cannot await; no call was made: give a plain "
+                f"function, or make the handler `async def`")
         steps, spans = self._once(name, call, result=result, key=key, if_unknown=if_unknown), traces.active()
         return self._runner.ask(steps if spans is None else traced_once(spans, name, self._delivery, steps), self)
 

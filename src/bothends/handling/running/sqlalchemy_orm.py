@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from bothends.contexts import RUNNING
 from bothends.errors import ConfigError, MissingExtra
 from bothends.handling.running.orm import Orm
-from bothends.handling.running.unawaited import SESSION, Unawaited
+from bothends.handling.running.unawaited import watch
 from bothends.stores.dialect import Dialect
 
 if TYPE_CHECKING:
@@ -138,19 +138,41 @@ def _before_greenlet() -> FrameType | None:
     return None if parent is None else parent.gr_frame
 
 
-def orm_of(consumer: Consumer, dialect: Dialect, unawaited: Unawaited | None) -> Orm:
-    """Returns the ORM for one connection of this consumer. ``unawaited`` must be given if its handlers are coroutines."""
+def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> Orm:
+    """Returns the ORM for one connection of this consumer."""
     factory = consumer.service.session_factory
     if factory is None or consumer.built_in:
         return Orm()
     _listen()
-    if unawaited is None:
+    if not is_async:
         return Sqlalchemy(consumer.name, factory, _URLS[dialect.name])
-    return AsyncSqlalchemy(consumer.name, factory, _ASYNC_URLS[dialect.name], unawaited)
+    return AsyncSqlalchemy(consumer.name, factory, _ASYNC_URLS[dialect.name])
+
+
+class _AsFound:
+    """Remembers SQLAlchemy's connection as the first handler of a transaction finds it: its execution options, such as
+    ``schema_translate_map``, its ``info`` and its listeners. All messages of the transaction share that connection, and
+    SQLAlchemy has no public way to take options or unknown listeners back."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection, self._options = connection, connection._execution_options
+        self._info, self._entries = connection.info, dict(connection.info)
+        connection._has_events = False  # a listener on this connection sets it; those of the engine are called in any case
+
+    def put_back(self) -> None:
+        connection = self._connection
+        connection._execution_options = self._options
+        self._info.clear()
+        self._info.update(self._entries)
+        if connection._has_events:
+            del connection.dispatch
+            connection.dispatch, connection._has_events = connection.dispatch._join(connection.engine.dispatch), False
 
 
 class _Sessions(Orm):
     """Makes sessions on one connection. Warns once when a handler calls ``session.commit()``, which only flushes there."""
+
+    _found: _AsFound
 
     def __init__(self, consumer: str, factory: Callable[..., Any], url: str) -> None:
         self._consumer, self._factory, self._url, self._warned = consumer, factory, url, False
@@ -198,6 +220,7 @@ class Sqlalchemy(_Sessions):
             if self._joined is None:
                 self._joined = self._engine.connect()
                 self._joined.begin()
+                self._found = _AsFound(self._joined)
             session: Session = self._factory(bind=self._joined)
             self._watch(session, self._joined)
             self._session = session
@@ -212,6 +235,7 @@ class Sqlalchemy(_Sessions):
         if session is not None:
             del session.close
             session.close()
+            self._found.put_back()
 
     def leave(self, *, committed: bool) -> None:
         joined, self._joined = self._joined, None
@@ -225,10 +249,6 @@ class AsyncSqlalchemy(_Sessions):
     _engine: AsyncEngine
     _joined: AsyncConnection | None = None
     _session: AsyncSession | None = None
-
-    def __init__(self, consumer: str, factory: Callable[..., Any], url: str, unawaited: Unawaited) -> None:
-        super().__init__(consumer, factory, url)
-        self._unawaited = unawaited
 
     async def attach(self, driver: object) -> None:
         from sqlalchemy import StaticPool
@@ -245,16 +265,16 @@ class AsyncSqlalchemy(_Sessions):
 
     async def enter(self) -> None:
         if self._joined is None:
-            self._joined = await self._engine.connect()
+            self._joined = watch(await self._engine.connect(), "connection")
             await self._joined.begin()
+            self._found = _AsFound(self._joined.sync_connection)
 
     def session(self) -> AsyncSession:
         if self._session is None:
             assert self._joined is not None
             session: AsyncSession = self._factory(bind=self._joined)
             self._watch(session.sync_session, self._joined.sync_connection)
-            self._unawaited.watch(session, "ctx.session", SESSION)
-            self._session = session
+            self._session = watch(session, "ctx.session")
         return self._session
 
     async def finish(self) -> None:
@@ -266,6 +286,7 @@ class AsyncSqlalchemy(_Sessions):
         if session is not None:
             del session.sync_session.close
             await session.close()
+            self._found.put_back()
 
     async def leave(self, *, committed: bool) -> None:
         joined, self._joined = self._joined, None

@@ -1,69 +1,124 @@
-"""Finds coroutines that a handler has got from its session or connection and not awaited, and fails its run.
+"""Finds coroutines that a handler has got from its context and not awaited, and fails its run.
 
-One that never began has written nothing, although the message would count as processed. One that a task still runs would
+One that never began has done nothing, although the message would count as processed. One that a task still runs would
 write in another message's transaction. (Python itself only warns of the first kind, once per line of code.)
+
+A session, connection, cursor or savepoint is watched by giving it a subclass of its class, which is made once.
 """
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from functools import lru_cache, wraps
 from typing import Any, TypeVar
 
+from bothends.contexts import RUNNING, AsyncContext
 from bothends.errors import NotAwaited
 
-__all__ = ["CONNECTION", "SESSION", "Unawaited"]
+__all__ = ["WatchedContext", "forgotten", "watch"]
 
 T = TypeVar("T")
 
-SESSION = ("execute", "scalar", "scalars", "get", "flush", "delete", "merge", "refresh", "stream")
-CONNECTION = ("execute", "executemany", "executescript", "execute_insert", "execute_fetchall")
-"""Methods of psycopg's and aiosqlite's connections. Neither has all."""
-_MOST = 100
-"""Coroutines that are remembered at once. Above that, those that have ended are dropped."""
+_AWAITED = (
+    "execute", "executemany", "executescript", "execute_insert", "execute_fetchall", "exec_driver_sql", "fetchone", "fetchmany",
+    "fetchall", "scalar", "scalars", "stream", "stream_scalars", "get", "get_one", "flush", "delete", "delete_all", "merge",
+    "merge_all", "refresh", "run_sync", "connection", "execution_options", "commit", "rollback", "write", "write_row",
+)
+"""Methods in psycopg, aiosqlite and SQLAlchemy. No class has all."""
+_MOST = 128
+"""Coroutines that are remembered before those that have ended are dropped."""
 
 
-class Unawaited:
-    """Remembers the coroutines of one run at a time."""
+def _expect(what: str, made: T) -> T:
+    """Remembers a coroutine for the run that this task is in. ``what`` is the handler's name for the call."""
+    run = RUNNING.get()
+    if run is not None and not run.over:
+        expected = run.expected
+        expected.append((what, made))
+        if (count := len(expected)) >= _MOST and count.bit_count() == 1:  # at each doubling, which keeps the cost linear
+            expected[:] = [one for one in expected if _state(one[1]) != inspect.CORO_CLOSED]
+    return made
 
-    def __init__(self) -> None:
-        self._made: list[tuple[str, Any]] = []
 
-    def watch(self, owner: Any, called: str, names: Sequence[str]) -> Any:
-        """Remembers the coroutines of these methods from now on. ``called`` is the handler's name for ``owner``, for
-        error texts."""
-        for name in names:
-            if hasattr(owner, name):
-                setattr(owner, name, self._expecting(f"{called}.{name}", getattr(owner, name)))
-        owner.bothends_expects = self.expect  # for ``add_async``
-        return owner
-
-    def _expecting(self, what: str, method: Callable[..., Any]) -> Callable[..., Any]:
-        def call(*arguments: Any, **options: Any) -> Any:
-            return self.expect(what, method(*arguments, **options))
-
-        return call
-
-    def expect(self, what: str, made: T) -> T:
-        if len(self._made) >= _MOST:
-            self._made = [one for one in self._made if _state(one[1]) != inspect.CORO_CLOSED]
-        self._made.append((what, made))
-        return made
-
-    def take(self) -> NotAwaited | None:
-        """Forgets the coroutines at the end of a run. Returns an error if one was not awaited."""
-        made, self._made = self._made, []
-        names = set()
-        for what, one in made:
-            if (state := _state(one)) != inspect.CORO_CLOSED:
-                names.add(what)
-                if state == inspect.CORO_CREATED:
-                    one.close()
-        if not names:
-            return None
-        return NotAwaited(f"the handler called {', '.join(sorted(names))} without await, or did not wait for it: write await")
+def forgotten(expected: list[tuple[str, Any]]) -> NotAwaited | None:
+    """Forgets the coroutines at the end of a run. Returns an error if one was not awaited."""
+    names = set()
+    for what, one in expected:
+        if (state := _state(one)) != inspect.CORO_CLOSED:
+            names.add(what)
+            if state == inspect.CORO_CREATED:
+                one.close()
+    expected.clear()
+    if not names:
+        return None
+    return NotAwaited(f"the handler called {', '.join(sorted(names))} without await, or did not wait for it: write await")
 
 
 def _state(made: Any) -> str:
     coroutine = getattr(made, "_coro", made)  # aiosqlite wraps its coroutines
     return inspect.getcoroutinestate(coroutine) if inspect.iscoroutine(coroutine) else inspect.CORO_CLOSED
+
+
+class WatchedContext(AsyncContext[Any]):
+    """The context that a runner gives to coroutines."""
+
+    def begin(self) -> Any:
+        return _expect("ctx.begin", super().begin())
+
+    def once(self, *arguments: Any, **options: Any) -> Any:
+        return _expect("ctx.once", super().once(*arguments, **options))
+
+
+def watch(owner: T, called: str) -> T:
+    """Remembers the coroutines of ``owner`` from now on, and those of the cursors and savepoints that it gives. ``called``
+    is the handler's name for it, for error texts."""
+    base: Any = type(owner)
+    if not hasattr(base, "bothends_expects"):
+        owner.__class__ = _watched(base, called)
+    return owner
+
+
+@lru_cache(maxsize=64)
+def _watched(base: Any, called: str) -> Any:
+    methods = {name: getattr(base, name) for name in (*_AWAITED, "cursor", "begin_nested", "copy") if hasattr(base, name)}
+    members: dict[str, Any] = {}
+    for name, method in methods.items():
+        if base.__module__ == "aiosqlite.core" and name in ("cursor", "execute", "executemany"):
+            members[name] = _expecting(f"{called}.{name}", _giving_later(method))
+        elif name in ("cursor", "begin_nested"):
+            members[name] = _giving(method, "cursor" if name == "cursor" else "savepoint")
+        elif name == "copy":
+            members[name] = _copying(method)
+        elif inspect.iscoroutinefunction(inspect.unwrap(method)):
+            members[name] = _expecting(f"{called}.{name}", method)
+    members["bothends_expects"] = staticmethod(_expect)  # for ``add_async``
+    return type(base)(base.__name__, (base,), {"__slots__": (), "__module__": __name__, **members})
+
+
+def _expecting(what: str, method: Callable[..., Any]) -> Callable[..., Any]:
+    return wraps(method)(lambda *arguments, **options: _expect(what, method(*arguments, **options)))
+
+
+def _giving(method: Callable[..., Any], called: str) -> Callable[..., Any]:
+    return wraps(method)(lambda *arguments, **options: watch(method(*arguments, **options), called))
+
+
+def _giving_later(method: Callable[..., Any]) -> Callable[..., Any]:
+    """Wraps a method of aiosqlite, whose cursor comes with ``await`` or ``async with``."""
+    from aiosqlite.context import contextmanager
+
+    async def call(*arguments: Any, **options: Any) -> Any:
+        return watch(await method(*arguments, **options), "cursor")
+
+    return contextmanager(call)
+
+
+def _copying(method: Callable[..., Any]) -> Callable[..., Any]:
+    @asynccontextmanager
+    async def call(*arguments: Any, **options: Any) -> AsyncIterator[Any]:
+        async with method(*arguments, **options) as copy:
+            yield watch(copy, "copy")
+
+    return call

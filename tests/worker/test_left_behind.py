@@ -1,0 +1,67 @@
+"""What one message leaves on SQLAlchemy's connection, in context variables or in a thread does not reach the next."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
+from typing import Any
+
+import pytest
+from sqlalchemy import event, text
+from sqlalchemy.ext.asyncio import async_sessionmaker
+from sqlalchemy.orm import Session, sessionmaker
+
+from bothends.errors import EffectNotAllowed
+from tests.worker.conftest import Desk, Placed
+from tests.worker.test_unawaited import deliver
+
+
+@pytest.mark.parametrize("asynchronous", [False, True])
+@pytest.mark.parametrize("left", ["option", "info", "listener", "variable"])
+def test_the_next_message_does_not_meet_the_tenant_of_the_last(desk: Desk, left: str, asynchronous: bool) -> None:
+    tenant, seen = ContextVar("tenant", default=None), []
+
+    def work(session: Session, order: str) -> None:
+        heard: list[str] = []
+        mine = {"schema_translate_map": {None: order}} if order != "plain" else {}
+        connection = session.connection(execution_options=mine)
+        if mine:
+            connection.info["tenant"] = order
+            event.listen(connection, "before_execute", lambda conn, *_: conn.info["heard"].append(order))
+        connection.info["heard"] = heard
+        connection.execute(text("select 1"))
+        seen.append({
+            "option": connection.get_execution_options().get("schema_translate_map", {}).get(None),
+            "info": connection.info.get("tenant"), "listener": "".join(heard) or None, "variable": tenant.get()}[left])
+
+    def plain(placed: Placed, ctx: Any) -> None:
+        if placed.order != "plain":
+            tenant.set(placed.order)
+        work(ctx.session, placed.order)
+
+    async def awaited(placed: Placed, ctx: Any) -> None:
+        if placed.order != "plain":
+            tenant.set(placed.order)
+        await ctx.session.run_sync(work, placed.order)
+
+    desk.service.session_factory = async_sessionmaker() if asynchronous else sessionmaker()
+    desk.declare(awaited if asynchronous else plain)
+    records = [desk.record(str(n), order) for n, order in enumerate(["a", "plain", "b", "plain"])]
+    assert (asyncio.run(deliver(desk, *records)) if asynchronous else desk.deliver(*records)) == ["processed"] * 4
+    assert seen == ["a", None, "b", None]
+
+
+def test_a_thread_may_write_while_its_handler_runs_and_not_afterwards(desk: Desk) -> None:
+    kept = []
+
+    def handler(placed: Placed, ctx: Any) -> None:
+        kept.append(ctx.connection)
+        threads.submit(desk.note, ctx).result()
+
+    runner = desk.declare(handler).runner()
+    with ThreadPoolExecutor(1) as threads:
+        assert desk.deliver(desk.record("1"), runner=runner) == ["processed"]
+        late = threads.submit(kept[0].execute, f"insert into log (consumer, id) values ('{desk.service.name}', 'late')")
+        error = late.exception()
+    runner.close()
+    assert isinstance(error, EffectNotAllowed)
+    assert desk.effects() == ["1"]
