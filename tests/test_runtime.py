@@ -45,6 +45,16 @@ def test_one_that_others_can_write_is_refused(tmp_path: Path, monkeypatch: pytes
         directory("/proc/nothing/can/be/made/here")
 
 
+def test_a_given_one_may_be_a_volume_of_another_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "getuid", lambda: tmp_path.stat().st_uid + 1)
+    assert directory(str(tmp_path)) == tmp_path
+    (tmp_path / "link").symlink_to(tmp_path)
+    assert directory(str(tmp_path / "link")).samefile(tmp_path)
+    monkeypatch.setattr(os, "access", lambda *_: False)  # root may write everywhere
+    with pytest.raises(ConfigError, match=r"may not read and write .*chown"):
+        directory(str(tmp_path))
+
+
 def test_the_lowest_free_index_of_all_groups(tmp_path: Path) -> None:
     first = MemberNumber(["a", "b"], tmp_path)
     second = MemberNumber(["b", "c"], tmp_path)

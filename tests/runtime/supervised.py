@@ -29,6 +29,9 @@ def main() -> int:
         case "dies_ready":
             link.ready()
             os._exit(3)
+        case "never_ready":
+            signal.sigwait([signal.SIGTERM])
+            return 0
         case "stalls":
             link.ready()
             alive.clear()

@@ -166,6 +166,16 @@ def test_a_child_whose_work_has_stopped_falls_silent_and_is_killed(family: Famil
     family.until(lambda: len(family.pids()) >= 2)
 
 
+def test_a_child_that_lives_and_never_gets_ready_is_reported_again_and_again(family: Family) -> None:
+    family.start({"does": "works"}, {"does": "never_ready"}, silence=3600)
+
+    def reports() -> list[dict[str, object]]:
+        return [line for line in family.said("child_not_ready") if line["child"] == "c1"]
+
+    family.until(lambda: len(reports()) >= 2, meanwhile=lambda: family.let_pass(2))
+    assert "running" not in family.events()
+
+
 def test_a_parent_that_was_frozen_itself_kills_nobody(family: Family) -> None:
     family.start({"does": "works"}, silence=1)
     family.until(lambda: "running" in family.events())

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Literal
 
-from bothends.core.error_texts import ERROR_MAX, TRACEBACK_MAX, describe_error, plain, text_of, traceback_of
+from bothends.core.error_texts import ERROR_MAX, TRACEBACK_MAX, attribute_of, describe_error, plain, text_of, traceback_of
 from bothends.core.retry import DELAY_MAX_S, Retry
 from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, Transient, Undecodable
 
@@ -81,7 +81,7 @@ def judge(
     dead = certain or retry.exhausted(failures)
     delay_s = retry.delay_s(failures, jitter)
     if isinstance(decisive, RetryAfter):
-        delay_s = _bounded(getattr(decisive, "seconds", delay_s))
+        delay_s = _bounded(attribute_of(decisive, "seconds", delay_s))
     text = describe_error(decisive, hide)
     return Failure(
         fate="dead" if dead else "retry", reason=reason, error=text, fingerprint=fingerprint(error, reason),
@@ -116,7 +116,7 @@ def _decisive(error: BaseException) -> BaseException:
 def _classify(retry: Retry, error: BaseException) -> tuple[str, bool]:
     """Returns the reason, and whether a retry cannot help."""
     if isinstance(error, Permanent | Undecodable):
-        given = getattr(error, "reason", None)  # a subclass may not have called ``__init__``
+        given = attribute_of(error, "reason")  # a subclass may not have called ``__init__``
         reason = plain(text_of(given or "permanent")[:REASON_MAX])[:REASON_MAX]
         # Dead letters with these two reasons hold no key, and a conflict can never be redriven.
         return f"handler_{reason}" if reason in ("conflict", "skipped") else reason, True

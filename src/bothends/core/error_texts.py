@@ -19,7 +19,10 @@ from typing import NamedTuple
 from bothends.core.redaction import SEARCHED_MAX
 from bothends.errors import BothendsError
 
-__all__ = ["ERROR_MAX", "TRACEBACK_MAX", "describe_error", "is_small", "plain", "quote_error", "text_of", "traceback_of"]
+__all__ = [
+    "ERROR_MAX", "TRACEBACK_MAX", "attribute_of", "describe_error", "is_small", "plain", "quote_error", "text_of",
+    "traceback_of", "uncut",
+]
 
 ERROR_MAX = 500
 """Characters of the one-line text of an error. Longer texts are cut in the middle, since the advice stands at the end."""
@@ -58,6 +61,20 @@ def text_of(value: object) -> str:
         return f"(its text cannot be read: {type(broken).__name__})"
 
 
+def attribute_of(error: object, name: str, default: object = None) -> object:
+    """Returns an attribute that an error may lack, and never raises. An error whose ``__getattr__`` reads from a dict raises
+    KeyError for it, which ``getattr`` lets through."""
+    try:
+        return getattr(error, name, default)
+    except Exception:
+        return default
+
+
+def uncut(text: str) -> str:
+    """Returns a text for storing that is redacted only when it is shown: all of it, or nothing of it."""
+    return plain(text) if len(text) <= SEARCHED_MAX else f"(not stored: the text has more than {SEARCHED_MAX:,} characters)"
+
+
 def quote_error(error: BaseException) -> str:
     """Returns type and text of an error, for the text of another error that is redacted later."""
     return _named(type(error).__name__, text_of(error))
@@ -86,8 +103,14 @@ def traceback_of(error: BaseException, hide: Callable[[str], str] = str) -> str:
 
 
 def is_small(error: BaseException) -> bool:
-    """Returns whether Python's own traceback of ``error``, which cuts no text, is quickly made."""
+    """Returns whether Python's own traceback of ``error``, which cuts no text, is quickly made. It cannot be made at all if
+    asking an error for its notes raises."""
     errors = [link.error for link in _links(error, set())]
+    try:
+        for one in errors:
+            hasattr(one, "__notes__")
+    except Exception:
+        return False
     return len(errors) < _ERRORS_MAX and all(len(_notes(one)) < _NOTES_MAX for one in errors) and sum(
         len(text_of(part)) for one in errors for part in (one, *_notes(one))) <= SEARCHED_MAX
 
@@ -115,7 +138,7 @@ def _links(error: BaseException, seen: set[int], heading: str = "", margin: str 
 
 
 def _notes(error: BaseException) -> list[object]:
-    notes = getattr(error, "__notes__", ())
+    notes = attribute_of(error, "__notes__", ())
     return list(islice(notes, _NOTES_MAX)) if isinstance(notes, list | tuple) else [notes]
 
 

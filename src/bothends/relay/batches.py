@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Literal
 
+from bothends.core.error_texts import uncut
 from bothends.core.lanes import lane
 from bothends.core.relaying import BODY_MAX, Hold
 from bothends.core.retry import Retry
@@ -16,8 +17,6 @@ if TYPE_CHECKING:
 
 __all__ = ["RowBatch", "rejected", "too_large", "walk"]
 
-ERROR_MAX = 1000
-"""Characters of an error's text that are stored."""
 WAITING_MAX = 2_400
 """Most bytes that topic and key of a held row may have together: an index entry of PostgreSQL takes 2,700."""
 NOT_SENT = "not_sent"
@@ -68,7 +67,7 @@ class RowBatch:
         if row[KEY] is not None and state != "passed":
             self.blocked.add((row[TOPIC], row[KEY]))
             self.blocked_lanes |= 1 << lane(row[KEY])
-        self.holds.append(Hold(row[SEQ], state, reason, error[:ERROR_MAX]))
+        self.holds.append(Hold(row[SEQ], state, reason, uncut(error)))
 
     def give_up(self, row: Row, policy: Retry, reason: str, error: str) -> None:
         """Holds a row that can never be published. ``policy.then`` says whether later events of its key wait."""

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 
 from bothends.brokers.contract import BatchReport, Broker, Publisher
 from bothends.core.backoff import Breaker
+from bothends.core.error_texts import uncut
 from bothends.core.relaying import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, Cursor, Segment, newest
 from bothends.errors import Blame, PublishError
-from bothends.relay.batches import ERROR_MAX, NOT_SENT, RowBatch, rejected, too_large, walk
+from bothends.relay.batches import NOT_SENT, RowBatch, rejected, too_large, walk
 from bothends.relay.fetching import Blocked, Fetcher
 from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, Row, judged, outgoing
 from bothends.relay.registering import Registering
@@ -366,7 +367,7 @@ class Pipeline:
         if batch.kind == "held" and refused:
             error = refused[0][1]
             self.fenced(self.steps.held.suspect(
-                self.me, [row[SEQ] for row, _ in refused], error.reason, str(error)[:ERROR_MAX]))
+                self.me, [row[SEQ] for row, _ in refused], error.reason, uncut(str(error))))
 
     def abandon(self) -> None:
         publisher, self._publisher, self.full = self._publisher, None, False

@@ -11,9 +11,10 @@ from itertools import takewhile
 
 from bothends.brokers.contract import BatchReport, Publisher
 from bothends.core.backoff import Breaker
+from bothends.core.error_texts import uncut
 from bothends.core.relaying import TOO_LARGE
 from bothends.errors import Blame, PublishError
-from bothends.relay.batches import ERROR_MAX, NOT_SENT, RowBatch, too_large
+from bothends.relay.batches import NOT_SENT, RowBatch, too_large
 from bothends.relay.events import DeadLettered, Observe, Rejected, TopicAway, TopicBack
 from bothends.relay.pipeline import Pipeline
 from bothends.relay.records import ATTEMPTS, FLAG, KEY, LANE, SEQ, STATE, TOPIC, Row, outgoing
@@ -232,7 +233,7 @@ class Retries:
             passed = dead and policy.then == "pass"
             self._pipeline.fenced(self._held.retry(
                 self._me, row[SEQ], attempts=attempts, delay_s=delay_s, passed=passed, reason=error.reason,
-                error=str(error)[:ERROR_MAX],
+                error=uncut(str(error)),
             ))
             self._observe(Rejected(row[TOPIC], error.reason, attempts))
             if dead:

@@ -39,10 +39,11 @@ def main(arguments: list[str]) -> int:
         task = link.task(wait=True)
     logs.setup(task["log_format"], task["log_level"], role=task["role"], pid=os.getpid())
     checks: list[Callable[[], bool]] = []  # whether the threads are alive; none while the application is imported
-    link.beat(BEAT_S, lambda: all(is_alive() for is_alive in checks))
     from bothends.errors import BothendsError, ConfigError
 
     try:
+        _need_real_threads()  # a spare has imported the application already
+        link.beat(BEAT_S, lambda: all(is_alive() for is_alive in checks))
         return asyncio.run(_run(task, link, checks))
     except (ConfigError, ImportError) as error:
         _log.error("cannot_start", error=error, exc_info=error if not isinstance(error, BothendsError) else None)
@@ -66,6 +67,21 @@ def _prepare(task: Mapping[str, Any]) -> bytes:
         # Debug only: the error occurs again when the task starts, and is reported there.
         _log.debug("cannot_prepare", exc_info=error)
         return CANNOT
+
+
+def _need_real_threads() -> None:
+    """Raises ConfigError if threads were replaced by greenlets, of which the first that blocks would stop all others."""
+    from bothends.errors import ConfigError
+
+    if (gevent := sys.modules.get("gevent.monkey")) and gevent.is_module_patched("threading"):
+        library = "gevent (patch_all)"
+    elif (eventlet := sys.modules.get("eventlet.patcher")) and eventlet.is_monkey_patched("thread"):
+        library = "eventlet (monkey_patch)"
+    else:
+        return
+    raise ConfigError(
+        f"the application has let {library} replace Python's threads, and relays and workers need real ones; patch only in "
+        "the entry point of your web server, which the module that declares your services must not import")
 
 
 def settle_memory() -> None:
@@ -93,6 +109,7 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
     from bothends.runtime.probes import Probes
 
     app = load(task["app"], task["flags"])
+    _need_real_threads()
     settle_memory()
     meter, probes = (Meter(), Probes(task["stuck_s"])) if task.get("metrics") else (None, None)
     assembly = Assembly(app, changed, meter, probes, exit=os._exit)

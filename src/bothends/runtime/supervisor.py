@@ -27,6 +27,8 @@ SILENCE_S = 5.0
 """Seconds without a heartbeat after which a child counts as frozen and is killed."""
 START_S = 30.0
 """Seconds within which a child must send its first heartbeat. Starting an interpreter on a busy machine takes long."""
+UNREADY_S = 30.0
+"""Seconds after which a child that lives and is not ready is reported, and between two such reports."""
 _START_AGAIN = Backoff(0.25, 4.0)
 SHORT_LIFE_S = 2.0
 """A child that dies within this many seconds after it was ready, or before, is restarted with backoff; others at once."""
@@ -57,6 +59,8 @@ class _Child:
     link: socket.socket | None = None
     heard_at: float = 0.0
     ready_at: float | None = None
+    started_at: float = 0.0
+    complained_at: float = 0.0
     has_beaten: bool = False
     short_lives: int = 0
     start_at: float = 0.0
@@ -174,6 +178,11 @@ class Supervisor:
                        silent_s=round(now - child.heard_at, 1), effect="it is killed and started again")
             child.process.kill()
             child.heard_at = now
+        elif child.ready_at is None and self._stop_by is None and now - child.complained_at > UNREADY_S:
+            child.complained_at = now
+            _log.warning("child_not_ready", child=child.task.name, child_pid=child.process.pid,
+                         waited_s=round(now - child.started_at), effect="some or all of its work has not begun",
+                         do="if no outage is logged, look for an import of the application that blocks")
 
     def _start(self, child: _Child, now: float) -> None:
         self._started_at = now
@@ -184,6 +193,7 @@ class Supervisor:
             return
         child.process, child.link = started.process, started.link
         child.heard_at, child.ready_at, child.has_beaten = now, None, False
+        child.started_at = child.complained_at = now
         started.give(child.task.task)
         self._selector.register(started.link, selectors.EVENT_READ, child)
 

@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 from bothends.errors import ConfigError
 from bothends.stores.steps import Result, Sql, Steps
 
-__all__ = ["AdminSteps", "Dialect", "SqlTexts", "quoted_schema"]
+__all__ = ["AdminSteps", "Dialect", "SqlTexts", "dollar_quote", "quoted_schema"]
 
 _SCHEMA = re.compile(r"[^\W\d][\w $-]*")
 _SCHEMA_MAX = 63
@@ -190,4 +190,14 @@ def quoted_schema(schema: str) -> str:
             f"schema={schema!r}: give a name of at most {_SCHEMA_MAX} bytes that begins with a letter or '_' "
             "and goes on with letters, digits, '_', '$', '-' or spaces"
         )
+    if schema.startswith("pg_"):
+        raise ConfigError(f"schema={schema!r}: PostgreSQL reserves names that begin with 'pg_'; give another one")
     return f'"{schema}"'
+
+
+def dollar_quote(text: str) -> str:
+    """Returns a quote for the body of a function or a DO block that does not occur in ``text``: ``$$``, or ``$q$``, ..."""
+    tag = ""
+    while f"${tag}$" in text:
+        tag += "q"
+    return f"${tag}$"

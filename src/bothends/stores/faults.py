@@ -6,6 +6,8 @@ import enum
 import sqlite3
 from collections.abc import Iterator
 
+from bothends.core.error_texts import attribute_of
+
 __all__ = ["StoreFault", "cannot_work", "fault_of", "fault_within", "sqlstate_of", "within"]
 
 
@@ -31,16 +33,16 @@ _SQLITE_UNAVAILABLE = frozenset({sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_IOERR, 
 
 def sqlstate_of(error: BaseException) -> str | None:
     """Returns the SQLSTATE of a driver's error, also if SQLAlchemy has wrapped it."""
-    inner = getattr(error, "orig", None)
+    inner = attribute_of(error, "orig")
     if isinstance(inner, BaseException):
         error = inner
-    code = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+    code = attribute_of(error, "sqlstate") or attribute_of(error, "pgcode")
     return code if isinstance(code, str) else None
 
 
 def fault_of(error: BaseException) -> StoreFault | None:
     """Returns the class of ``error``, or None if no database driver raised it."""
-    inner = getattr(error, "orig", None)
+    inner = attribute_of(error, "orig")
     if isinstance(inner, BaseException):
         error = inner
     if isinstance(error, sqlite3.Error):

@@ -14,6 +14,7 @@ from contextlib import AsyncContextDecorator, ContextDecorator
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 
+from bothends.core.error_texts import attribute_of
 from bothends.errors import ConfigError, NoTransaction, UnsafeSavepoint
 from bothends.stores import executors
 from bothends.stores.faults import sqlstate_of
@@ -196,8 +197,8 @@ class _Explaining:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if not isinstance(error, Exception):
             return
-        lite = getattr(error, "orig", error)
-        unknown_in_sqlite = getattr(lite, "sqlite_errorcode", None) == sqlite3.SQLITE_ERROR
+        lite = attribute_of(error, "orig", error)
+        unknown_in_sqlite = attribute_of(lite, "sqlite_errorcode") == sqlite3.SQLITE_ERROR
         if unknown_in_sqlite or sqlstate_of(error) in _NO_SUCH_THING:
             error.add_note(
                 "The tables of bothends may be missing: see `bothends schema status`; `bothends schema apply` creates them")

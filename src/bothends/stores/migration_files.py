@@ -13,8 +13,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bothends.errors import ConfigError
+from bothends.stores.dialect import dollar_quote
 
-__all__ = ["Migration", "carry_over", "migrations", "newest", "statements"]
+__all__ = ["Migration", "carry_over", "migrations", "newest", "statements", "with_schema"]
 
 _FOLDER = Path(__file__).parent / "migrations"
 _NAME = re.compile(r"(\d{4})_([a-z0-9_]+)\.up\.sql")
@@ -22,7 +23,8 @@ _OLDEST_CODE = re.compile(r"-- Oldest code: (\d+)\b")
 _FROM_0001 = re.compile(r"^\{0001:(\w+)\}$", re.MULTILINE)
 _WITHIN = re.compile(r"\s*create trigger\b(?s:.*)\bbegin\b(?!(?s:.*)\bend\s*$)")
 """Matches the beginning of a trigger that goes on after a ``;``."""
-_TOKEN = re.compile(r"(?P<comment>--[^\n]*)|'(?:[^']|'')*'|\"(?:[^\"]|\"\")*\"|\$\w*\$.*?\$\w*\$|(?P<end>;)", re.DOTALL)
+_TOKEN = re.compile(
+    r"(?P<comment>--[^\n]*)|'(?:[^']|'')*'|\"(?:[^\"]|\"\")*\"|(?P<quote>\$\w*\$).*?(?P=quote)|(?P<end>;)", re.DOTALL)
 
 
 class Migration(NamedTuple):
@@ -74,10 +76,15 @@ def carry_over(dialect: str) -> tuple[str, str]:
     return text, after.read_text("utf-8") if after.exists() else ""
 
 
+def with_schema(text: str, schema: str) -> str:
+    """Puts the quoted ``schema`` into a migration. Bodies get another quote than ``$$`` if the name contains that."""
+    return text.replace("$$", dollar_quote(schema)).replace("{s}", schema)
+
+
 def statements(text: str, schema: str) -> list[str]:
     """Returns the statements of one file, without comments. A ``;`` inside quotes, ``$$`` bodies and SQLite's triggers ends no
     statement."""
-    text = text.replace("{s}", schema)
+    text = with_schema(text, schema)
     found, begin, kept = [], 0, ""
     for token in _TOKEN.finditer(text):
         if token["comment"] or token["end"]:

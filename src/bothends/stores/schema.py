@@ -20,7 +20,7 @@ from bothends.errors import BothendsError, ConfigError, StoreUnavailable
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
-from bothends.stores.migration_files import Migration, carry_over, migrations, statements
+from bothends.stores.migration_files import Migration, carry_over, migrations, statements, with_schema
 from bothends.stores.shape import Shape, shape_of
 from bothends.stores.steps import Sql, Steps, run
 from bothends.system.processes import lives
@@ -146,8 +146,9 @@ def _oldest_code(applied: Sequence[Migration]) -> int:
 
 
 def _recorded(store: Store, applied: Sequence[Migration]) -> str:
+    meta = "{s}.meta" if store.admin.quoted else store.admin.table("meta")
     return (
-        f"insert into {store.admin.table('meta')} (name, value) values ('schema_version', '{len(applied)}'), "
+        f"insert into {meta} (name, value) values ('schema_version', '{len(applied)}'), "
         f"('oldest_code', '{_oldest_code(applied)}') on conflict (name) do update set value = excluded.value;\n"
     )
 
@@ -236,8 +237,8 @@ def script(store: Store, *, since: int = 0, first_line: bool = False) -> str:
                      f"select group_name from {store.admin.table('consumers')} limit 0;\n")
     elif name and not first_line:
         parts.append(f"create schema if not exists {name};\n")
-    parts += [f"-- {step.removesuffix(' up')}\n{text}" for step, text in way.steps]
-    return "\n".join([*parts, way.finish]).replace("{s}", name)
+    parts += [f"-- {step.removesuffix(' up')}\n{with_schema(text, name)}" for step, text in way.steps]
+    return "\n".join([*parts, with_schema(way.finish, name)])
 
 
 def grants(schema: str, role: str, what: Literal["add", "run"]) -> str:

@@ -21,11 +21,13 @@ MEMBERS_MAX = 256
 KEEP_S = 1.0
 EXPECTED_S = 8.0
 """How long a group may still wait for a member that died: Kafka's smallest session timeout (6 s) and some time more."""
+_ANOTHER = "set BOTHENDS_RUNTIME_DIR to a directory that this user may write, whoever owns it"
 
 
 def directory(given: str | None = None) -> Path:
     """Returns the runtime directory, which is made if it is missing: ``given``, else ``$XDG_RUNTIME_DIR/bothends``, else
-    ``/tmp/bothends-<uid>``. Raises ConfigError if it belongs to another user."""
+    ``/tmp/bothends-<uid>``. Raises ConfigError if it cannot be written. ``given`` may have any owner, as a mounted volume has;
+    the other two must belong to this user alone, since anybody could have made them."""
     base = os.environ.get("XDG_RUNTIME_DIR", "")
     if given:
         path = Path(given)
@@ -37,9 +39,13 @@ def directory(given: str | None = None) -> Path:
         path.mkdir(mode=0o700, parents=bool(given), exist_ok=True)
         found = path.lstat()
     except OSError as error:
-        raise ConfigError(f"the runtime directory {path} cannot be used ({error}); set BOTHENDS_RUNTIME_DIR") from error
-    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid() or (not given and found.st_mode & 0o022):
-        raise ConfigError(f"{path} is not a directory of this user alone; remove it or set BOTHENDS_RUNTIME_DIR")
+        raise ConfigError(f"the runtime directory {path} cannot be used ({error}); {_ANOTHER}") from error
+    if not given and (not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid() or found.st_mode & 0o022):
+        raise ConfigError(f"{path} is not a directory of this user alone; remove it, or {_ANOTHER}")
+    if not os.access(path, os.R_OK | os.W_OK | os.X_OK):
+        raise ConfigError(
+            f"user {os.getuid()} may not read and write the runtime directory {path}, which belongs to user {found.st_uid}; "
+            f"allow it (chown, or fsGroup in Kubernetes), or {_ANOTHER}")
     return path
 
 
@@ -94,11 +100,10 @@ class MemberNumber:
         import fcntl  # missing on Windows, which has no workers: it only supports adding events and the test kit
 
         for group in self._groups:
-            file = open(self._path(group, index), "ab")  # noqa: SIM115 - held for life
-            self._files.append(file)
             try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
+                self._files.append(open(self._path(group, index), "ab"))  # noqa: SIM115 - held for life
+                fcntl.flock(self._files[-1], fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except (BlockingIOError, PermissionError):  # the number of a live process, or of another user of the directory
                 self.release()
                 return False
         return True

@@ -262,7 +262,13 @@ class WalSource(Polling):
             self._kept_slot = self._run(slots.name())
         self._slot = self._kept_slot if self._keeps else f"{self._kept_slot}_{self._me}"
         facts = self._run(slots.facts(self._slot, self._family))
-        todo = plan(facts, keeps=self._keeps, messages=self._messages)
+        todo = plan(facts._replace(may_replicate=True), keeps=self._keeps, messages=self._messages)
+        if todo.action != "poll" and not facts.may_replicate:
+            try:
+                self._replicate().close()  # managed servers give the right by a role instead, as RDS by rds_replication
+            except ReplicationFailed as refused:
+                todo = plan(facts, keeps=self._keeps, messages=self._messages)
+                _log.debug("log_not_read", reason=todo.reason, error=refused)
         if todo.action == "resume" and self._distrusted:
             todo = todo._replace(action="recreate", reason=self._distrusted)
         self._claimed_at = now

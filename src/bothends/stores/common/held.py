@@ -48,7 +48,8 @@ def held_rows(table: str, lane: str = "o.lane", fence: str = "") -> str:
 def holding(texts: SqlTexts, holds: Sequence[tuple[int, str, str, str]]) -> dict[str, Any]:
     """Returns the parameters of ``held_rows`` for these rows: (seq, state, reason, error)."""
     return {
-        "holds": json.dumps([dict(zip(("seq", "state", "reason", "error"), hold, strict=True)) for hold in holds]),
+        "holds": json.dumps(
+            [dict(zip(("seq", "state", "reason", "error"), hold, strict=True)) for hold in holds], ensure_ascii=False),
         "held": texts.values(hold[0] for hold in holds),
     }
 

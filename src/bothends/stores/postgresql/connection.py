@@ -11,12 +11,14 @@ import shlex
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
+from urllib.parse import parse_qsl
 
-from bothends.config.urls import mask
+from bothends.config.urls import mask, normal_database, parts_of
 from bothends.errors import ConfigError, MissingExtra, StoreUnavailable
 from bothends.stores.connection import CommitRefused
 from bothends.stores.guard import Guard
 from bothends.stores.postgresql.dialect import put_right
+from bothends.stores.postgresql.encoding import codec_of, fitted
 from bothends.stores.steps import Result, Sql, numbered, run, run_async
 
 try:
@@ -50,15 +52,15 @@ _IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR, Transac
 
 
 def dsn(url: str) -> str:
-    """Returns the URL as libpq reads it, without a driver's name (``postgresql+asyncpg://``)."""
-    return re.sub(r"^postgres(?:ql)?(?:\+\w+)?://", "postgresql://", url)
+    """Returns the URL as libpq reads it, without a driver's name (``postgresql+asyncpg://``) and its own parameters."""
+    return normal_database(url) if re.match(r"postgres(?:ql)?(?:\+\w+)?://", url) else url
 
 
 def _arguments(url: str, name: str, factory: type[Any] | None = None) -> dict[str, Any]:
     # Arrays and messages are written as UTF-8, so the connection must use it, whatever the role, the database or
     # PGCLIENTENCODING say.
     arguments: dict[str, Any] = {"autocommit": True, "application_name": name[:63], "client_encoding": "UTF8"}
-    if "connect_timeout" not in url:
+    if "connect_timeout" not in dsn(url):
         arguments["connect_timeout"] = CONNECT_TIMEOUT_S
     if factory is not None and issubclass(factory, Guard) and "keepalives" not in url:
         arguments |= _KEEPALIVES
@@ -139,6 +141,7 @@ class _Base:
     def __init__(self, driver: psycopg.Connection[Any] | psycopg.AsyncConnection[Any]) -> None:
         self.driver = driver
         self._context = Transformer(_Context(AdaptersMap(driver.adapters), driver))  # kept, since it caches its loaders
+        self._codec = codec_of(driver.info.parameter_status("server_encoding") or "UTF8")
 
     def in_transaction(self) -> bool:
         return self.driver.info.transaction_status in _IN_TRANSACTION
@@ -154,7 +157,7 @@ class _Base:
         deallocates every name after a rollback, also after one to a handler's savepoint."""
         written = []
         for statement in statements:
-            text, values = numbered(statement)
+            text, values = numbered(fitted(statement, self._codec))
             written.append((text.encode(), [as_text(value) for value in values]))
         pgconn = self.driver.pgconn
         answers: list[Any] = []
@@ -190,7 +193,7 @@ class PostgresqlConnection(_Base):
 
     def execute(self, statement: Sql, /) -> Result:
         cursor = self._cursor
-        cursor.execute(*numbered(statement))
+        cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = cursor.fetchall() if cursor.rownumber is not None else []
         return Result(rows, cursor.rowcount, cursor.statusmessage or "")
 
@@ -240,7 +243,7 @@ class PostgresqlAsyncConnection(_Base):
 
     async def execute(self, statement: Sql, /) -> Result:
         cursor = self._cursor
-        await cursor.execute(*numbered(statement))
+        await cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = await cursor.fetchall() if cursor.rownumber is not None else []
         return Result(rows, cursor.rowcount, cursor.statusmessage or "")
 
@@ -347,6 +350,11 @@ def _without_triggers() -> ConfigError:
 
 
 def _unreadable(url: str) -> ConfigError:
+    known = {option.keyword.decode() for option in psycopg.pq.Conninfo.get_defaults()}
+    if foreign := [name for name, _ in parse_qsl(parts_of(dsn(url))[3]) if name not in known]:
+        return ConfigError(
+            f"the database URL {mask(url)!r} cannot be read: libpq has no parameter {foreign[0]!r}; leave it out, and give it "
+            "to your own driver in code")
     return ConfigError(
         f"the database URL {mask(url)!r} cannot be read: give postgresql://user@host:port[,host:port]/name[?parameter=value] "
         "with libpq's parameters, and special characters of names and passwords as %XX")

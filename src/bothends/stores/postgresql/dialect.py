@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar
 
+from bothends.core.sources import SERVER_MIN
 from bothends.errors import ConfigError
 from bothends.stores.dialect import AdminSteps, Dialect, quoted_schema
 from bothends.stores.postgresql.risks import objects
@@ -139,7 +140,8 @@ class PostgresqlAdmin(AdminSteps):
                 select s.slot_name, false, s.confirmed_flush_lsn, true from {s}.relay_log l
                 join pg_replication_slots s on s.slot_name = :kept || '_' || l.relay and s.temporary where not l.messages)
             select o.slot, o.messages, o.position::text, s.active, s.wal_status, pg_wal_lsn_diff(
-                case when pg_is_in_recovery() then pg_last_wal_receive_lsn() else pg_current_wal_insert_lsn() end,
+                case when pg_is_in_recovery() then pg_last_wal_receive_lsn()
+                     when s.restart_lsn is not null then pg_current_wal_insert_lsn() end,
                 s.restart_lsn)::bigint, o.temporary
             from ours o left join pg_replication_slots s on s.slot_name = o.slot
             order by o.messages, o.temporary
@@ -158,14 +160,19 @@ def _need_text() -> Steps[None]:
 
 
 def put_right() -> Steps[None]:
-    """Sets two session settings that a role or a database may have changed.
+    """Sets two session settings that a role or a database may have changed. Raises ConfigError if the server is too old.
 
     With ``session_replication_role = replica`` no trigger and no foreign key works. These free the lanes of dead relays, put
     held rows in order, and refuse a handler's COMMIT. READ COMMITTED is needed so that a statement that has waited for another
     transaction sees its changes.
     """
-    found = yield Sql("select current_setting('session_replication_role'), current_setting('default_transaction_isolation')")
-    ((triggers, isolation),) = found.rows
+    found = yield Sql(
+        "select current_setting('session_replication_role'), current_setting('default_transaction_isolation'), "
+        "current_setting('server_version_num')::int")
+    ((triggers, isolation, version),) = found.rows
+    if version < SERVER_MIN:
+        raise ConfigError(
+            f"the server is PostgreSQL {version // 10_000}, and bothends needs {SERVER_MIN // 10_000} or newer; upgrade it")
     if triggers == "replica":
         yield Sql("set session_replication_role = origin", rows=False)
     if isolation != "read committed":

@@ -10,10 +10,12 @@ from collections.abc import Sequence
 from typing import Any
 
 from bothends.core.relaying import Cursor, lanes_of, signed
+from bothends.errors import ConfigError
 from bothends.stores.common.held import HeldSteps
 from bothends.stores.common.leases import LeaseSteps
 from bothends.stores.contract import RelaySteps
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
+from bothends.stores.postgresql.identity import identity
 from bothends.stores.postgresql.relay_connection import RelayConnection, RelayExecutor
 from bothends.stores.postgresql.relay_rows import FENCE, ME, PostgresqlRows
 from bothends.stores.postgresql.wal.pgoutput import MESSAGE_SEQ
@@ -34,7 +36,7 @@ class PostgresqlLeases(LeaseSteps):
 
     def __init__(self, texts: PostgresqlAdmin) -> None:
         super().__init__(texts)
-        self._s = texts.quoted
+        self._schema, self._s = texts.schema, texts.quoted
 
     def register(self, *, former: int | None, **registration: Any) -> Steps[int]:
         if former is not None:
@@ -95,13 +97,7 @@ class PostgresqlLeases(LeaseSteps):
         return found
 
     def identity(self) -> Steps[str]:
-        """Returns the server's system identifier, its timeline, and the database's number. Another server, or another
-        timeline, has other sequences and transaction ids."""
-        found = yield Sql(
-            "select (select system_identifier from pg_control_system())::text, "
-            "left(pg_walfile_name(pg_current_wal_lsn()), 8), oid::text from pg_database where datname = current_database()"
-        )
-        return "/".join(str(part) for part in found.rows[0])
+        return (yield from identity()).text
 
     def rewind_all(self, name: str, identity: str) -> Steps[bool]:
         held = yield Sql(f"select value from {self._s}.meta where name = :name for update", {"name": name})
@@ -115,11 +111,7 @@ class PostgresqlLeases(LeaseSteps):
             f"setval('{self._s}.relay_progress_seq', greatest((select last_value from {self._s}.relay_progress_seq), "
             f"(select max(id) from {self._s}.relay_progress)) + 1)", {"messages": MESSAGE_SEQ}
         )
-        # Rows from a cluster with higher transaction ids than this one would look uncommitted for years.
-        yield Sql(
-            f"update {self._s}.outbox set xid = pg_current_xact_id() "
-            "where xid >= pg_snapshot_xmax(pg_current_snapshot()) and xid <> pg_current_xact_id()", rows=False,
-        )
+        yield from self._adopt_rows()
         yield Sql(
             f"insert into {self._s}.relay_progress (relay, lanes, hwm, snapshot) "
             "values (0, :every::bigint, 0, pg_current_snapshot())", {"every": signed((1 << 64) - 1)}, rows=False,
@@ -129,6 +121,30 @@ class PostgresqlLeases(LeaseSteps):
             yield Sql(f"update {self._s}.relay_log set position = null", rows=False)
         yield from self.restamp(name, identity)
         return True
+
+    def _adopt_rows(self) -> Steps[None]:
+        """Gives rows from a cluster with higher transaction ids the id of this transaction. They would look uncommitted for
+        years. A failover leaves no such rows.
+
+        If a publication has the outbox's updates, as one FOR ALL TABLES does, PostgreSQL refuses even an update of no rows
+        until the tables have a replica identity."""
+        foreign = "xid >= pg_snapshot_xmax(pg_current_snapshot()) and xid <> pg_current_xact_id()"
+        if not (yield Sql(f"select exists (select from {self._s}.outbox where {foreign})")).rows[0][0]:
+            return
+        lacking = yield Sql(
+            "select c.oid::regclass::text, pg_has_role(c.relowner, 'usage') from pg_inherits i join pg_class c on c.oid = "
+            "i.inhrelid where i.inhparent = :outbox::text::regclass and c.relreplident in ('d', 'n') and exists (select from "
+            "pg_publication_tables t join pg_publication p using (pubname) where p.pubupdate and "
+            "t.schemaname = :schema and t.tablename in (c.relname, 'outbox')) order by 1",
+            {"outbox": f"{self._s}.outbox", "schema": self._schema})
+        changes = [f"alter table {table} replica identity full" for table, _ in lacking.rows]
+        if not all(owns for _, owns in lacking.rows):
+            raise ConfigError(
+                "the outbox was restored from another server, and a publication forbids the update that its rows need; let the "
+                f"tables' owner run this, and start the relay again: {'; '.join(changes)}")
+        for change in changes:
+            yield Sql(change, rows=False)
+        yield Sql(f"update {self._s}.outbox set xid = pg_current_xact_id() where {foreign}", rows=False)
 
 
 class PostgresqlHeld(HeldSteps):

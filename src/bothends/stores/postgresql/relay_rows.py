@@ -19,6 +19,7 @@ from bothends.core.relaying import (
     signed,
 )
 from bothends.stores.common.held import columns_of, delayed_rows, flag_of, held_rows, holding
+from bothends.stores.dialect import dollar_quote
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.dialect import PostgresqlAdmin
 from bothends.stores.steps import Sql, Steps
@@ -111,6 +112,7 @@ class PostgresqlRows:
         ACCESS EXCLUSIVE is requested with NOWAIT. If it is granted, no open or prepared transaction has rows in the child. If
         it is refused, the relay tries again later: a waiting TRUNCATE would hold up every query behind it."""
         tried: list[str] = []
+        quote = dollar_quote(self._s)
         for (child,) in (yield Sql(self._candidates())).rows:
             if not (yield Sql(self._check(child))).rows[0][0]:  # a check without a lock first, which nearly always decides
                 continue
@@ -119,9 +121,9 @@ class PostgresqlRows:
                 # Checks and truncates in one statement, so that a relay that freezes holds no lock. Each statement inside has
                 # its own snapshot, taken after the lock was granted.
                 yield Sql(
-                    f"do $$ begin lock table {self._s}.{child} in access exclusive mode nowait; "
+                    f"do {quote} begin lock table {self._s}.{child} in access exclusive mode nowait; "
                     "if current_setting('transaction_isolation') = 'read committed' and ("
-                    f"{self._check(child)}) then truncate {self._s}.{child}; end if; end $$", rows=False)
+                    f"{self._check(child)}) then truncate {self._s}.{child}; end if; end {quote}", rows=False)
             except Exception as error:
                 if fault_of(error) is not StoreFault.CONTENTION:
                     raise

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from bothends.core.risks import Risk
+from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.postgresql.identity import identity
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["objects", "risks"]
 
 # reset_val is the value before this session changed it.
 _SETTINGS = """select name, reset_val from pg_settings where name in (
-    'fsync', 'full_page_writes', 'synchronous_commit', 'synchronous_standby_names', 'default_transaction_isolation')"""
+    'fsync', 'full_page_writes', 'synchronous_commit', 'synchronous_standby_names', 'default_transaction_isolation',
+    'server_encoding')"""
 # A WAL sender with a database serves logical decoding, such as a relay. One without serves a standby.
 _SERVER = """select pg_backend_pid(), pg_is_in_recovery(), exists (
-    select from pg_stat_replication r join pg_stat_activity a using (pid) where a.datid is null)"""
+    select from pg_stat_replication r join pg_stat_activity a using (pid) where a.datid is null),
+    coalesce(current_setting('neon.timeline_id', true), '') <> ''"""
 _HASTY_ROLES = """
     select distinct r.rolname from pg_db_role_setting s join pg_roles r on r.oid = s.setrole, unnest(s.setconfig) setting
     where s.setdatabase in (0, (select oid from pg_database where datname = current_database()))
@@ -43,7 +47,9 @@ def objects(schema: str) -> Sql:
 def risks(announced_pid: int) -> Steps[list[Risk]]:
     """Returns the server's risks. ``announced_pid`` is the process id that the driver got at login. A pooler makes one up."""
     settings: dict[str, str] = dict((yield Sql(_SETTINGS)).rows)
-    [(pid, is_standby, has_standby)] = (yield Sql(_SERVER)).rows
+    [(pid, is_standby, has_standby, is_neon)] = (yield Sql(_SERVER)).rows
+    if is_neon:  # its commits wait for its storage service, and the server's own disk is only a cache
+        settings |= {"fsync": "on", "full_page_writes": "on"}
     found = [
         Risk("error", name.replace("_", "-"), f"{name} is off, so a crash of the server {effect}", f"set {name} = on")
         for name, effect in (
@@ -72,4 +78,24 @@ def risks(announced_pid: int) -> Steps[list[Risk]]:
             "warning", "isolation", f"the default isolation level is {isolation}, but handlers always run at read committed",
             "lock what a handler reads and then changes (SELECT ... FOR UPDATE), and repeat your own transactions if "
             "inbox.add raises a serialization failure"))
-    return found
+    if (encoding := settings["server_encoding"]) != "UTF8":
+        found.append(Risk(
+            "warning", "encoding", f"the database has the encoding {encoding}, so a message with other characters in its id, "
+            "source or type stops its consumer", "move the data to a database with the encoding UTF8"))
+    return found if is_standby else found + (yield from _of_identity())
+
+
+def _of_identity() -> Steps[list[Risk]]:
+    """Asks what each relay asks when it starts."""
+    try:
+        if (yield from identity()).current:
+            return []
+    except Exception as error:
+        if fault_of(error) is not StoreFault.OTHER:
+            raise
+        said = str(error).partition("\n")[0]
+        return [Risk("error", "timeline", f"no relay can start, since the server does not tell which one it is ({said})",
+                     "let the role execute pg_control_system, pg_current_wal_lsn and pg_walfile_name (on Aurora, set "
+                     "rds.logical_replication = 1)")]
+    return [Risk("warning", "timeline", "the server does not tell its position in the log, so relays may not notice a failover",
+                 "let the role execute pg_current_wal_lsn and pg_walfile_name (on Aurora, set rds.logical_replication = 1)")]

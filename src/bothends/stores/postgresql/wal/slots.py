@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from bothends.core.sources import Facts, Slot
 from bothends.errors import ConfigError
-from bothends.stores.dialect import quoted_schema
+from bothends.stores.dialect import dollar_quote, quoted_schema
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["FAILOVER_MIN", "SlotSteps", "lsn_text", "publication_of"]
@@ -86,14 +86,15 @@ class SlotSteps:
             "current_setting('max_wal_senders')::int - (select count(*) from pg_stat_replication)::int, "
             f"(select count(*) from {self._s}.relays where wants <> all(:family))::int, "
             f"l.published, {self.publication_version}, (l.position - '0/0')::bigint, "
-            "coalesce(case when not pg_is_in_recovery() then l.position > pg_current_wal_insert_lsn() end, false) "
+            "coalesce(case when not pg_is_in_recovery() and current_setting('wal_level') = 'logical' "  # else Aurora raises
+            "then l.position > pg_current_wal_insert_lsn() end, false) "
             f"from {self._s}.relay_log l where l.messages = :messages",
             {"family": list(family), "messages": self._messages},
         )
         version, logical, recovering, may, slots, senders, pollers, read_under, published, position, ahead = found.rows[0]
         known = Facts(
             version, logical, recovering, may, slots, senders, pollers, None, position, published or "", read_under, ahead)
-        if recovering:
+        if recovering or not logical:
             return known
         slots_of = yield Sql(
             "select slot_type = 'logical' and plugin = 'pgoutput' and database = current_database(), "
@@ -133,8 +134,10 @@ class SlotSteps:
         if not may:
             who = "one who may create in the database" if self._messages else "the table's owner, who may create there,"
             raise ConfigError(f"the role may not make the publication; let {who} run: {create}")
+        quote = dollar_quote(create)
         yield Sql(
-            f"do $$ begin {create}; exception when duplicate_object or unique_violation then null; end $$", rows=False)
+            f"do {quote} begin {create}; exception when duplicate_object or unique_violation then null; end {quote}",
+            rows=False)
 
     def prepare(self) -> Steps[str | None]:
         """Creates publication and slot if there is no slot, and returns the new slot's name. From then on no message is

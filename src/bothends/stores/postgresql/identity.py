@@ -1,0 +1,36 @@
+"""Names the history of a database, so that relays notice a restored backup or a failover."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.steps import Sql, Steps
+
+__all__ = ["Identity", "identity"]
+
+
+class Identity(NamedTuple):
+    text: str
+    """The server's system identifier, its timeline, and the database's number. Another server, or another timeline, has other
+    sequences and transaction ids."""
+    current: bool
+    """False if the timeline is that of the last checkpoint, which can be the old one for minutes after a promotion."""
+
+
+def identity() -> Steps[Identity]:
+    """Alone. Asks the last checkpoint for the timeline only if a primary refuses to tell its position in the log, as Aurora
+    does without logical replication."""
+    found = yield Sql(
+        "select (select system_identifier from pg_control_system())::text, oid::text, pg_is_in_recovery() "
+        "from pg_database where datname = current_database()")
+    [(system, database, is_standby)] = found.rows
+    current = True
+    try:
+        found = yield Sql("select left(pg_walfile_name(pg_current_wal_lsn()), 8)")
+    except Exception as error:
+        if is_standby or fault_of(error) is not StoreFault.OTHER:
+            raise
+        current = False
+        found = yield Sql("select upper(lpad(to_hex(timeline_id), 8, '0')) from pg_control_checkpoint()")
+    return Identity(f"{system}/{found.rows[0][0]}/{database}", current)
