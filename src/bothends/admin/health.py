@@ -20,7 +20,8 @@ Holds for slots that read the outbox table's rows."""
 
 ALLOWS = (
     ("wal_level", "set wal_level = logical on the server and restart it"),
-    ("no REPLICATION attribute", "let a superuser run `alter role ... replication` for the relay's role"),
+    ("no REPLICATION attribute", "let a superuser run `alter role ... replication` for the relay's role (on RDS: grant it "
+                                 "rds_replication)"),
     ("max_replication_slots", "raise max_replication_slots and restart the server, or drop slots that no client reads"),
     ("max_wal_senders", "raise max_wal_senders and restart the server"),
     ("told to read elsewhere", "give all relays of this outbox the same relay_source"),
