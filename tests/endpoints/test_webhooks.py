@@ -67,6 +67,13 @@ def test_a_part_of_a_signed_body_is_no_webhook() -> None:
         verifier.verify(b"paid=true", headers | {"Webhook-Id": f"evt_1.{SENT}.name=x"})
 
 
+def test_a_signed_body_that_is_nested_too_deeply_is_refused() -> None:
+    body = b'{"id": "evt_1", "data": ' + b"[" * 200_000 + b"]" * 200_000 + b"}"
+    headers = signed(hmac.digest(NEW.encode(), b"%d." % SENT + body, "sha256").hex())
+    with pytest.raises(InvalidWebhook, match="nested too deeply"):
+        StripeWebhooks(NEW, clock=lambda: SENT).verify(body, headers)
+
+
 def test_a_signed_body_without_an_id_is_refused() -> None:
     headers = signed("a5cdf7abe3295a1ada0355f196260eb10c7ee40bcf164df6b55d4dbbbd333d23")
     with pytest.raises(InvalidWebhook, match="with an id"):

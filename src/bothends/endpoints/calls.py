@@ -98,6 +98,14 @@ def _refusing() -> Iterator[None]:
             "was stored. Do not repeat it with a new key.") from error
 
 
+def retire(begin: object, tx: Any) -> None:
+    """Keeps a session of ``sessionmaker.begin`` from beginning another transaction by itself, which nobody would commit.
+    What another ``begin`` gives may be shared, so it is left alone."""
+    session = getattr(tx, "sync_session", tx)
+    if hasattr(getattr(begin, "__self__", None), "class_") and hasattr(session, "autobegin"):
+        session.autobegin = False
+
+
 def start(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """Starts a task and keeps it from being garbage collected."""
     task = asyncio.create_task(work)

@@ -11,7 +11,7 @@ from functools import partial
 from hashlib import sha256
 from typing import Any
 
-from bothends.endpoints.calls import KEY, REPLAYED, Answer, Call, Refused, RollBack, outcome, start
+from bothends.endpoints.calls import KEY, REPLAYED, Answer, Call, Refused, RollBack, outcome, retire, start
 from bothends.errors import ConfigError, MissingExtra
 from bothends.service import Service
 from bothends.stores.joining import check_begin, check_commits
@@ -27,17 +27,20 @@ _CODES = {
     400: grpc.StatusCode.INVALID_ARGUMENT, 409: grpc.StatusCode.ABORTED, 422: grpc.StatusCode.FAILED_PRECONDITION,
     500: grpc.StatusCode.INTERNAL,
 }
-_current: ContextVar[Any] = ContextVar("bothends.endpoints.grpc", default=None)
+_current: ContextVar[list[Any] | None] = ContextVar("bothends.endpoints.grpc", default=None)
+"""Holds the transaction. The list is emptied at the method's end, also for tasks that have copied the variable."""
 
 
 def current_transaction() -> Any:
     """Returns the session or connection for the changes of the running gRPC method. The interceptor commits it.
 
-    Raises ConfigError in a method that no interceptor lists.
+    Raises ConfigError in a method that no interceptor lists, and in a task that has outlived its method.
     """
-    if (tx := _current.get()) is None:
+    if (held := _current.get()) is None:
         raise ConfigError("this call has no transaction: add '/package.Service/Method' to methods= of IdempotencyInterceptor")
-    return tx
+    if not held:
+        raise ConfigError("this call's transaction has ended: wait in the method for its tasks, or give them their own session")
+    return held[0]
 
 
 class _Interceptor:
@@ -92,7 +95,7 @@ class IdempotencyInterceptor(_Interceptor, grpc.ServerInterceptor):
     def _run(self, method: str, handler: Any, request: Any, context: Any) -> Any:
         try:
             call = self._call(method, self._caller(context), request, context)
-            with (block := self._begin()) as tx, _providing(tx):
+            with (block := self._begin()) as tx, _providing(self._begin, tx):
                 check_commits(block)
                 if (stored := call.claim(tx)) is not None:
                     return _replay(stored, context)
@@ -129,7 +132,7 @@ class AsyncIdempotencyInterceptor(_Interceptor, grpc.aio.ServerInterceptor):
                 check_commits(block)
                 if (stored := await call.claim_async(tx)) is not None:
                     return _replay(stored, context)
-                with _providing(tx):
+                with _providing(self._begin, tx):
                     answer = _answer(handler, await handler.unary_unary(request, context), context)
                 await call.store_async(tx, answer)
                 return answer.body
@@ -140,13 +143,15 @@ class AsyncIdempotencyInterceptor(_Interceptor, grpc.aio.ServerInterceptor):
 
 
 @contextmanager
-def _providing(tx: Any) -> Iterator[None]:
+def _providing(begin: object, tx: Any) -> Iterator[None]:
     """Lets ``current_transaction`` return ``tx`` during the block."""
-    token = _current.set(tx)
+    token = _current.set(held := [tx])
     try:
         yield
     finally:
+        held.clear()
         _current.reset(token)
+        retire(begin, tx)
 
 
 def _answer(handler: Any, response: Any, context: Any) -> Answer:

@@ -21,7 +21,8 @@ from typing import Any
 from uuid import uuid4
 
 from bothends.core.hashing import content_hash
-from bothends.endpoints.calls import KEY, REPLAYED, Answer, Call, Caller, Refused, RollBack, outcome, start
+from bothends.endpoints import dependencies
+from bothends.endpoints.calls import KEY, REPLAYED, Answer, Call, Caller, Refused, RollBack, outcome, retire, start
 from bothends.errors import ConfigError, InvalidEvent, MissingExtra
 from bothends.service import Service
 from bothends.stores.joining import check_begin, check_commits
@@ -130,8 +131,10 @@ def idempotent(*, caller: Callable[..., Caller | Awaitable[Caller]], required: b
 
     async def dependency(request: Request, who: Any = Depends(caller)) -> AsyncGenerator[Any]:
         async with transaction(request, caller=who, required=required) as tx:
+            dependencies.end_before_the_response(request.scope)
             yield tx
 
+    dependencies.mark(dependency)
     return dependency
 
 
@@ -152,9 +155,15 @@ class _Body:
             self._unread.append(await self._next())
             if self._unread[-1]["type"] == "http.disconnect":
                 raise ClientDisconnect
-        if len(self._copy) > self._limit:
-            raise Refused(413, f"Send a body of at most {self._limit} bytes.")
+        if self.is_too_large():
+            raise self.refusal()
         return bytes(self._copy)
+
+    def is_too_large(self) -> bool:
+        return len(self._copy) > self._limit
+
+    def refusal(self) -> Refused:
+        return Refused(413, f"Send a body of at most {self._limit} bytes.")
 
     async def _next(self) -> Message:
         message = await self._receive()
@@ -205,6 +214,7 @@ class _Transaction:
                     entered = ExitStack()
                     stack.push_async_exit(partial(self._in_thread, closing, entered.__exit__))
                     tx, stored = await self._in_thread(opening, self._enter_and_claim, entered, block)
+                stack.callback(retire, self._middleware.begin, tx)
                 check_commits(block)
                 if stored is not None:
                     return stored
@@ -239,12 +249,20 @@ class _Exchange:
 
     async def run(self, scope: Scope) -> None:
         try:
-            await self._middleware.app(scope, self._request.receive, self._hold_back)
+            await self._middleware.app(scope, partial(self._receive, scope), self._hold_back)
         finally:
             if self.transaction is not None:
                 await self.transaction.close()
         if self.substitute is not None:
             await self._send_whole(self.substitute)
+
+    async def _receive(self, scope: Scope) -> Message:
+        """Refuses a large body while it arrives, since FastAPI reads all of it before it calls a dependency."""
+        message = await self._request.receive()
+        if self._request.is_too_large() and dependencies.is_idempotent(scope):
+            self.substitute = _problem(self._request.refusal())
+            raise HTTPException(self.substitute.status)
+        return message
 
     async def open(self, request: Request, caller: Caller, required: bool) -> Any:
         """Returns the handle of the open transaction, or sets ``substitute``."""

@@ -88,6 +88,8 @@ class StripeWebhooks(_Verifier):
             return _checked(msgspec.json.decode(body, type=_StripeEvent).id)
         except (msgspec.DecodeError, UnicodeError) as error:
             raise InvalidWebhook("the body is signed, but is no JSON object with an id") from error
+        except RecursionError:
+            raise InvalidWebhook("the body is signed, but its JSON is nested too deeply to be read") from None
 
 
 def _header(headers: Mapping[str, str], wanted: str) -> str:
