@@ -221,7 +221,10 @@ class Inbox:
         return join(_handle(tx, asynchronous=False), lambda dialect: work(self._steps(dialect)), writes=writes)
 
     def _join_async(self, tx: Any, work: _Work[T], *, writes: bool = True) -> Coroutine[Any, Any, T]:
-        return join_async(_handle(tx, asynchronous=True), lambda dialect: work(self._steps(dialect)), writes=writes)
+        handle = _handle(tx, asynchronous=True)
+        joining = join_async(handle, lambda dialect: work(self._steps(dialect)), writes=writes)
+        expect = getattr(handle, "bothends_expects", None)  # a handler's: the worker checks that the call is awaited
+        return joining if expect is None else expect("inbox.add_async", joining)
 
 
 class _MustAwait(Coroutine[Any, Any, bool]):

@@ -22,6 +22,7 @@ CALLS: dict[str, Callable[[Desk, Any], Any]] = {
     "ctx.session.execute": lambda desk, ctx: ctx.session.execute(text(INSERT.format(desk.service.name, ctx.message.id))),
     "ctx.connection.execute": lambda desk, ctx: ctx.connection.execute(INSERT.format(desk.service.name, ctx.message.id)),
     "outbox.add_async": lambda desk, ctx: desk.service.outbox.add_async(ctx.session, Booked(ctx.message.id)),
+    "inbox.add_async": lambda desk, ctx: desk.service.inbox.add_async(ctx, "seen", id=ctx.message.id),
     "outbox.add_async ": lambda desk, ctx: desk.service.outbox.add_async(ctx.connection, Booked(ctx.message.id)),
 }
 

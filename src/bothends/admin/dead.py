@@ -214,14 +214,14 @@ def show(admin: AdminSteps, letter_id: int) -> Steps[dict[str, Any]]:
         "select {at:at}, by, verb, reason from {s}.audit where target = :target order by id desc limit 20",
         target=f"dead letter {letter_id}")
     effects = yield admin.sql(
-        "select name, state, key, error, runs from {s}.effects where consumer = :consumer and message_id = :id "
-        "and source = :source order by name limit 100",
+        "select name, state, key, error, runs, decided_by from {s}.effects where consumer = :consumer "
+        "and message_id = :id and source = :source order by name limit 100",
         **letter.inbox)
     return {
         **letter.as_json(),
         "body": _text(body), "headers": [[name, _text(value)] for name, value in unpack_headers(bytes(headers))],
         "ended": _ended(letter, changed_at), "history": json.loads(history), "hash": _hex(hash_), "edited_hash": _hex(edited),
-        "audit": named(audited, "at by verb reason"), "effects": named(effects, "name state key error runs"),
+        "audit": named(audited, "at by verb reason"), "effects": named(effects, "name state key error runs decided_by"),
     }
 
 

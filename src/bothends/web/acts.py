@@ -66,6 +66,8 @@ def release(visit: Visit, asked: inputs.CauseAct) -> Done:
 
 def redrive(visit: Visit, asked: inputs.Redrive) -> Done:
     """Runs the message of one dead letter again."""
+    if empty := [one for one in asked.effects if one.endswith("=done:")]:
+        raise ConfigError(f"{empty[0].removesuffix('=done:')}: say what the call returned, as JSON (null for nothing)")
     decisions = {made.name: made for made in map(decision, asked.effects)}
 
     def steps(admin: AdminSteps) -> Steps[tuple[str, bool]]:
