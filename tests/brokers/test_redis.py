@@ -21,7 +21,8 @@ from redis.retry import Retry
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.brokers.log.log import LEASE_S
-from bothends.brokers.redis import ANSWER_S, RedisBroker
+from bothends.brokers.redis import RedisBroker
+from bothends.brokers.redis.client import ANSWER_S
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.stores import open_store
@@ -118,7 +119,7 @@ def test_a_server_that_freezes_keeps_nobody_waiting_and_gets_everything_later(
         publisher.send(batch, numbered("t", 5 + batch, 6 + batch))
     limits_s: set[float] = set()
     with monkeypatch.context() as patch:
-        patch.setattr("bothends.brokers.redis.time_left", lambda most_s: limits_s.add(most_s) or 0.1)
+        patch.setattr("bothends.brokers.redis.client.time_left", lambda most_s: limits_s.add(most_s) or 0.1)
         assert returned(lambda: publisher.poll(0.1)) == returned(reader.poll) == []
     assert limits_s == {LONG_S}, "each answer is awaited for ANSWER_S"
     assert ANSWER_S < LEASE_S, "as shipped"
@@ -161,8 +162,8 @@ def test_a_server_without_memory_takes_all_or_nothing(server: Server, broker: Br
     publisher.abandon()
     found = len(log_of(broker, "t"))
     server.client.config_set("maxmemory", 1)
-    with pytest.raises(PublishError, match="maxmemory"):
-        broker.ping(HANG_S)
+    with pytest.raises(PublishError, match="maxmemory"), closing(open_broker(server.url)) as relays:
+        relays.ping(HANG_S)
     server.client.config_set("maxmemory", 0)
     assert found in (3, 53)
     broker.ping(HANG_S)

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from bothends.brokers.contract import DatabaseId, Partition, StartAt
 from bothends.brokers.log.log import LEASE_S, Assignment, Claim, Groups, Member, Records, first_offsets
-from bothends.brokers.log.refusing import check_claim, fenced
+from bothends.brokers.log.refusing import check_claim, ends_member, fenced
 from bothends.brokers.time_limit import time_left
 from bothends.config.urls import mask
 from bothends.errors import Blame, PublishError, StoreUnavailable
@@ -260,7 +260,7 @@ class BackgroundGroups:
             outages.back(self._url, user)
             return _LOOK_AGAIN_S if self._answer.wanting else groups.beat_s
         except (PublishError, StoreUnavailable) as error:
-            if isinstance(error, PublishError) and error.reason == "fenced":
+            if isinstance(error, PublishError) and ends_member(error):
                 self._end(error)
             elif isinstance(error, StoreUnavailable):  # polls notice and report a broker that is away
                 outages.lost(self._url, user, error)

@@ -82,7 +82,7 @@ class LogPublisher:
                     return
         except PublishError as error:
             _log.debug("log_not_written", error=error)
-            if error.reason == "disk_full":  # the answer comes at once, so the relay must pause before it tries again
+            if error.reason in ("disk_full", "denied"):  # the answer comes at once, so the relay must pause before it retries
                 self._broken = error
                 self._waiting.clear()
                 self._queued = 0

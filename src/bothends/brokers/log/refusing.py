@@ -8,7 +8,7 @@ from bothends.brokers.contract import DatabaseId, Outgoing
 from bothends.brokers.log.log import Member
 from bothends.errors import Blame, ConfigError, PublishError
 
-__all__ = ["RECORD_BYTES_MAX", "check_claim", "fenced", "not_sent", "refusals", "refused_topics"]
+__all__ = ["RECORD_BYTES_MAX", "check_claim", "ends_member", "fenced", "not_sent", "refusals", "refused_topics"]
 
 RECORD_BYTES_MAX = 1_048_576
 """Bytes of key, value and headers of one record. Larger records are refused, as Kafka does by default."""
@@ -45,6 +45,11 @@ def fenced(member: Member) -> PublishError:
         f"group {member.group!r}: another process has joined as member {member.name!r}; give each its own (--member N)",
         blame=Blame.BROKER, reason="fenced",
     )
+
+
+def ends_member(error: PublishError) -> bool:
+    """Returns whether a member cannot go on after this error. A topic that is denied stops no other topic."""
+    return error.reason == "fenced" or (error.reason == "denied" and error.blame is Blame.BROKER)
 
 
 def not_sent(cause: PublishError) -> PublishError:

@@ -10,6 +10,7 @@ from operator import itemgetter
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.log.log import Claim, Member, Membership, Records
+from bothends.brokers.log.refusing import ends_member
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.config.urls import mask
 from bothends.core.ordering import OffsetTracker
@@ -104,7 +105,7 @@ class LogSubscription(OffsetSubscription):
                 self._records.wait(version, min(deadline - now, max(self._beat_at - now, pause_s)))
             except (PublishError, StoreUnavailable) as error:
                 if isinstance(error, PublishError):  # the other one is logged by the thread of the groups
-                    if error.reason == "fenced":
+                    if ends_member(error):
                         raise
                     outages.lost(self._url, self._group, error)
                 if time.monotonic() >= deadline:

@@ -1,0 +1,54 @@
+"""Publishes to Redis 7 or Valkey. Each partition of a topic is a stream: ``orders:0``, ``orders:1``...
+
+Offsets are the ids of the entries, ``0-1``, ``0-2``..., so they have no gaps. An entry holds ``body``, ``key`` and ``at`` (the
+time in milliseconds), then the headers. The consumer groups of Redis do not keep the order of keys when a consumer dies, so
+bothends keeps its groups in the consumer's database.
+
+``redis://host:6379/?retention_days=7`` says how long records are kept, for topics that are created through this URL (0: for
+ever). The other parameters are redis-py's.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import parse_qsl, urlencode
+
+from bothends.brokers.log.broker import RecordsBroker, keep_s_of
+from bothends.brokers.redis.client import connect, errors
+from bothends.brokers.redis.records import RedisRecords
+from bothends.brokers.redis.risks import errors_of, info_of, warnings_of
+from bothends.config.urls import mask
+from bothends.core.risks import Risk
+from bothends.errors import ConfigError
+
+__all__ = ["RedisBroker", "RedisRecords"]
+
+
+class RedisBroker(RecordsBroker):
+    """Implements ``contract.Broker`` for Redis. The module's text describes the URL."""
+
+    def __init__(self, url: str, **options: Any) -> None:
+        super().__init__(url)
+        address, _, query = url.partition("?")
+        given = dict(parse_qsl(query)) | options
+        self._keep_s, persistence = keep_s_of(given, url), given.pop("persistence", "checked")
+        if persistence not in ("checked", "unchecked"):
+            raise ConfigError(f"{mask(url)}: persistence is checked or unchecked")
+        self._persistent = persistence == "checked"
+        self._written: set[str] = set()
+        self._address = f"{address}?{urlencode(given)}" if given else address
+        try:
+            connect(self._address).connection_pool.make_connection()  # its error names an unknown option
+        except (ValueError, TypeError) as error:
+            raise ConfigError(f"{mask(url)} is no URL that redis-py can use: {error}") from error
+
+    def open_records(self) -> RedisRecords:
+        return RedisRecords(self._address, self._keep_s, persistent=self._persistent, writes=self._store is None,
+                            written=self._written)
+
+    def risks(self, topic: str | None = None) -> list[Risk]:
+        if topic:
+            return []
+        with errors(self.url), connect(self._address) as client:
+            info = info_of(client)
+            return [*errors_of(info, self._persistent), *warnings_of(client, info)]

@@ -1,0 +1,442 @@
+"""Keeps the records of topics in the streams of Redis."""
+
+from __future__ import annotations
+
+import json
+import time
+import uuid
+import zlib
+from collections.abc import Sequence
+from typing import Any
+
+import redis
+from redis.exceptions import NoPermissionError
+
+from bothends.brokers.contract import DatabaseId, Outgoing, Partition
+from bothends.brokers.log.log import Topic
+from bothends.brokers.log.refusing import refusals, refused_topics
+from bothends.brokers.redis.client import connect, errors
+from bothends.brokers.redis.entries import FOREIGN, added_ms, entry_of, has_offset, id_of, record_of, stream_of
+from bothends.brokers.redis.removals import Extent, Removals
+from bothends.brokers.redis.risks import errors_of, info_of, server_ms
+from bothends.brokers.time_limit import may_begin, poll_limit
+from bothends.config.urls import mask
+from bothends.errors import Blame, ConfigError, PositionLost, PublishError
+from bothends.message import Record
+from bothends.telemetry import logs
+
+__all__ = ["RedisRecords"]
+
+_log = logs.get("brokers")
+
+_TOPIC, _OWNERS, _ID, _PROBE = "bothends:topic:", "bothends:groups", "bothends:id", "bothends:probe"
+_TOGETHER = 5_000
+"""Entries in one transaction. The server does nothing else while it runs one."""
+_TOGETHER_BYTES = 8 * 1024 * 1024
+_READ_BYTES = 1024 * 1024
+"""Bytes that one read should return, so that also a slow network brings them in time."""
+_EXPIRE_EVERY_S = 60.0
+_LOOK_ALL_S = 1.0
+"""Seconds between two reads of partitions that seem to have no new records."""
+_BLOCK_S = 1.0
+"""Shorter than the time for an answer."""
+
+
+class RedisRecords:
+    """Implements ``log.Records``, for one thread at a time. ``written`` has the topics that were appended to, and is
+    shared by all objects of one broker. With ``writes``, ``ping`` also asks whether the server takes events."""
+
+    def __init__(self, url: str, keep_s: float | None, *, persistent: bool, writes: bool, written: set[str]) -> None:
+        self._url, self._keep_s, self._persistent = url, keep_s, persistent
+        self._writes, self._topics_written = writes, written
+        self._client = connect(url)
+        self._removals = Removals(self._client)
+        self._counts: dict[Partition, tuple[str, int, int]] = {}
+        """The topic's id, an offset, and how many entries the stream has ever had below it."""
+        self._checked = False
+        self._appended = False
+        """Whether the latest ``append`` has succeeded."""
+        self._timed: set[str] = set()
+        """Streams whose ids begin with a time."""
+        self._turn = 0
+        self._ended: dict[Partition, int] = {}
+        """Partitions without new records since the last call of ``version``, each with its end."""
+        self._quiet: dict[Partition, int] = {}
+        """Partitions that still had no new records when ``wait`` returned."""
+        self._waited, self._look_all_at = False, 0.0
+        self._page = 10
+        self._expire_at: dict[Partition, float] = {}
+        self._written: Partition | None = None
+        """The partition of the last record that was appended."""
+
+    def _ask(self, *command: Any) -> Any:
+        with errors(self._url):
+            self._check()
+            return self._client.execute_command(*command)
+
+    def _check(self) -> None:
+        """Refuses, before its first use, a server that can lose events."""
+        if self._checked:
+            return
+        for risk in errors_of(info_of(self._client), self._persistent):
+            raise ConfigError(f"{mask(self._url)} cannot carry events: {risk.what}; {risk.fix}")
+        self._checked = True
+
+    def _try_transaction(self) -> None:
+        """Raises if this user may begin none. The server would carry out its commands one by one, and then report a failure."""
+        with self._client.pipeline(transaction=False) as pipe:
+            pipe.execute_command("MULTI").execute_command("EXEC").execute()
+
+    def identity(self) -> str:
+        if not (found := self._ask("GET", _ID)):
+            self._ask("SET", _ID, uuid.uuid4().hex, "NX")
+        return str((found or self._ask("GET", _ID)).decode())
+
+    def ping(self, timeout_s: float) -> None:
+        """Writes a value for a relay, since a server without memory and a replica both answer reads but take no events."""
+        with errors(self._url), connect(self._url, timeout_s) as client:
+            if not self._writes:
+                client.execute_command("GET", _PROBE)
+                return
+            try:
+                client.execute_command("SET", _PROBE, "")
+            except redis.OutOfMemoryError:
+                self._make_room()
+                client.execute_command("SET", _PROBE, "")
+
+    def _make_room(self) -> None:
+        """Removes expired records of the topics that this process writes to. They may have no reader that would."""
+        with poll_limit(0.0):
+            for name in list(self._topics_written):
+                for number in range(found.partitions if (found := self.topic(name)) else 0):
+                    if may_begin():
+                        self._expire_if_due(Partition(name, number))
+
+    # Topics
+
+    def topic(self, name: str) -> Topic | None:
+        return _read_topic(self._ask("GET", _TOPIC + name))
+
+    def create(self, topic: str, partitions: int) -> bool:
+        return self._make(topic, None, partitions, self._keep_s)
+
+    def _make(self, name: str, instead_of: Topic | None, partitions: int, keep_s: float | None) -> bool:
+        """Records the topic under a new id, and creates the streams that are missing. Returns False if another client was
+        faster."""
+        with errors(self._url), self._client.pipeline() as pipe:
+            self._check()
+            self._try_transaction()
+            pipe.watch(_TOPIC + name)
+            if _read_topic(pipe.execute_command("GET", _TOPIC + name)) != instead_of:
+                return False
+            kinds = {f"{name}:{number}": pipe.execute_command("TYPE", f"{name}:{number}") for number in range(partitions)}
+            for stream, kind in kinds.items():
+                if kind not in (b"none", b"stream"):
+                    raise ConfigError(_taken(name, stream))
+            self._removals.forget([stream for stream, kind in kinds.items() if kind == b"none"])
+            pipe.multi()
+            pipe.execute_command("SET", _TOPIC + name, json.dumps([uuid.uuid4().hex, partitions, keep_s or 0.0]))
+            for number in range(partitions):  # there is no other command for an empty stream
+                pipe.execute_command("XGROUP", "CREATE", f"{name}:{number}", _PROBE, "0", "MKSTREAM")
+                pipe.execute_command("XGROUP", "DESTROY", f"{name}:{number}", _PROBE)
+            try:
+                pipe.execute()
+            except redis.WatchError:
+                return False
+            return True
+
+    def _heal(self, name: str, lost: Topic) -> None:
+        """Gives the topic a new id after one of its streams was deleted by hand. Consumers then read it from its start and
+        report the loss, instead of waiting for offsets that will belong to other records."""
+        self._make(name, lost, lost.partitions, lost.keep_s)
+
+    def delete(self, topic: str) -> None:
+        found = self.topic(topic)
+        streams = [f"{topic}:{number}" for number in range(found.partitions if found else 0)]
+        self._ask("DEL", _TOPIC + topic, *(stream for stream in streams if self._ask("TYPE", stream) == b"stream"))
+        with errors(self._url):
+            self._removals.forget(streams)
+
+    # Writing
+
+    def append(self, records: Sequence[Outgoing], timeout_s: float) -> dict[int, PublishError]:
+        names = sorted({record.topic for record in records})
+        with errors(self._url):
+            self._check()
+            if not self._appended:
+                self._try_transaction()
+            self._appended = False
+            self._topics_written.update(names)
+            at = b"%d" % (server_ms(self._client) or time.time_ns() // 1_000_000)
+            start = 0
+            while start < len(records):
+                stop, size = start, 0
+                while stop < len(records) and stop - start < _TOGETHER and size < _TOGETHER_BYTES:
+                    size += len(records[stop].value or b"")
+                    stop += 1
+                if failures := self._append(records, start, stop, names, at):
+                    return failures
+                start = stop
+        self._appended = True
+        if self._written is not None:  # one partition at a time, so that no batch waits for all of them
+            try:
+                self._expire_if_due(self._written)
+            except PublishError as error:  # the new records are appended; old ones can be removed later
+                _log.debug("old_records_kept", error=error)
+        return {}
+
+    def _append(
+        self, records: Sequence[Outgoing], start: int, stop: int, names: list[str], at: bytes
+    ) -> dict[int, PublishError]:
+        """Appends all records or none, also when the server's memory runs out in the middle."""
+        with self._client.pipeline() as pipe:
+            pipe.watch(*(_TOPIC + name for name in names))
+            found = pipe.execute_command("MGET", *(_TOPIC + name for name in names))
+            topics = {name: topic for name, text in zip(names, found, strict=True) if (topic := _read_topic(text))}
+            if failures := refusals(records, topics.get):
+                return failures
+            pipe.multi()
+            streams = []
+            for record in records[start:stop]:
+                name, key = record.topic, record.key
+                self._turn += key is None
+                number = (self._turn if key is None else zlib.crc32(key)) % topics[name].partitions
+                streams.append(stream := f"{name}:{number}")
+                pipe.execute_command("XADD", stream, "NOMKSTREAM", "*" if stream in self._timed else "0-*",
+                                     *entry_of(record, at))
+            try:
+                answers = pipe.execute(raise_on_error=False)
+            except NoPermissionError as error:
+                return self._denied(records, names, topics, error)
+        try:
+            self._check_answers(answers, streams, records[start:stop], topics)
+        except redis.ResponseError as error:
+            if "WRONGTYPE" not in str(error):
+                raise
+            taken = next(index for index, answer in enumerate(answers) if answer is error)
+            named = records[start + taken].topic
+            refusal = PublishError(_taken(named, streams[taken]), blame=Blame.TOPIC, reason="storage")
+            return refused_topics(records, {named}, refusal)
+        self._written = Partition(name, number)
+        return {}
+
+    def _check_answers(
+        self, answers: Sequence[Any], streams: Sequence[str], records: Sequence[Outgoing], topics: dict[str, Topic]
+    ) -> None:
+        """Raises if a stream refused its entries. It took none of them, so the caller may append all again."""
+        wrong: Exception | None = None
+        for answer, stream, record in zip(answers, streams, records, strict=True):
+            if isinstance(answer, redis.ResponseError) and "equal or smaller" in str(answer):
+                self._timed.add(stream)
+                wrong = answer
+            elif isinstance(answer, Exception):
+                raise answer
+            elif answer is None and record.topic in topics:
+                self._heal(record.topic, topics.pop(record.topic))
+                wrong = redis.ResponseError(f"the stream {stream} was deleted; the topic was created again")
+        if wrong is not None:
+            raise wrong
+
+    def _denied(
+        self, records: Sequence[Outgoing], names: list[str], topics: dict[str, Topic], error: Exception
+    ) -> dict[int, PublishError]:
+        """Finds out which topics this user may not write to, after the whole transaction was refused."""
+        denied = set()
+        for name in names:
+            try:
+                self._client.execute_command("XTRIM", f"{name}:0", "MAXLEN", 1 << 62)  # writes nothing
+            except NoPermissionError:
+                denied.add(name)
+        if not denied or "' command" in str(error):
+            raise error
+        refusal = PublishError(f"denied: this user may not write to {', '.join(sorted(denied))}; grant it with ACL SETUSER: "
+                               + " ".join(f"~{name}:*" for name in sorted(denied)), blame=Blame.TOPIC, reason="denied")
+        return refused_topics(records, denied, refusal)
+
+    # Reading
+
+    def ends(self, topic: str) -> list[tuple[int, int]]:
+        found = self.topic(topic)
+        streams = [f"{topic}:{number}" for number in range(found.partitions if found else 0)]
+        with errors(self._url):
+            return [(self._removals.low(stream, extent), extent.high) if (extent := self._removals.extent(stream)) else (0, 0)
+                    for stream in streams]
+
+    def _range(self, partition: Partition, offset: int, most: int) -> tuple[Topic | None, list[Record], bytes | None]:
+        """Returns the topic, its records from ``offset`` on, and the id before which they end because it has no offset.
+
+        Asks for the topic before and after, since a server without memory refuses every transaction.
+        """
+        with errors(self._url), self._client.pipeline(transaction=False) as pipe:
+            self._check()
+            pipe.execute_command("GET", _TOPIC + partition.topic)
+            pipe.execute_command("XRANGE", stream_of(partition), id_of(offset), "+", "COUNT", most)
+            pipe.execute_command("GET", _TOPIC + partition.topic)
+            before, entries, after = pipe.execute()
+        if before != after or (found := _read_topic(after)) is None:
+            return None, [], None
+        records: list[Record] = []
+        for id, fields in entries:
+            record = record_of(partition, found.id, id, fields)
+            if record.origin.offset >= FOREIGN - 1 and not has_offset(id):
+                return found, records, id
+            records.append(record)
+        return found, records, None
+
+    def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
+        if self._quiet.get(partition) == offset:
+            self._ended[partition] = offset
+            return []
+        self._expire_if_due(partition)
+        # Begins one record earlier: if that is still there, no record behind it was trimmed.
+        topic, records, odd = self._range(partition, offset - 1, min(max_records, self._page) + 1)
+        if topic is None or log not in (None, topic.id):
+            return []
+        if follows := bool(records) and records[0].origin.offset == offset - 1:
+            del records[0]
+        del records[max_records:]
+        if odd and not records:
+            raise _too_large(partition, odd)
+        # A run without gaps needs no other question.
+        if not (records[-1].origin.offset == offset + len(records) - 1 if records else follows):
+            with errors(self._url):
+                records = self._across_gaps(partition, topic, offset, records, follows=follows, member=log is not None)
+        if records:
+            if (count := self._count_below(partition, topic, offset)) is not None:
+                self._counts[partition] = (topic.id, records[-1].origin.offset + 1, count + len(records))
+            size = sum(len(record.value or b"") for record in records) + 1
+            self._page = max(1, min(1_000, _READ_BYTES * len(records) // size))
+        else:
+            self._ended[partition] = offset
+        return records
+
+    def _across_gaps(
+        self, partition: Partition, topic: Topic, offset: int, records: list[Record], *, follows: bool, member: bool
+    ) -> list[Record]:
+        """Returns the records before which nothing was removed, or raises PositionLost. ``follows`` says that the record
+        before ``offset`` is still there. Only a ``member`` of a group stops at an entry that XDEL has removed."""
+        stream = stream_of(partition)
+        extent = self._removals.extent(stream)
+        if extent is None:
+            self._heal(partition.topic, topic)
+            return []
+        if not follows and not (records and records[0].origin.offset == offset):
+            if offset <= extent.first and self._count_below(partition, topic, offset) == extent.removed:
+                if member and offset:  # only entries that were read are gone: its successor must know that too
+                    self._removals.note(stream, offset, extent.removed)
+            else:
+                # A position before the first entry of a stream that has lost none is one in an earlier stream of that name.
+                low = self._removals.low(stream, extent) if extent.removed else extent.first
+                if not low <= offset <= extent.high:
+                    raise PositionLost(*partition, position=offset, low=low, high=extent.high)
+        if member and extent.deleted >= offset:
+            records = [record for record in records if record.origin.offset < extent.deleted]
+            if not records:
+                raise _deleted(partition, offset, extent)
+        elif (records[-1].origin.offset + 1 if records else offset) == extent.high:
+            self._counts[partition] = (topic.id, offset, extent.added - len(records))
+        return records
+
+    def _count_below(self, partition: Partition, topic: Topic, offset: int) -> int | None:
+        """Returns how many entries the stream has ever had below ``offset``, if that is known."""
+        if (known := self._counts.get(partition)) and known[:2] == (topic.id, offset):
+            return known[2]
+        return offset if offset < FOREIGN else None
+
+    def version(self) -> int:
+        self._ended.clear()
+        if not self._waited or time.monotonic() >= self._look_all_at:  # a stream may have been deleted, or cut short
+            self._quiet = {}
+            self._look_all_at = time.monotonic() + _LOOK_ALL_S
+        self._waited = False
+        return 0  # ``wait`` knows from the offsets whether something is new
+
+    def wait(self, version: int, timeout_s: float) -> None:
+        if not self._ended:
+            time.sleep(timeout_s)
+            return
+        streams = [f"{topic}:{number}" for topic, number in self._ended]
+        found = self._ask("XREAD", "COUNT", 1, "BLOCK", max(1, int(min(timeout_s, _BLOCK_S) * 1000)), "STREAMS", *streams,
+                          *(id_of(offset - 1) for offset in self._ended.values()))
+        self._quiet, self._waited = {} if found else dict(self._ended), True
+
+    # Retention
+
+    def trim(self, partition: Partition, before: int) -> None:
+        with errors(self._url):
+            self._check()
+            self._removals.trim(stream_of(partition), before)
+
+    def _expire_if_due(self, partition: Partition) -> None:
+        """Removes expired records. Readers call it too, so that no record is delivered long after its time."""
+        now = time.monotonic()
+        if now < self._expire_at.get(partition, 0.0):
+            return
+        self._expire_at[partition] = now + _EXPIRE_EVERY_S
+        topic, oldest, _ = self._range(partition, -1, 1)
+        if topic is None or not oldest:
+            return
+        with errors(self._url):
+            if oldest[0].origin.offset >= FOREIGN:
+                self._removals.count(stream_of(partition))
+            if not topic.keep_s or (now_ms := server_ms(self._client)) is None:  # no client's clock decides a deletion
+                return
+            until_ms = now_ms - int(topic.keep_s * 1000)
+            if added_ms(oldest[0]) < until_ms and (extent := self._removals.extent(stream_of(partition))):
+                self.trim(partition, self._behind_expired(partition, extent, until_ms))
+
+    def _behind_expired(self, partition: Partition, extent: Extent, until_ms: int) -> int:
+        """Searches by halves for the offset behind the last record that was added before ``until_ms``. A record without a time
+        expires only with a later one."""
+        low, high = extent.first, extent.high
+        while low < high:
+            middle = (low + high) // 2
+            found = self._range(partition, middle, 1)[1]
+            if found and 0 <= added_ms(found[0]) < until_ms:
+                low = found[0].origin.offset + 1
+            else:
+                high = middle
+        return low
+
+    # Names of groups
+
+    def owner(self, group: str, database: DatabaseId, *, adopt: bool = False) -> DatabaseId:
+        if adopt or not (found := self._ask("HGET", _OWNERS, group)):  # a server without memory refuses even HSETNX
+            self._ask("HSET" if adopt else "HSETNX", _OWNERS, group, json.dumps(database))
+            found = self._ask("HGET", _OWNERS, group)
+        return DatabaseId(*json.loads(found)) if found else database
+
+    def disown(self, group: str) -> None:
+        self._ask("HDEL", _OWNERS, group)
+
+    def close(self) -> None:
+        self._client.close()
+
+
+def _taken(topic: str, key: str) -> str:
+    return (f"topic {topic!r} needs the key {key!r} for a stream, and another program keeps data there: give events a database "
+            f"of their own, such as redis://host/1")
+
+
+def _too_large(partition: Partition, id: bytes) -> PublishError:
+    return PublishError(
+        f"stream {stream_of(partition)!r} cannot be read from the entry {id.decode()} on, since another program gave it an id "
+        f"that is too large for an offset: have that program use XADD with the id *, copy the unread entries, delete the "
+        f"stream, and add them again", blame=Blame.TOPIC, reason="storage")
+
+
+def _deleted(partition: Partition, offset: int, extent: Extent) -> PositionLost:
+    topic, number = partition
+    error = PositionLost(topic, number, position=offset, low=extent.deleted + 1, high=extent.high)
+    error.args = (
+        f"{topic}[{number}]: another program has deleted the entry {id_of(extent.deleted)}, and maybe earlier ones, before "
+        f"this consumer read it (XDEL). Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} "
+        f"--to {error.low}",)
+    return error
+
+
+def _read_topic(text: bytes | None) -> Topic | None:
+    if not text:
+        return None
+    id, partitions, keep_s = json.loads(text)
+    return Topic(id, partitions, keep_s or None)
