@@ -38,7 +38,7 @@ def small_topic(kafka: KafkaBroker, name: str) -> str:
     (KafkaError.LEADER_NOT_AVAILABLE, Blame.TOPIC, "no_leader"),
     (KafkaError._TRANSPORT, Blame.BROKER, "transport"),
     (KafkaError._ALL_BROKERS_DOWN, Blame.BROKER, "all_brokers_down"),
-    (KafkaError.CLUSTER_AUTHORIZATION_FAILED, Blame.BROKER, "cluster_authorization_failed"),
+    (KafkaError.CLUSTER_AUTHORIZATION_FAILED, Blame.BROKER, "denied"),
     (KafkaError._TIMED_OUT, Blame.BROKER, "timed_out"),
 ])
 def test_blame(code: int, blame: Blame, reason: str) -> None:

@@ -32,15 +32,16 @@ from bothends.brokers.kafka.client import (
     free,
     open_owners,
     publish_error,
+    refusals_of,
     refuse_settings,
     retry_on,
 )
 from bothends.brokers.kafka.group_deletion import delete_group
-from bothends.brokers.kafka.lag import LagReader
+from bothends.brokers.kafka.lag import READER, LagReader
 from bothends.brokers.kafka.positions import TopicIds, committed, decode, encode, first_offsets, ids_of
 from bothends.brokers.kafka.publisher import KafkaPublisher
 from bothends.brokers.kafka.records import record_of
-from bothends.brokers.kafka.risks import topic_risks
+from bothends.brokers.kafka.risks import topic_risks, window_of
 from bothends.brokers.kafka.subscription import KafkaSubscription
 from bothends.brokers.log.refusing import check_claim
 from bothends.config.urls import mask
@@ -61,8 +62,6 @@ _NOT_EMPTY = frozenset({KafkaError.UNKNOWN_MEMBER_ID, KafkaError.NON_EMPTY_GROUP
 _ADMIN: dict[str, Any] = {"topic.metadata.refresh.interval.ms": 1_000, "allow.auto.create.topics": False}
 """An admin client sends most requests to one node. If that dies, it waits for it until the next refresh, by default for five
 minutes, and workers wait with it for the ids of their topics."""
-_READER = "bothends-reader"
-"""A name for clients that need a group's name and belong to none."""
 
 
 class KafkaBroker:
@@ -81,6 +80,8 @@ class KafkaBroker:
         self._opening = threading.Lock()
         self._reader: Consumer | None = None
         self._reading = threading.Lock()
+        self._refusal: KafkaError | None = None
+        """Why the broker has refused a login since its latest answer."""
         self._lags = LagReader(self._connect)
 
     def __repr__(self) -> str:
@@ -99,6 +100,20 @@ class KafkaBroker:
 
     def _on_error(self, error: KafkaError) -> None:
         LOG.debug("kafka_error", server=self._url, error=error.str())
+        if error.code() == KafkaError._AUTHENTICATION:
+            self._refusal = error
+
+    def _metadata(self, topic: str | None, timeout_s: float) -> Any:
+        """Asks for one topic, or for all. A refused login looks like a timeout, until the client's callbacks have run."""
+        try:
+            found = self._client.list_topics(topic, timeout=timeout_s)
+        except KafkaException as error:
+            self._client.poll(0)
+            raise publish_error(self._refusal or error, self._url) from error
+        if self._refusal is not None:
+            self._client.poll(0)
+            self._refusal = None
+        return found
 
     def grouped(self, store: Store) -> KafkaBroker:
         return self  # Kafka keeps consumer groups itself
@@ -119,8 +134,7 @@ class KafkaBroker:
         return {}  # Kafka removes old records whether a group has read them or not
 
     def _cluster_id(self, timeout_s: float) -> str:
-        with blaming(self._url):
-            found: str | None = self._client.list_topics(timeout=timeout_s).cluster_id
+        found: str | None = self._metadata(None, timeout_s).cluster_id
         if not found:
             raise PublishError(f"{self._url}: the broker names no cluster", blame=Blame.BROKER, reason="no_cluster")
         return str(found)
@@ -128,11 +142,10 @@ class KafkaBroker:
     # Topics
 
     def topic(self, name: str, timeout_s: float | None = None) -> TopicState:
-        with blaming(self._url):
-            found = self._client.list_topics(name, timeout=timeout_s or REQUEST_S).topics[name]
+        found = self._metadata(name, timeout_s or REQUEST_S).topics[name]
         if found.error is not None:
             if found.error.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED:
-                return TopicState("denied", detail=found.error.str())
+                return TopicState("denied", detail=str(publish_error(found.error, f"topic {name!r}")))
             if found.error.code() == KafkaError.LEADER_NOT_AVAILABLE:
                 return TopicState("no_leader", detail=found.error.str())
             return TopicState("missing", detail=found.error.str())
@@ -164,7 +177,7 @@ class KafkaBroker:
             if error_of(error).code() == KafkaError.TOPIC_ALREADY_EXISTS:
                 self._wait_until(name, lambda state: state != "missing", "still missing")  # it may be only a moment old
                 return False
-            raise publish_error(error, f"topic {name!r}") from error
+            raise publish_error(error, f"topic {name!r}", right="Create") from error
         self._wait_until(name, lambda state: state == "ok", "not usable")
         return True
 
@@ -174,7 +187,7 @@ class KafkaBroker:
             gone.result(REQUEST_S + 1)
         except KafkaException as error:
             if error_of(error).code() != KafkaError.UNKNOWN_TOPIC_OR_PART:
-                raise publish_error(error, f"topic {name!r}") from error
+                raise publish_error(error, f"topic {name!r}", right="Delete") from error
         self._wait_until(name, lambda state: state != "ok", "still there")
 
     def _wait_until(self, name: str, is_done: Callable[[str], bool], otherwise: str) -> None:
@@ -187,13 +200,7 @@ class KafkaBroker:
             time.sleep(0.02)
 
     def window(self, name: str) -> Window:
-        """Computes the window from ``retention.ms``, ``segment.ms`` and ``cleanup.policy``. A limit by size
-        (``retention.bytes``) can only make it shorter."""
-        found = self._topic_settings(name)
-        keep_ms = int(found["retention.ms"])
-        if keep_ms < 0 or "compact" in found["cleanup.policy"]:
-            return Window(name, None)
-        return Window(name, keep_ms / 1000, int(found["segment.ms"]) / 1000)
+        return window_of(name, self._topic_settings(name))
 
     def risks(self, topic: str | None = None) -> list[Risk]:
         if topic is None:
@@ -203,26 +210,34 @@ class KafkaBroker:
         return list(topic_risks(self._topic_settings(topic), min((len(one.replicas) for one in partitions), default=1)))
 
     def _topic_settings(self, name: str) -> dict[str, str]:
-        with blaming(f"topic {name!r}"):
+        with blaming(f"topic {name!r}", right="DescribeConfigs"):
             asked = self._client.describe_configs([ConfigResource(ConfigResource.Type.TOPIC, name)], request_timeout=REQUEST_S)
             [found] = [answer.result(REQUEST_S + 1) for answer in asked.values()]
-        return {setting: entry.value for setting, entry in found.items()}
+        return {setting: entry.value for setting, entry in found.items() if entry.value is not None}
 
     # Positions
 
     def _partitions(self, topics: Sequence[str]) -> list[Partition]:
-        return [Partition(topic, number) for topic in dict.fromkeys(topics) for number in range(self.topic(topic).partitions)]
+        return [Partition(topic, number) for topic in dict.fromkeys(topics)
+                for number in range(self._allowed(topic).partitions)]
+
+    def _allowed(self, topic: str) -> TopicState:
+        """Raises for a topic that is denied, which would else look as if it had no records."""
+        state = self.topic(topic)
+        if state.state == "denied":
+            raise PublishError(state.detail, blame=Blame.TOPIC, reason="denied")
+        return state
 
     def starts(self, topics: Sequence[str], start: StartAt) -> dict[Partition, int]:
         partitions = self._partitions(topics)
-        with blaming(self._url), self._client_of(_READER) as client:
+        with blaming(self._url), self._client_of(READER) as client:
             return first_offsets(client, partitions, start)
 
     def lag(self, group: str, topics: Sequence[str]) -> list[Lag]:
         partitions = self._partitions(topics)
         if not partitions:
             return []
-        with blaming(self._url):
+        with blaming(f"{self._url}, group {group!r}"):
             return self._lags.read(group, partitions, REQUEST_S)
 
     def set_position(self, group: str, position: RecordPosition) -> None:
@@ -230,7 +245,7 @@ class KafkaBroker:
         self._when_empty(lambda: self._alter(group, [target]), f"the position of group {group!r} in topic {position.topic!r}")
 
     def forget(self, group: str) -> None:
-        self._when_empty(lambda: delete_group(self._settings, group, REQUEST_S), f"group {group!r}")
+        self._when_empty(lambda: delete_group(self._settings, group, REQUEST_S), f"group {group!r}", right="Delete")
 
     def claim(self, group: str, database: DatabaseId, *, adopt: bool = False) -> None:
         def change() -> None:
@@ -252,7 +267,7 @@ class KafkaBroker:
 
         self._when_empty(change, f"group {group!r}")
 
-    def _when_empty(self, change: Callable[[], None], what: str) -> None:
+    def _when_empty(self, change: Callable[[], None], what: str, *, right: str = "Read") -> None:
         """Repeats ``change`` until the group has no members. A static member stays in its group for the session timeout after
         it left, so this waits up to 12 s before it raises ConfigError."""
         self._cluster_id(REQUEST_S)  # raises at once if the broker is away
@@ -262,7 +277,7 @@ class KafkaBroker:
                 return retry_on(NO_COORDINATOR, lambda _: change(), REQUEST_S)
             except KafkaException as error:
                 if error_of(error).code() not in _NOT_EMPTY:
-                    raise publish_error(error, what) from error
+                    raise publish_error(error, what, right=right) from error
             deadline = min(deadline, time.monotonic() + _GROUP_EMPTY_S)  # from the first answer on
             if time.monotonic() >= deadline:
                 raise ConfigError(f"{what}: the group has live members, whose work this would undo; stop its workers first")
@@ -272,7 +287,7 @@ class KafkaBroker:
         """Returns the note beside a position that an operator sets: the topic's id as of now, and the group's database as it
         was."""
         log = self.topic_ids([position.topic]).get(position.topic, "")
-        with blaming(self._url):
+        with blaming(f"{self._url}, group {group!r}", right="Read"):
             [before] = self._committed(group, [Partition(position.topic, position.partition)])
         return encode(decode(before.metadata)._replace(log=log))
 
@@ -318,24 +333,24 @@ class KafkaBroker:
             partitions = [Partition(name, number) for name, topic in topics.items() for number in topic.partitions]
         if not partitions:
             return []
-        with self._client_of(group) as client:
+        with self._client_of(group) as client, refusals_of(client):
             return committed(client, partitions, REQUEST_S)
 
     # Reading
 
     def read(self, topic: str, *, partition: int, offset: int, max_records: int) -> list[Record]:
-        state, log = self.topic(topic), self.topic_ids([topic]).get(topic, "")
+        state, log = self._allowed(topic), self.topic_ids([topic]).get(topic, "")
         if state.state == "missing" or partition >= state.partitions:
             raise PublishError(f"topic {topic!r} has no partition {partition}: {state.detail or state.state}",
                                blame=Blame.TOPIC, reason="unknown_topic")
         with self._reading:
             if self._reader is None:
                 self._reader = Consumer(self._settings | CONSUMER | {
-                    "group.id": _READER, "enable.partition.eof": True, "fetch.wait.max.ms": 100,
+                    "group.id": READER, "enable.partition.eof": True, "fetch.wait.max.ms": 100,
                     "error_cb": self._on_error,
                 })
             try:
-                with blaming(self._url):
+                with blaming(f"{self._url}, topic {topic!r}", right="Read"):
                     return self._read(self._reader, TopicPartition(topic, partition, offset), max_records, log)
             finally:
                 self._reader.unassign()
@@ -356,7 +371,7 @@ class KafkaBroker:
                     records.append(record_of(message, self._settings, log))
                 elif error.code() == KafkaError._PARTITION_EOF:
                     return records
-                else:
+                elif error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:  # it reads without its group
                     raise KafkaException(error)
         if not records:  # an empty list would say that the partition ends here
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT))

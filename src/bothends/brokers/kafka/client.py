@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import Any, TypeVar
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka import Consumer, KafkaError, KafkaException
 
 from bothends.brokers.time_limit import time_left
 from bothends.config.urls import mask
@@ -19,7 +19,7 @@ from bothends.telemetry import logs
 
 __all__ = [
     "COLLATERAL", "CONSUMER", "LOG", "NO_COORDINATOR", "NO_LEADER", "PRODUCER", "blaming", "common_settings", "error_of",
-    "free", "open_owners", "publish_error", "refuse_settings", "retry_on",
+    "free", "open_owners", "publish_error", "refusals_of", "refuse_settings", "retry_on",
 ]
 
 T = TypeVar("T")
@@ -27,6 +27,7 @@ T = TypeVar("T")
 LOG = logs.get("brokers.kafka")
 
 _KBYTES_MAX = 131_072
+_QUEUED_ERRORS_MAX = 100
 _ASK_AGAIN_S, _ANSWER_MIN_S = 0.1, 0.2
 """The pause before a request is repeated, and the least time that must be left for its answer."""
 
@@ -141,11 +142,17 @@ _TOPIC_ERRORS = {
     KafkaError.NOT_ENOUGH_REPLICAS_AFTER_APPEND: "not_enough_replicas",
     KafkaError.KAFKA_STORAGE_ERROR: "storage",
 }
+_DENIED = {
+    KafkaError.TOPIC_AUTHORIZATION_FAILED: "grant this client {right} on the topic",
+    KafkaError.GROUP_AUTHORIZATION_FAILED: "grant this client {right} on the group",
+    KafkaError.CLUSTER_AUTHORIZATION_FAILED: "grant this client Write on the topic, and before Kafka 2.8 IdempotentWrite",
+    **dict.fromkeys((KafkaError._AUTHENTICATION, KafkaError.SASL_AUTHENTICATION_FAILED),
+                    "correct the user, the password and sasl.mechanism in the URL"),
+}
 _ADVICE = {
     "too_large": "raise the topic's max.message.bytes, or make the event smaller",
     "unknown_topic": "create it with: bothends topics create",
     "unknown_partition": "its broker may be restarting; try again",
-    "denied": "grant this client WRITE (and READ, for consumers) on the topic",
     "not_enough_replicas": "bring the topic's replicas back to min.insync.replicas",
     **dict.fromkeys(
         ("not_coordinator", "coordinator_not_available", "coordinator_load_in_progress"),
@@ -179,11 +186,14 @@ def error_of(failure: KafkaException | KafkaError) -> KafkaError:
     return failure
 
 
-def publish_error(failure: KafkaException | KafkaError, what: str) -> PublishError:
+def publish_error(failure: KafkaException | KafkaError, what: str, *, right: str = "Describe") -> PublishError:
     """Turns a Kafka error into a PublishError. ``what`` names the object of the request: ``topic 'orders.events'``,
-    ``kafka://...``. For unknown codes the broker is to blame."""
+    ``kafka://...``. ``right`` is the ACL operation that the request needs. For unknown codes the broker is to blame."""
     error = error_of(failure)
     code = error.code()
+    if code in _DENIED:
+        return PublishError(f"{what}: denied ({error.str()}); {_DENIED[code].format(right=right)}",
+                            blame=Blame.TOPIC if code in _TOPIC_ERRORS else Blame.BROKER, reason="denied")
     if code in _MESSAGE_ERRORS:
         blame, reason = Blame.MESSAGE, _MESSAGE_ERRORS[code]
     elif code in _TOPIC_ERRORS:
@@ -195,12 +205,25 @@ def publish_error(failure: KafkaException | KafkaError, what: str) -> PublishErr
 
 
 @contextmanager
-def blaming(what: str) -> Iterator[None]:
+def blaming(what: str, *, right: str = "Describe") -> Iterator[None]:
     """Raises the errors of Kafka in the block as PublishError. See ``publish_error``."""
     try:
         yield
     except KafkaException as error:
-        raise publish_error(error, what) from error
+        raise publish_error(error, what, right=right) from error
+
+
+@contextmanager
+def refusals_of(client: Consumer) -> Iterator[None]:
+    """Raises a group's refusal in place of the timeout that it causes: the client keeps looking for the coordinator, and tells
+    the reason only in its queue. ``client`` must not be a member of its group."""
+    try:
+        yield
+    except KafkaException as failure:
+        for message in client.consume(_QUEUED_ERRORS_MAX, 0):
+            if (error := message.error()) is not None and error.code() in _DENIED:
+                raise KafkaException(error) from failure
+        raise
 
 
 def retry_on(codes: frozenset[int], request: Callable[[float], T], timeout_s: float) -> T:

@@ -9,11 +9,13 @@ from typing import NamedTuple
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaException
 
 from bothends.brokers.contract import Lag, Partition
-from bothends.brokers.kafka.client import LOG
+from bothends.brokers.kafka.client import LOG, refusals_of
 from bothends.brokers.kafka.positions import committed, offsets_at
 
-__all__ = ["LagReader"]
+__all__ = ["READER", "LagReader"]
 
+READER = "bothends-reader"
+"""A name for clients that need a group's name and belong to none. They need no right on that group."""
 GROUPS_MAX = 32
 """Most clients that are kept. Each has a few threads and connections."""
 
@@ -22,6 +24,7 @@ class _Kept(NamedTuple):
     client: Consumer
     partitions: frozenset[Partition]
     """The partitions whose metadata this client is known to have."""
+    used: bool = False
 
 
 class LagReader:
@@ -38,7 +41,7 @@ class LagReader:
             kept = self._idle.pop(group, None)
         if kept is not None and kept.partitions.issuperset(partitions):
             try:
-                return self._ask(group, kept, partitions, timeout_s)
+                return self._ask(group, kept._replace(used=True), partitions, timeout_s)
             except KafkaException as error:  # its metadata may be out of date
                 LOG.debug("kafka_error", group=group, error=error)
         elif kept is not None:
@@ -48,9 +51,11 @@ class LagReader:
     def _ask(self, group: str, kept: _Kept, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
         client, stays = kept.client, False
         try:
-            client.poll(0)  # empties its queue of connection errors
+            if kept.used:
+                client.poll(0)  # empties its queue of connection errors
             lows, highs = offsets_at(client, partitions, OFFSET_BEGINNING), offsets_at(client, partitions, OFFSET_END)
-            stored = committed(client, partitions, timeout_s)
+            with refusals_of(client):
+                stored = [] if group == READER else committed(client, partitions, timeout_s)
             with self._lock:
                 stays = group in self._asked and self._idle.setdefault(group, kept) is kept
                 if len(self._asked) < GROUPS_MAX:
@@ -59,7 +64,7 @@ class LagReader:
             if not stays:
                 client.close()
         positions = {Partition(one.topic, one.partition): max(-1, one.offset) for one in stored}
-        return [Lag(*one, positions[one], lows[one], highs[one]) for one in partitions]
+        return [Lag(*one, positions.get(one, -1), lows[one], highs[one]) for one in partitions]
 
     def close(self) -> None:
         with self._lock:

@@ -203,6 +203,8 @@ class KafkaPublisher:
         except KafkaException as error:
             fatal = error_of(error)
             LOG.debug("publisher_broke", server=self._url, error=fatal.str())
+            if "Cluster authorization failed" in fatal.str():  # a client that may write to no topic at all cannot start
+                self._fatal = self._fatal or publish_error(KafkaError(KafkaError.CLUSTER_AUTHORIZATION_FAILED), self._url)
             self._fatal = self._fatal or PublishError(f"{self._url}: {fatal.str()}", blame=Blame.BROKER, reason="fatal")
 
     def _on_error(self, error: KafkaError) -> None:
@@ -229,7 +231,7 @@ class KafkaPublisher:
         self._ended.append(BatchReport(entry.number, failures))
 
     def _blame(self, error: KafkaError, topic: str) -> PublishError:
-        return publish_error(error, f"topic {topic!r}")
+        return publish_error(error, f"topic {topic!r}", right="Write")
 
     def _not_sent(self) -> PublishError:
         return not_sent(self._culprit or self._fatal or PublishError("it was abandoned", blame=Blame.BROKER, reason="closed"))

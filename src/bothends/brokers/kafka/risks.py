@@ -1,12 +1,23 @@
-"""Finds settings of a Kafka topic that can lose confirmed records."""
+"""Reads the settings of a topic. Servers that speak Kafka's protocol may lack any of them."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from bothends.core.retention import Window
 from bothends.core.risks import Risk
 
-__all__ = ["topic_risks"]
+__all__ = ["topic_risks", "window_of"]
+
+_WINDOW = ("retention.ms", "segment.ms", "cleanup.policy")
+
+
+def window_of(topic: str, settings: Mapping[str, str]) -> Window:
+    """Computes the window, which has no limit if a setting is missing. A limit by size can only make it shorter."""
+    keep_ms, segment_ms, policy = map(settings.get, _WINDOW)
+    if not (keep_ms and segment_ms and policy) or int(keep_ms) < 0 or int(segment_ms) < 0 or "compact" in policy:
+        return Window(topic, None)
+    return Window(topic, int(keep_ms) / 1000, int(segment_ms) / 1000)
 
 
 def topic_risks(settings: Mapping[str, str], replicas: int) -> Iterator[Risk]:
@@ -14,13 +25,13 @@ def topic_risks(settings: Mapping[str, str], replicas: int) -> Iterator[Risk]:
     if replicas == 1:
         yield Risk("warning", "replicas", "it has one replica, so a power failure or a lost disk loses confirmed events",
                    "give it three replicas and min.insync.replicas=2")
-    elif settings["min.insync.replicas"] == "1":
+    elif settings.get("min.insync.replicas") == "1":  # Redpanda has none: it always waits for a majority
         yield Risk("warning", "min-insync-replicas", "min.insync.replicas is 1, so a confirmed event may be on one broker only",
                    "set min.insync.replicas=2, with three replicas")
     if settings.get("unclean.leader.election.enable") == "true":
         yield Risk("error", "unclean-election", "a replica that lacks confirmed events can become the leader",
                    "set unclean.leader.election.enable=false")
-    if "compact" in settings["cleanup.policy"]:
+    if "compact" in settings.get("cleanup.policy", ""):
         yield Risk("warning", "compaction", "it is compacted, so a consumer that lags gets only the last event of each key",
                    "set cleanup.policy=delete, unless each event carries the whole state")
     if int(settings.get("retention.bytes", -1)) >= 0:

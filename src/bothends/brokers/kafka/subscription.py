@@ -107,10 +107,12 @@ class KafkaSubscription(OffsetSubscription):
         """Partitions for which the client was told to stop fetching."""
         self._without_position: set[Partition] = set()
         """Assigned partitions whose first position could not be found yet."""
+        self._ends: dict[Partition, int] = {}
+        """Offsets at which the client has found the end of a partition, until the position has got there."""
         self._trouble: Exception | None = None
         """An error that ``poll`` raises once all fetched records are in the buffers."""
         conf = CONSUMER_DEFAULTS | settings | CONSUMER | {
-            "group.id": group, "on_commit": self._on_commit, "error_cb": self._on_error,
+            "group.id": group, "on_commit": self._on_commit, "error_cb": self._on_error, "enable.partition.eof": True,
         }
         if member is not None:
             # The name includes the topics, since a member that returns under the same name gets the same partitions as before,
@@ -282,6 +284,7 @@ class KafkaSubscription(OffsetSubscription):
 
     def _seek(self, position: RecordPosition) -> None:
         target = TopicPartition(*position)
+        self._ends.pop(Partition(position.topic, position.partition), None)
         try:
             self._client.seek(target)
         except KafkaException as error:  # the client does not fetch this partition yet: assign it again
@@ -301,9 +304,26 @@ class KafkaSubscription(OffsetSubscription):
         if now < self._store_at:
             return
         self._store_at = now + STORE_EVERY_S
+        self._pass_markers()
         if positions := self._due(self._offsets):
             self._positions.commit(positions, wait=False)
             self._offsets.stored(positions)
+
+    def _pass_markers(self) -> None:
+        """Moves positions over what follows the last record: markers of transactions, and aborted records. Else they would
+        count as lag, and as lost once retention has removed them."""
+        reached = {one: self._ends.pop(one) for one in list(self._ends) if one not in self._buffers}
+        ends = {one: end for one, end in reached.items() if end > self._offsets.next(one)}
+        if ends and self._at_most_once:
+            try:
+                self._positions.commit(ends, wait=True)
+            except KafkaException as error:
+                LOG.debug("position_not_stored", server=self._url, error=error)
+                self._ends |= ends
+                return
+        for partition, end in ends.items():  # as a record that is settled at once: those before it still hold the position back
+            self._offsets.hand_out(partition, end - 1)
+            self._offsets.settle(partition, end - 1)
 
     def _on_commit(self, error: KafkaError | None, partitions: list[TopicPartition]) -> None:
         for partition in partitions:
@@ -315,6 +335,7 @@ class KafkaSubscription(OffsetSubscription):
     def _commit_last(self, partitions: Iterable[Partition]) -> None:
         """Stores positions before partitions are given up. If that fails, their records are delivered again, and none is
         lost."""
+        self._pass_markers()
         positions = self._due(partitions)
         if not positions:
             return
@@ -406,6 +427,7 @@ class KafkaSubscription(OffsetSubscription):
 
     def _forget(self, partition: Partition) -> None:
         self._buffers.pop(partition, None)
+        self._ends.pop(partition, None)
         self._paused.discard(partition)
         self._stopped.discard(partition)
 
@@ -425,13 +447,20 @@ class KafkaSubscription(OffsetSubscription):
 
     def _on_message_error(self, message: Message, error: KafkaError) -> None:
         topic, number = message.topic(), message.partition()
+        if error.code() == KafkaError._PARTITION_EOF:
+            partition = Partition(topic or "", number or 0)
+            if partition in self._offsets and partition not in self._without_position:
+                self._ends[partition] = message.offset() or 0
+            return
         if error.code() in _NO_POSITION and topic is not None and number is not None:
             self._lost(Partition(topic, number))
         if error.code() == KafkaError._FATAL:
             # The client does not tell the cause. With this group protocol a consumer has only one fatal error.
             raise PublishError(f"{self._url}: {error.str()}", blame=Blame.BROKER, reason="fenced")
         if error.fatal() or error.code() in _REFUSED:
-            raise publish_error(error, self._url)
+            of_group = error.code() == KafkaError.GROUP_AUTHORIZATION_FAILED
+            what = f"group {self._group!r}" if of_group else f"topic {topic!r}" if topic else self._url
+            raise publish_error(error, what, right="Read")
         if topic is not None and error.code() in _NO_TOPIC:
             self._is_missing(topic)
             return
