@@ -9,6 +9,7 @@ from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from typing import Any, TypeVar
 from urllib.parse import quote, unquote
+from uuid import UUID
 
 from bothends.config.urls import address_of, parts_of
 from bothends.errors import RegistryError, Undecodable
@@ -38,14 +39,15 @@ class Registry:
         path, request = f"/subjects/{quote(subject, safe='')}/versions", {"schemaType": kind, "schema": text}
         return self._cached((subject, text), lambda: int(self._call(path, "id", request)), wait_s)
 
-    def avro_schema(self, id: int, fingerprint: bytes | None) -> bytes | None:
+    def schema(self, id: int | UUID, fingerprint: bytes | None) -> bytes | None:
         """Returns a schema's text, or None while the call is running. Raises Undecodable if the registry has no such
         schema, and RegistryError if it gives no answer."""
         def fetch() -> bytes:
-            from bothends.codecs.avro import fingerprint_of
-
-            found = self._call(f"/schemas/ids/{id}", "schema", missing=(_NO_SCHEMA,)) if id > 0 else None
-            if found is None or fingerprint not in (None, fingerprint_of(str(found).encode())):
+            if isinstance(id, UUID):  # a registry without GUIDs answers with the code 404, or Apicurio with 0
+                found = self._call(f"/schemas/guids/{id}", "schema", missing=(_NO_SCHEMA, 404, 0))
+            else:
+                found = self._call(f"/schemas/ids/{id}", "schema", missing=(_NO_SCHEMA,)) if id > 0 else None
+            if found is None or (fingerprint is not None and fingerprint != _fingerprint(str(found))):
                 raise Undecodable(
                     f"{self.url} has {'no' if found is None else 'another'} schema with the id {id}; restore the schema, or "
                     f"set registry_url to the producer's registry, then redrive", reason="schema")
@@ -116,6 +118,12 @@ class Registry:
                 return response.status, response.read(_ANSWER_BYTES_MAX)
         except (OSError, HTTPException, ValueError) as error:
             raise RegistryError(f"{self.url} does not answer: {error}; check registry_url, and the registry") from error
+
+
+def _fingerprint(avro: str) -> bytes:
+    from bothends.codecs.avro import fingerprint_of
+
+    return fingerprint_of(avro.encode())
 
 
 def _fulfil(future: Future[T], call: Callable[[], T]) -> None:

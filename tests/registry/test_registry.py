@@ -11,12 +11,14 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, Literal
+from uuid import uuid4
 
 import httpx
 import msgspec
 import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.schema_registry.common.serde import SchemaId
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
@@ -384,3 +386,36 @@ def test_a_ping_notices_a_refused_login(proxy: Proxy) -> None:
     proxy.status = 403
     with pytest.raises(RegistryError, match="403"):
         Registry(proxy.url).ping()
+
+
+def test_a_worker_asks_the_registry_which_protobuf_message_it_has(desk: Desk, registry_url: str, topic: str) -> None:
+    cls, broker = paid("protobuf", topic), open_broker(f"memory://{topic}")
+    line = message_factory.GetMessageClass(describe(cls).codec.DESCRIPTOR.file.message_types_by_name["Line"])
+    write = ProtobufSerializer(line, SchemaRegistryClient({"url": registry_url, "timeout": HANG_S}), BY_TOPIC)
+    one = desk.record("1", version=1, body=write(line(price="14.50"), SerializationContext(topic, MessageField.VALUE)))
+    seen = restarted(desk, cls, registry_url)
+    broker.create_topic(topic, 1)
+    with working(desk, broker, registry_url=registry_url):
+        publisher = broker.publisher("test")
+        publisher.send(1, [Outgoing(topic, one.key, one.value, list(one.headers))])
+        publisher.close(HANG_S)
+        until(lambda: bool(seen or desk.rows("error", "dead_letters")))
+    assert seen == []
+    assert "message Line, not Paid" in desk.rows("error", "dead_letters")[0][0]
+
+
+@pytest.mark.parametrize("codec", CODECS)
+def test_a_schemas_id_may_be_in_a_header(desk: Desk, registry_url: str, topic: str, codec: str, monkeypatch: Any) -> None:
+    """The tests' registry has no GUIDs, so the path for one is led to the schema's id."""
+    cls, guid, exchange = paid(codec, topic), uuid4(), Registry._exchange
+    schema_id, seen = register(registry_url, cls), restarted(desk, cls, registry_url)
+    monkeypatch.setattr(Registry, "_exchange", lambda self, path, request: exchange(
+        self, path.replace(f"/schemas/guids/{guid}", f"/schemas/ids/{schema_id}"), request))
+    ids = [SchemaId(format_of(describe(cls)).kind, schema_id, str(one), [1] if codec == "protobuf" else None)
+           for one in (guid, uuid4())]
+    body = record(desk, cls(*VALUES), schema_id).value[len(ids[0].id_to_bytes()):]
+    ends = desk.deliver(*(
+        desk.record(str(n), str(n), version=1, body=body, headers=[("__value_schema_id", header)])
+        for n, header in enumerate((ids[0].id_to_bytes(), ids[0].guid_to_bytes(), ids[1].guid_to_bytes()))))
+    assert ends == ["processed", "processed", "dead" if codec == "avro" else "processed"]
+    assert seen == [cls(*VALUES)] * ends.count("processed")

@@ -14,8 +14,11 @@ from typing import Any
 
 import fastavro
 import msgspec
+from fastavro.read import LOGICAL_READERS
 from fastavro.schema import fingerprint, to_parsing_canonical_form
 
+from bothends.codecs.binary import Parsed
+from bothends.codecs.decoded import UnreadableValue, as_parsed, exactly
 from bothends.codecs.schemas import json_schema
 from bothends.core.compatibility import Schema, alternatives
 from bothends.core.error_texts import describe_error
@@ -45,12 +48,44 @@ class Avro:
         fastavro.schemaless_writer(out, self._schema, msgspec.json.decode(body))
         return out.getvalue()
 
-    def to_json(self, payload: bytes, written_with: bytes) -> bytes:
-        source = io.BytesIO(payload)
-        value = fastavro.schemaless_reader(source, _parsed(written_with), None)
-        if source.read(1):
-            raise Undecodable("the body is longer than its Avro schema says: it was written with another one", reason="schema")
-        return msgspec.json.encode(value)
+    def needs_schema(self, payload: bytes, *, ours: bool) -> bool:
+        return True
+
+    def to_json(self, payload: bytes, written_with: bytes) -> bytes | Parsed:
+        try:
+            value = _read(payload, _parsed(written_with), "strict")
+        except (ValueError, ArithmeticError):  # perhaps in a field that the event does not have
+            return as_parsed(_read(payload, _tolerant(written_with), "surrogateescape"))
+        return exactly(value, floats=b'"double"' in written_with or b'"float"' in written_with)
+
+
+def _read(payload: bytes, schema: Any, unicode_errors: str) -> Any:
+    source = io.BytesIO(payload)
+    value = fastavro.schemaless_reader(source, schema, None, handle_unicode_errors=unicode_errors)
+    if source.read(1):
+        raise Undecodable("the body is longer than its Avro schema says: it was written with another one", reason="schema")
+    return value
+
+
+@lru_cache(maxsize=1000)
+def _tolerant(text: bytes) -> Any:
+    """Returns the schema with logical types that give an ``UnreadableValue`` instead of raising."""
+    def wrapped(part: dict[str, Any]) -> dict[str, Any]:
+        known = f"{part.get('type')}-{part.get('logicalType')}"
+        return part | {"logicalType": "bothends", "reader": known} if known in LOGICAL_READERS else part
+
+    return fastavro.parse_schema(json.loads(text, object_hook=wrapped))
+
+
+def _read_logical(value: Any, schema: Any, reader_schema: Any) -> Any:
+    readers: dict[str, Any] = LOGICAL_READERS
+    try:
+        return readers[schema["reader"]](value, schema, reader_schema)
+    except (ValueError, ArithmeticError):
+        return UnreadableValue()
+
+
+LOGICAL_READERS.update({f"{kind}-bothends": _read_logical for kind in ("int", "long", "string", "bytes", "fixed")})
 
 
 @lru_cache(maxsize=1000)

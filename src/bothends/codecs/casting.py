@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from bothends.codecs.binary import read
 from bothends.codecs.confluent import as_json
 from bothends.codecs.json import codec_for, decode, encode
 from bothends.core.error_texts import quote_error
@@ -60,8 +61,11 @@ def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> ob
     if message.body is None:
         return None
     if written >= wanted.version or (message.version is None and "up" not in wanted.casts):  # no version: the oldest
-        body = message.body if wanted.codec is None else as_json(message.body, message.headers, wanted)
-        return codec_for(wanted.cls).decode(body)
+        if wanted.codec is not None:
+            return read(as_json(message.body, message.headers, message.content_type, wanted), message.headers, wanted.cls)
+        if message.headers:
+            return read(message.body, message.headers, wanted.cls)
+        return codec_for(wanted.cls).decode(message.body)
     headers = dict(message.headers)
     newer = headers.get(_VERSION.format(wanted.version))
     if newer is not None and headers.get(_BODY_HASH) == _hash(message.body):

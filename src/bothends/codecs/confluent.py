@@ -1,18 +1,22 @@
 """Writes and reads Confluent's wire format: a zero byte, the schema's id in four bytes, then Avro, Protobuf or JSON.
 
 This module does no I/O. ``add`` writes the id 0 and puts the schema into a header; the relay exchanges that header for the real
-id (docs/adr/0040). Values pass through the JSON codec both ways, so its checks hold for every format.
+id (docs/adr/0040). Values pass through the JSON codec both ways, so its checks hold for every format. Other producers may
+put the id into a header instead.
 """
 
 from __future__ import annotations
 
 import json
+from codecs import BOM_UTF8
 from collections.abc import Iterator
 from functools import lru_cache
 from typing import Protocol
+from uuid import UUID
 
 import msgspec
 
+from bothends.codecs.binary import Parsed
 from bothends.codecs.json import codec_for
 from bothends.codecs.schemas import json_schema
 from bothends.core.compatibility import Schema, alternatives
@@ -31,13 +35,17 @@ SUBJECT = "bothends-subject"
 """The last header of an outbox row that needs an id: the schema's type, a space, and the subject. ``SCHEMA`` is before it."""
 FINGERPRINT = "bothends-fingerprint"
 """The header by which a consumer notices that its registry has another Avro schema under the message's id."""
+_ID_HEADER = "__value_schema_id"
+"""Has what otherwise begins the body: a zero and the id, or a one and a GUID; then, for Protobuf, the message's path."""
+_ID_ENDS = {b"\0": len(NO_ID), b"\1": 17}
 
 
 class SchemaNeeded(Undecodable):
-    """An Avro body cannot be read until the registry has supplied the schema that it was written with."""
+    """A body cannot be read until the registry has supplied the schema that it was written with."""
 
-    def __init__(self, id: int, fingerprint: bytes | None) -> None:
-        super().__init__(f"the body was written with schema {id}, which only a worker can fetch", reason="schema")
+    def __init__(self, id: int | UUID, fingerprint: bytes | None) -> None:
+        super().__init__(
+            f"the body was written with schema {id}, which only a worker with a registry_url can fetch", reason="schema")
         self.id, self.fingerprint = id, fingerprint
 
 
@@ -52,7 +60,8 @@ class Format(Protocol):
     """The value of the header ``FINGERPRINT``, if the format has one."""
 
     def from_json(self, body: bytes) -> bytes: ...
-    def to_json(self, payload: bytes, written_with: bytes) -> bytes: ...
+    def needs_schema(self, payload: bytes, *, ours: bool) -> bool: ...
+    def to_json(self, payload: bytes, written_with: bytes) -> bytes | Parsed: ...
 
 
 class _JsonSchema:
@@ -70,6 +79,9 @@ class _JsonSchema:
 
     def from_json(self, body: bytes) -> bytes:
         return body
+
+    def needs_schema(self, payload: bytes, *, ours: bool) -> bool:
+        return False
 
     def to_json(self, payload: bytes, written_with: bytes) -> bytes:
         return payload
@@ -117,6 +129,8 @@ def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Heade
     try:
         payload = format.from_json(body)
         back = format.to_json(payload, schema)
+        if isinstance(back, Parsed):
+            raise ValueError("a number would become infinite")
         sent, got = (body, back) if body == back else (canonical(codec.encode(codec.decode(one))) for one in (body, back))
     except Exception as error:
         raise InvalidEvent(f"{name} does not fit its {format.kind} schema: {describe_error(error)}") from error
@@ -129,16 +143,33 @@ def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Heade
     return NO_ID + payload, format.content_type, [*known_by, (SCHEMA, schema), (SUBJECT, subject)]
 
 
-def as_json(body: bytes, headers: Headers, event: EventType) -> bytes:
-    """Returns ``body`` as JSON. One without the zero byte is JSON already, as after ``dead edit``. Raises Undecodable."""
-    if len(body) < len(NO_ID) or body[0]:
-        return body
+def as_json(body: bytes, headers: Headers, content_type: str | None, event: EventType) -> bytes | Parsed:
+    """Returns ``body`` as JSON. One without a schema's id is JSON already, as after ``dead edit``. Raises Undecodable."""
     format, found = format_of(event), dict(headers)
-    if format.kind == "AVRO" and SCHEMA not in found:
-        raise SchemaNeeded(int.from_bytes(body[1:len(NO_ID)], signed=True), found.get(FINGERPRINT))
+    ours = content_type == format.content_type
+    if not ours and format.kind != "JSON" and (begin := found.get(_ID_HEADER)) is not None and not _is_object(body):
+        end = _ID_ENDS.get(begin[:1])
+        if end is None or len(begin) < end:
+            raise Undecodable(f"the header {_ID_HEADER} has neither a schema's id nor its GUID")
+        body = begin + body
+    elif len(body) < (end := len(NO_ID)) or body[0]:
+        return body
+    payload = body[end:]
     try:
-        return format.to_json(body[len(NO_ID):], found.get(SCHEMA, b""))
+        needed = format.needs_schema(payload, ours=ours)
+        if needed and SCHEMA not in found:
+            raise SchemaNeeded(UUID(bytes=body[1:end]) if body[0] else int.from_bytes(body[1:end], signed=True),
+                               found.get(FINGERPRINT))
+        return format.to_json(payload, found[SCHEMA] if needed else b"")
     except BothendsError:
         raise
     except Exception as error:  # the libraries raise errors of many kinds for damaged bytes
         raise Undecodable(f"the body cannot be read as {format.kind}: {quote_error(error)}") from error
+
+
+def _is_object(body: bytes) -> bool:
+    try:
+        msgspec.json.decode(body.removeprefix(BOM_UTF8), type=dict[str, msgspec.Raw])
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return False
+    return True

@@ -21,7 +21,7 @@ from bothends.core.hashing import content_hash
 from bothends.errors import BothendsError, ConfigError, InvalidEvent, Undecodable
 from bothends.events import EventType, is_pydantic
 
-__all__ = ["Codec", "body_hash", "codec_for", "decode", "encode", "encode_plain"]
+__all__ = ["Codec", "body_hash", "codec_for", "decode", "encode", "encode_plain", "roughly"]
 
 
 class Codec(Protocol):
@@ -51,6 +51,20 @@ def encode(value: object) -> bytes:
         return encode_plain(value)
     cls: Any = type(value)
     return codec_for(cls).encode(value)
+
+
+def roughly(event: object) -> bytes:
+    """An event as JSON for redaction to search, even if ``encode`` refuses one, such as NaN. Raises InvalidEvent."""
+    def builtin(value: Any) -> Any:
+        return value.model_dump(by_alias=True, warnings=False) if is_pydantic(type(value)) else str(value)
+
+    try:
+        return encode(event)
+    except InvalidEvent as refusal:
+        try:
+            return msgspec.json.encode(event, enc_hook=builtin)
+        except Exception as error:  # a model's serialisers may raise anything
+            raise refusal from error
 
 
 def decode(body: bytes | None, event: EventType) -> object:

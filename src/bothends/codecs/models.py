@@ -19,9 +19,10 @@ from bothends.codecs.checks import as_base
 from bothends.core.error_texts import quote_error
 from bothends.errors import InvalidEvent, Undecodable
 
-__all__ = ["ModelCodec", "mentions"]
+__all__ = ["ModelCodec", "has_plain_bytes"]
 
-_BASE64 = 'give the model, and those of its consumers, ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")'
+_PLAIN_BYTES = (("utf8", "utf8"), ("base64", "base64"))
+_BASE64 = 'give the model ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")'
 
 
 class ModelCodec:
@@ -32,7 +33,7 @@ class ModelCodec:
         self._dump = cls.__pydantic_serializer__.to_json
         self._read = cls.__pydantic_validator__.validate_json
         self._read_python = cls.__pydantic_validator__.validate_python
-        self._decimals = mentions(cls.__pydantic_core_schema__, lambda part: part.get("type") == "decimal")
+        self._decimals = _mentions(cls.__pydantic_core_schema__, lambda part: part.get("type") == "decimal")
 
     def encode(self, value: BaseModel) -> bytes:
         try:
@@ -92,7 +93,9 @@ class ModelCodec:
         try:
             return self._read(msgspec.json.encode(exact))
         except ValidationError:
-            self._read(body)  # its error is the one to show
+            read = self._read(body)  # its error is the one to show
+        if _exact_numbers(body, lambda token: Decimal(token).as_tuple()) is None:  # 1e-7 is Python's 1e-07
+            return read
         raise Undecodable(f"{self._name}: a number that a float would round; send Decimals as strings", reason="schema")
 
     def _unwritable(self, value: BaseModel) -> str:
@@ -104,13 +107,13 @@ class ModelCodec:
         return ""
 
 
-def _exact_numbers(body: bytes) -> Any:
-    """The body's values with Decimals for numbers, if a float would change one of them; else None."""
+def _exact_numbers(body: bytes, form: Callable[[str], object] = str) -> Any:
+    """The body's values with Decimals for numbers, if a float would change the ``form`` of one; else None."""
     rounded = False
 
     def number(token: str) -> Decimal:
         nonlocal rounded
-        rounded = rounded or repr(float(token)) != token
+        rounded = rounded or form(repr(float(token))) != form(token)
         return Decimal(token)
 
     try:
@@ -120,7 +123,22 @@ def _exact_numbers(body: bytes) -> Any:
     return value if rounded else None
 
 
-def mentions(schema: Any, sought: Callable[[dict[str, Any]], bool]) -> bool:
+def has_plain_bytes(cls: Any) -> bool:
+    """Whether a model has bytes, and leaves it to pydantic to write and read them, as text or as base64."""
+    def is_bytes(part: dict[str, Any]) -> bool:
+        return part.get("type") == "bytes"
+
+    def is_custom(part: dict[str, Any]) -> bool:
+        if "ser_json_bytes" in part or "val_json_bytes" in part:
+            return (part.get("ser_json_bytes", "utf8"), part.get("val_json_bytes", "utf8")) not in _PLAIN_BYTES
+        kind = str(part.get("type"))
+        after_model = kind == "function-after" and part["schema"]["type"] == "model"
+        return ("serialization" in part or (kind.startswith("function-") and not after_model)) and _mentions(part, is_bytes)
+
+    return _mentions(cls.__pydantic_core_schema__, is_bytes) and not _mentions(cls.__pydantic_core_schema__, is_custom)
+
+
+def _mentions(schema: Any, sought: Callable[[dict[str, Any]], bool]) -> bool:
     """Whether any part of a model's core schema is ``sought``."""
     stack, seen = [schema], set[int]()
     while stack:
@@ -156,7 +174,7 @@ def _refused(value: Any, path: str) -> Iterator[tuple[str, str]]:
 
 
 def _difference(value: Any, back: Any, path: str, others: bool) -> str | None:
-    """Where what was read back means something else; None where it does not. ``others``: one type may stand for another."""
+    """Where what was read back means something else, or None. ``others``: one type may stand for another."""
     if isinstance(value, dict) and isinstance(back, dict):
         if value.keys() != back.keys():
             return path

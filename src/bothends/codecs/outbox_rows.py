@@ -12,6 +12,7 @@ from uuid import UUID
 
 import msgspec
 
+from bothends.codecs.binary import mark_of, marked
 from bothends.codecs.casting import side_by_side
 from bothends.codecs.cloudevents import ATTRIBUTE_MAX, is_text
 from bothends.codecs.confluent import framed
@@ -134,6 +135,9 @@ def outbox_row(
         event, version, newer = side_by_side(event, declared)
         own += newer
     body, content_type = _body(event, content_type)
+    cls: Any = event.__class__
+    if declared is not None and body is not None and (mark := mark_of(cls)) is not None:
+        own = marked(own, mark)
     topic = _topic(topic, declared, default_topic)
     if declared is not None and declared.codec is not None and body is not None:
         body, content_type, last = framed(body, declared, topic)

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import base64
 import io
+import re
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Any
 
 import msgspec
 from google.protobuf import json_format
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 
+from bothends.codecs.binary import Parsed
+from bothends.codecs.decoded import exactly
 from bothends.codecs.schemas import json_schema
 from bothends.core.compatibility import Schema, alternatives
 from bothends.errors import ConfigError, Undecodable
@@ -18,6 +23,7 @@ from bothends.events import EventType
 __all__ = ["Protobuf"]
 
 _WELL_KNOWN = "google/protobuf/"
+_TOKEN = re.compile(r"""//[^\n]*|/\*.*?(?:\*/|\Z)|"(?:[^"\\]|\\.)*+"?|'(?:[^'\\]|\\.)*+'?|([\w.]+|[{}])""", re.DOTALL)
 
 
 class Protobuf:
@@ -39,15 +45,41 @@ class Protobuf:
         # A body begins with the message's path in its file: a count, then indexes. The first message has the short form 0.
         index = [one.name for one in file.message_type].index(descriptor.name)
         self._path = bytes([*_varint(1), *_varint(index)]) if index else b"\0"
+        self._indexes, self._floats = [index], bool(re.search(r"\b(double|float|google)\b", self.text))
 
     def from_json(self, body: bytes) -> bytes:
         return self._path + bytes(json_format.Parse(body, self._message()).SerializeToString(deterministic=True))
 
-    def to_json(self, payload: bytes, written_with: bytes) -> bytes:
+    def needs_schema(self, payload: bytes, *, ours: bool) -> bool:
+        """Another path means another message, or a file in another order. What bothends wrote is known by its event's type."""
+        return not ours and not payload.startswith(self._path) and _read_path(io.BytesIO(payload)) != self._indexes
+
+    def to_json(self, payload: bytes, written_with: bytes) -> bytes | Parsed:
         source = io.BytesIO(payload)
-        for _ in range(_read_varint(source)):
-            _read_varint(source)
-        return msgspec.json.encode(_fields(self._message.FromString(source.read()), self.contract))
+        path, own = _read_path(source), self._message.DESCRIPTOR.name
+        if written_with and path != self._indexes and (name := _names(written_with).get(tuple(path))) != own:
+            raise Undecodable(
+                f"the body is the Protobuf message {name or path[:10]}, not {own}; give each message its own event type",
+                reason="schema")
+        return exactly(_fields(self._message.FromString(source.read()), self.contract), floats=self._floats)
+
+
+def _read_path(source: io.BytesIO) -> list[int]:
+    return [_read_varint(source) for _ in range(_read_varint(source))] or [0]
+
+
+@lru_cache(maxsize=1000)
+def _names(schema: bytes) -> dict[tuple[int, ...], str]:
+    """Returns the names of a file's top-level messages by their paths. ``schema`` is text, or a descriptor in base64."""
+    if b"{" not in schema:
+        names = [one.name for one in FileDescriptorProto.FromString(base64.b64decode(schema)).message_type]
+    else:
+        names, depth, words = [], 0, [word for word in _TOKEN.findall(schema.decode()) if word]
+        for at, word in enumerate(words):
+            if word == "{" and depth == 0 and words[at - 2] == "message":
+                names.append(words[at - 1])
+            depth += (word == "{") - (word == "}")
+    return {(index,): name for index, name in enumerate(names)}
 
 
 def _file_lines(file: Any) -> Iterator[str]:

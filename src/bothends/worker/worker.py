@@ -89,8 +89,8 @@ class Worker:
         self._exit, self._by_message, self._adopt = exit, by_message, adopt
         self._transaction_s, self._services, self._timed = transaction_s, services, timed
         self._broker_id = ""
-        avro = any(event.codec == "avro" for handler in consumer.handlers.values() for event in chain(handler.event, "up"))
-        self._registry = Registry(registry_url) if avro else None
+        codecs = {event.codec for handler in consumer.handlers.values() for event in chain(handler.event, "up")} - {None}
+        self._registry = Registry(registry_url) if "avro" in codecs or (codecs and registry_url) else None
         self._start_at = StartAt()
         self._loop, self._resources, self._isolation, self._observe = loop, resources, isolation, observe or (lambda _: None)
         self._room = room

@@ -10,7 +10,7 @@ import msgspec
 
 from bothends.codecs.casting import DROPPED, event_of
 from bothends.codecs.cloudevents import from_record
-from bothends.codecs.json import codec_for
+from bothends.codecs.json import roughly
 from bothends.codecs.outbox_rows import sequence_of
 from bothends.core.consuming import Failure, OutcomeUnknown, describe_error, fingerprint_of_reason
 from bothends.core.error_texts import quote_error, text_of
@@ -129,7 +129,7 @@ class Delivery(msgspec.Struct, eq=False):
         if self.handler is None or self.handler.event.codec is None or self.event is None:
             return message.body
         try:
-            return codec_for(self.handler.event.cls).encode(event_of(message, self.handler.event))
+            return roughly(event_of(message, self.handler.event))
         except (Undecodable, InvalidEvent):  # then only patterns and functions can find them
             return None
 

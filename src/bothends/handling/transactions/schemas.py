@@ -1,4 +1,4 @@
-"""Fetches the schemas that Avro messages were written with, before their transaction begins."""
+"""Fetches the schemas that Avro and Protobuf messages were written with, before their transaction begins."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def fetch_schemas(registry: Registry | None, deliveries: Sequence[Delivery]) -> 
         if not isinstance(needed, SchemaNeeded) or message is None:
             continue
         try:
-            while (text := registry.avro_schema(needed.id, needed.fingerprint)) is None:
+            while (text := registry.schema(needed.id, needed.fingerprint)) is None:
                 yield Pause(_LOOK_S)
                 yield Control.FENCE
         except Undecodable as error:

@@ -1,0 +1,132 @@
+"""Carries ``bytes`` fields between classes that write them differently.
+
+Dataclasses and Structs write base64. Pydantic models write text, or on request base64 with the URL alphabet. A header says
+how the writer wrote each field, and a reader with another habit converts it. A body without the header is never converted.
+"""
+
+from __future__ import annotations
+
+import base64
+from codecs import BOM_UTF8
+from collections.abc import Iterator
+from decimal import Decimal
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+import msgspec
+
+from bothends.codecs.json import codec_for
+from bothends.codecs.schemas import json_schema
+from bothends.core.compatibility import Schema, alternatives
+from bothends.errors import Undecodable
+from bothends.events import is_pydantic
+from bothends.message import Headers
+
+__all__ = ["Parsed", "mark_of", "marked", "read"]
+
+_HEADER = "bothends-bytes"
+_HEADER_MAX = 10_000
+_OF_MODELS = {"binary": "text", "base64url": "base64url"}
+_EVERY = None
+"""The step of a path that stands for every item of a list or dict."""
+_Path = tuple[str | None, ...]
+_marks = msgspec.json.Decoder(dict[str, str]).decode
+
+
+class Parsed(NamedTuple):
+    """The values of a body that JSON cannot write, as ``Codec.convert`` takes them."""
+
+    values: Any
+
+
+@lru_cache(maxsize=4096)
+def mark_of(cls: Any) -> bytes | None:
+    """Returns the header's value for the events of ``cls``, or None if they need none."""
+    places = _places(cls)
+    mark = msgspec.json.encode({_pointer(path): form for path, form in places.items()})
+    return mark if places and len(mark) <= _HEADER_MAX else None
+
+
+def marked(headers: Headers, mark: bytes) -> list[tuple[str, bytes]]:
+    """Returns the headers with ``mark``, in place of one that was copied from another message."""
+    return [*(header for header in headers if header[0] != _HEADER), (_HEADER, mark)]
+
+
+def read(body: bytes | Parsed, headers: Headers, cls: Any) -> Any:
+    """Returns the event in ``body``. Raises Undecodable."""
+    codec, places = codec_for(cls), _places(cls)
+    if places and (mark := dict(headers).get(_HEADER)) is not None:
+        body = _converted(body, mark, places, is_pydantic(cls))
+    return codec.convert(body.values) if isinstance(body, Parsed) else codec.decode(body)
+
+
+def _converted(body: bytes | Parsed, mark: bytes, places: dict[_Path, str], model: bool) -> bytes | Parsed:
+    try:
+        forms = _marks(mark)
+        foreign = {path: form for path, own in places.items() if (form := forms.get(_pointer(path), own)) != own}
+        if not foreign:
+            return body
+        numbers = msgspec.json.Decoder(float_hook=_number if model else lambda token: msgspec.Raw(token.encode()))
+        values = body.values if isinstance(body, Parsed) else numbers.decode(body.removeprefix(BOM_UTF8))
+        for path, form in foreign.items():
+            values = _with_bytes(values, path, form)
+        return Parsed(values) if model or isinstance(body, Parsed) else msgspec.json.encode(values)
+    except (msgspec.DecodeError, ValueError, ArithmeticError, RecursionError) as error:
+        raise Undecodable(f"the body is not what its header {_HEADER} says: {error}") from error
+
+
+def _number(token: str) -> float | Decimal:
+    """A float, unless that would change the digits."""
+    return float(token) if repr(float(token)) == token or "e" in token else Decimal(token)
+
+
+def _with_bytes(value: Any, path: _Path, form: str) -> Any:
+    if not path:
+        if not isinstance(value, str):
+            return value
+        return value.encode() if form == "text" else base64.b64decode(value, b"-_", validate=True)
+    step, rest = path[0], path[1:]
+    if isinstance(value, dict):
+        return {name: _with_bytes(item, rest, form) if step in (name, _EVERY) else item for name, item in value.items()}
+    if isinstance(value, list):
+        return [_with_bytes(item, rest, form) if step in (str(n), _EVERY) else item for n, item in enumerate(value)]
+    return value
+
+
+def _pointer(path: _Path) -> str:
+    return "".join(f"/{'*' if step is _EVERY else step}" for step in path)
+
+
+@lru_cache(maxsize=4096)
+def _places(cls: Any) -> dict[_Path, str]:
+    """Returns where ``cls`` has bytes, and their form. Leaves out a place that may also hold other text, and the whole of a
+    class that contains itself or converts its bytes with code of its own."""
+    if is_pydantic(cls):
+        from bothends.codecs.models import has_plain_bytes
+
+        if not has_plain_bytes(cls):
+            return {}
+    try:
+        texts = list(_texts(json_schema(cls), ()))
+    except Exception:  # a class that JSON Schema cannot describe is still a valid event, and travels unmarked
+        return {}
+    forms: dict[_Path, set[str | None]] = {}
+    for path, form in texts:
+        forms.setdefault(path, set()).add(form)
+    if any(form == "$ref" for _, form in texts):
+        return {}
+    return {path: form for path, (form, *others) in forms.items() if form is not None and not others}
+
+
+def _texts(schema: Schema, path: _Path) -> Iterator[tuple[_Path, str | None]]:
+    """Yields each place of a text, with its form if it stands for bytes."""
+    for one in alternatives(schema):
+        if "$ref" in one:
+            yield path, "$ref"
+        elif one.get("type") == "string" or "enum" in one:
+            yield path, one.get("contentEncoding") or _OF_MODELS.get(one.get("format", ""))
+        inner = [*one.get("properties", {}).items(), *((str(n), item) for n, item in enumerate(one.get("prefixItems", ()))),
+                 (_EVERY, one.get("items")), (_EVERY, one.get("additionalProperties"))]
+        for step, part in inner:
+            if isinstance(part, dict):
+                yield from _texts(part, (*path, step))

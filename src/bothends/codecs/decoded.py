@@ -1,0 +1,48 @@
+"""Hands the values of an Avro or Protobuf body on to the event's codec, unchanged."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+import msgspec
+
+from bothends.codecs.binary import Parsed
+
+__all__ = ["UnreadableValue", "as_parsed", "exactly"]
+
+
+class UnreadableValue:
+    """Stands for a value that Python cannot hold, such as a date after the year 9999. No field's type accepts it, so it stops
+    only a consumer that reads that field, with the field's name."""
+
+
+def exactly(values: Any, *, floats: bool) -> bytes | Parsed:
+    """Returns JSON, unless that would turn NaN or infinity into null. ``floats``: whether the schema has any."""
+    body = msgspec.json.encode(values)
+    return as_parsed(values) if floats and b"null" in body and not _finite(values) else body
+
+
+def as_parsed(values: Any) -> Parsed:
+    return Parsed(_plain(values))
+
+
+def _finite(value: Any) -> bool:
+    if isinstance(value, (dict, list)):
+        return all(map(_finite, value.values() if isinstance(value, dict) else value))
+    return not isinstance(value, float) or math.isfinite(value)
+
+
+def _plain(value: Any) -> Any:
+    """Returns what writing and parsing JSON would, and keeps what JSON cannot write."""
+    if isinstance(value, dict):
+        plain = {_plain(str(name)): _plain(item) for name, item in value.items()}
+        return plain if all(isinstance(name, str) for name in plain) else UnreadableValue()
+    if isinstance(value, list):
+        return [_plain(item) for item in value]
+    if isinstance(value, (float, UnreadableValue)):
+        return value
+    try:
+        return msgspec.json.decode(msgspec.json.encode(value))
+    except UnicodeError:
+        return UnreadableValue()
