@@ -152,7 +152,7 @@ def test_a_topic_that_is_made_anew_after_the_server_closed_its_watcher_has_a_new
 def test_a_stream_is_not_read_as_a_queue(rabbitmq: Broker, topic: str, topic_prefix: str) -> None:
     reader = Reader(rabbitmq, f"{topic_prefix}mails", f"queue:{topic}-0")
     with closing(reader), pytest.raises(ConfigError, match=r"is a stream.*quorum queue"):
-        reader.poll()
+        until(reader.poll)
 
 
 def test_the_inbox_must_outlast_the_retention_that_a_topic_was_made_with(amqp_url: str, topic: str) -> None:
