@@ -202,7 +202,7 @@ def _fields(value: Any) -> dict[str, Any]:
 
 
 def _stands_for(value: Any, back: Any) -> bool:
-    """Whether a value of another type arrives unchanged: a subclass of a plain type, or a whole number, as in a default of 0."""
+    """Whether a value of another type arrives unchanged: a subclass of a plain type, or an int, as in a default of 0."""
     if type(value) is int:
         return type(back) in (float, Decimal) and bool(value == back)
     if isinstance(value, (bool, Enum)):
