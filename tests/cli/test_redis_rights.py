@@ -35,8 +35,8 @@ def test_the_commands_need_only_the_documented_rights(
                 await asyncio.to_thread(until, lambda: db.execute("select id from seen").fetchall() == [("17",)])
 
         asyncio.run(serve())
-    for command in ("trace --key 17", "topics check", "status", "metrics", "purge", "doctor", "consumers list", "dead list",
-                    "consumers reset stock --to 2020-01-01T00:00:00Z --yes", "topics delete orders.events --yes"):
+    for command in ("trace --key 17", "topics check", "status", "metrics", "purge --yes", "doctor", "consumers list",
+                    "dead list", "consumers reset stock --to 2020-01-01T00:00:00Z --yes", "topics delete orders.events --yes"):
         bothends(*command.split())
     assert {entry["object"] for entry in server.client.acl_log()} <= {"config|get", "client|setinfo"}
     server.client.execute_command("ACL", "SETUSER", "shop", "-type")
