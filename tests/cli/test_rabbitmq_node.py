@@ -73,7 +73,7 @@ def test_the_commands_need_only_the_documented_permissions(
     for command in ("topics check", "status", "metrics", "purge --yes", "consumers list", "dead list",
                     "consumers reset stock --to 2020-01-01T00:00:00Z --yes", "consumers reset stock --to latest --yes"):
         assert "denied" not in bothends(*command.split()) + bothends.err
-    assert "denied" not in bothends("doctor", status=1), "it cannot know the replicas"
+    assert "0 errors" in bothends("doctor")
     with closing(open_broker(url)) as broker:
         broker.ping(HANG_S)
     bothends("topics", "delete", "orders.events", "--yes")
