@@ -90,7 +90,7 @@ def test_a_relay_that_polls_though_it_was_told_to_read_is_a_finding(shelf: Shelf
     [finding] = health.of_outbox("orders", shelf.run(outbox_status(shelf.admin)))
     assert f"relay one polls, though relay_source is {wants}: the role has no REPLICATION attribute" in finding.what
     assert ("waits in the log" in finding.what) is waits
-    assert finding.fix.startswith("let a superuser run `alter role ... replication` for the relay's role; the relay tries")
+    assert finding.fix.startswith("let a superuser run `alter role ... replication` for the relay's role (on RDS: grant it")
 
 
 @pytest.mark.parametrize("reason", sorted(ON_THE_WAY))
