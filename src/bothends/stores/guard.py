@@ -123,6 +123,10 @@ class Guard:
         self._read = attrgetter(*self._names)
         self._values = self._read(self)
 
+    def note_thread(self) -> None:
+        """Notes that the calling thread is the runner's."""
+        self.thread = get_ident()
+
     def state(self) -> TransactionIs:
         """Returns the state of the transaction as the driver knows it, without asking the database."""
         raise NotImplementedError

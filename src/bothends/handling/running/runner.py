@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from operator import call as make
-from threading import get_ident
 from typing import Any
 
 from bothends.contexts import BatchContext, Context
@@ -46,7 +45,7 @@ class Runner(RunnerCore[Connection]):
     def perform(self, command: Command) -> Any:
         link = self.link
         if link is not None:
-            link.guard.thread = get_ident()
+            link.guard.note_thread()
             if isinstance(command, Sql):
                 return link.connection.execute(command)
             if isinstance(command, HandlerCall):
