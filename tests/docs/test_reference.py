@@ -1,5 +1,6 @@
 """The reference pages against the code that they describe."""
 
+import pkgutil
 import re
 
 import pytest
@@ -96,9 +97,16 @@ def test_the_headers_of_dead_letters() -> None:
     assert named(rows("envelope.md", "Headers of dead letters")) == set(HEADERS)
 
 
-def test_the_limits_are_those_of_add() -> None:
-    found = [int(re.findall(r"\d+", row[1])[0]) for row in rows("envelope.md", "Limits")[1:]]
-    assert found == [
+def test_the_limits_are_those_of_the_code() -> None:
+    found = [int(re.findall(r"[\d,]+", row[2])[0].replace(",", "")) for row in rows("limits.md")[1:]]
+    constants = [
+        "handling.running.once.RESULT_MAX", "core.error_texts.ERROR_MAX", "inbox.RESULT_MAX", "endpoints.http._RESPONSE_MAX",
+        "core.redaction.BODY_MAX", "core.redaction.SEARCHED_MAX", "core.redaction._PATH_MAX", "config.resolving._FILE_MAX",
+        "cli.bodies.BODY_MAX", "cli.dead_screen._BODY_MAX", "admin.diffs._EXACT_MAX", "admin.redrive_jobs.JOB_MAX",
+        "web.inputs.REQUEST_MAX", "web.bodies.SHOWN_MAX", "admin.dead.LIST_MAX", "web.views._READ_MAX",
+    ]
+    assert found[9:12] + found[13:-4] == [pkgutil.resolve_name(f"bothends.{name}") for name in constants]
+    assert found[:9] == [
         LIMITS.event_bytes, LIMITS.key_bytes, LIMITS.topic_chars, LIMITS.type_chars, LIMITS.id_chars,
         LIMITS.header_name_chars, LIMITS.headers, LIMITS.attribute_bytes, LIMITS.delay.days,
     ]

@@ -56,7 +56,7 @@ class NeighbourConformance(LogSuite):
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
         missing = {test for act, tests in _NEEDS.items() if not hasattr(cls, act) for test in tests}
-        for test in {test for tests in _NEEDS.values() for test in tests} - set(vars(cls)):
+        for test in sorted({test for tests in _NEEDS.values() for test in tests} - set(vars(cls))):
             setattr(cls, test, None if test in missing else vars(NeighbourConformance)[test])
 
     def test_odd_records_arrive_between_ours(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
