@@ -255,6 +255,12 @@ def test_cloudevents_of_other_producers_are_recognised(prefix: str) -> None:
     assert dict(record.headers)["ce_time"] == b"2026-03-01T00:00:00+00:00"
 
 
+def test_a_cloudevent_that_earlier_releases_handled_keeps_its_id() -> None:
+    headers = {"ce-specversion": "1.0", "ce-id": "4711", "ce-source": "/till", "ce-type": "order.placed"}
+    message = from_record(foreign(message_id="m1", app_id="till", type="order.placed", headers=headers))
+    assert (message.id, message.source) == ("m1", "till")
+
+
 def test_an_empty_header_is_not_the_id_none() -> None:
     assert from_record(foreign(message_id="m1", headers={"ce_id": None, "ce-id": None})).id == "m1"
 

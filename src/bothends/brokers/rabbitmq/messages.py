@@ -134,7 +134,11 @@ def record_of(
     again = {name: match[1] for name in given if isinstance(name, str) and (match := _AGAIN_NAME.fullmatch(name))}
     if not by_bothends:
         given = {name: value for name, value in given.items() if value is not None or not _name(name).startswith("ce_")}
-        given |= _cloud_events_of(given)
+        found, known_as = _cloud_events_of(given), properties.type or routing_key
+        if properties.message_id and _bytes(found.get("ce_type", known_as)) == _bytes(known_as):
+            # Inboxes of earlier releases know it by its properties, so another id would repeat its effect.
+            found = {name: value for name, value in found.items() if name not in ("ce_id", "ce_source")}
+        given |= found
     headers = [(_name(name), _bytes(value)) for name, value in given.items() if name not in again]
     headers += [(_name(again[name]), _bytes(given[name])) for name in sorted(again)]
     if not by_bothends:
