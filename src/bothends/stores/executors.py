@@ -6,6 +6,7 @@ They never begin, commit or close, and they leave the connection's row factories
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Callable
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "AiosqliteExecutor", "AsyncpgExecutor", "PsycopgAsyncExecutor", "PsycopgExecutor", "SqlalchemyExecutor",
-    "SqliteExecutor",
+    "SqliteExecutor", "like_aiosqlite",
 ]
 
 _UNKNOWN = Result([], -1)
@@ -144,3 +145,10 @@ class SqlalchemyExecutor:
         rows = [tuple(row) for row in result] if statement.rows else []
         result.close()
         return Result(rows, len(rows))
+
+
+def like_aiosqlite(call: Callable[..., Any]) -> Callable[..., Any]:
+    """Wraps a coroutine function so that its cursor comes with ``await`` or ``async with``, as aiosqlite's cursors do."""
+    from aiosqlite.context import contextmanager
+
+    return contextmanager(call)

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 
 from bothends.contexts import RUNNING, AsyncContext
 from bothends.errors import NotAwaited
+from bothends.stores.executors import like_aiosqlite
 
 __all__ = ["WatchedContext", "forgotten", "watch"]
 
@@ -107,12 +108,11 @@ def _giving(method: Callable[..., Any], called: str) -> Callable[..., Any]:
 
 def _giving_later(method: Callable[..., Any]) -> Callable[..., Any]:
     """Wraps a method of aiosqlite, whose cursor comes with ``await`` or ``async with``."""
-    from aiosqlite.context import contextmanager
 
     async def call(*arguments: Any, **options: Any) -> Any:
         return watch(await method(*arguments, **options), "cursor")
 
-    return contextmanager(call)
+    return like_aiosqlite(call)
 
 
 def _copying(method: Callable[..., Any]) -> Callable[..., Any]:
