@@ -22,6 +22,7 @@ from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import ConfigError, InvalidEvent, NoResult, NoTransaction, PayloadConflict, Service
 from bothends.admin.purge import Purged, purge
+from bothends.admin.retentions import Retention
 from bothends.config.resolving import resolve
 from bothends.stores import open_store
 from bothends.stores.steps import run
@@ -177,7 +178,8 @@ def test_a_purge_removes_a_row_only_after_its_own_time(engine: Engine, url: str,
             service.inbox.add(connection, "invoices", id=id, keep=keep)
         connection.execute(text(f"update {store.admin.table('inbox')} set expires = expires - 86400"))
     with closing(store.connect()) as own:
-        purge(own, store.admin, {f"{service.name}.invoices": 0.0}, resolve(service, {"purge_grace_s": 0}), purged=Purged())
+        purge(own, store.admin, {f"{service.name}.invoices": 0.0}, resolve(service, {"purge_grace_s": 0}),
+              retentions=[Retention(service.name, service.source, 1e6, 1e6)], purged=Purged())
     assert [service.inbox.state("invoices", id=id) for id in keeps] == ["unseen", "processed", "processed"]
 
 

@@ -135,6 +135,7 @@ def act_on_dead_letters(page: Page) -> None:
     press(page, "Discard the selected")
     page.goto("/dead-letters/inventory/4")
     page.get_by_label("Yes: do not call again").check()
+    page.get_by_label("If yes: what it returned").fill("null")
     press(page, "Redrive")
     page.goto("/dead-letters/inventory/3")
     edit(page)
