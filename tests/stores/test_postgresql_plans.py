@@ -56,7 +56,8 @@ def _rows_read(plan: dict[str, Any]) -> int:
 @pytest.mark.parametrize(("table", "row", "ask"), [
     ("blocked_keys", "(consumer, topic, keyed, key, next_at) select 1, 't', true, g::text::bytea",
      lambda store: next(store.inbox.lease_due(1, "w", lease_s=60.0, most=3))),
-    ("given_ids", "(id, source, given_at) select g, 's'", lambda store: store.admin.sql(purge._GIVEN_IDS, keep_s=1, limit=3)),
+    ("given_ids", "(id, source, given_at) select g, 's'", lambda store: store.admin.sql(
+        purge._GIVEN_IDS, keep_s=1, source=None, limit=3)),
 ], ids=["lease_due", "purge"])
 def test_a_limit_holds_in_a_table_that_had_one_row(pg_database: str, table: str, row: str, ask: Callable[[Store], Sql]) -> None:
     """With such statistics, PostgreSQL runs a subquery again for each row. If it locks rows, it then finds new ones."""

@@ -70,7 +70,7 @@ if ASKS:
         order: str
         version: int
 
-    @shop.consumer("history", owner="team").handle(Changed)
+    @shop.consumer("history").handle(Changed)  # without an owner, so that `doctor` has a finding
     def remember(changed: Changed) -> None:
         pass
 
