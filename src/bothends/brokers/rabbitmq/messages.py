@@ -20,7 +20,7 @@ from bothends.message import Record, RecordPosition
 
 __all__ = [
     "ATTRIBUTES", "COMMANDS", "KEY", "OFFSET", "PARTITION", "STAMP", "YEAR_10000_MS", "message_of", "record_of",
-    "refusal_for", "stream",
+    "stream",
 ]
 
 PARTITION = "bothends-partition"
@@ -106,19 +106,6 @@ def message_of(record: Outgoing, partition: int) -> tuple[str, str | bytes, byte
     if record.topic == TO_QUEUES:
         return "", headers[REPLY_QUEUE], record.value or b"", properties
     return record.topic, known.get("type", ""), record.value or b"", properties
-
-
-def refusal_for(record: Outgoing) -> PublishError | None:
-    """Returns the error that ``message_of`` would raise. Most records are too small to have one."""
-    size = len(record.key or b"")
-    for name, value in record.headers:
-        size += len(value) + _SHORT_MAX if len(name) < _SHORT_MAX // 2 and name.isascii() else _HEADERS_MAX
-    if size >= _HEADERS_MAX or record.topic == TO_QUEUES:
-        try:
-            message_of(record, 0)
-        except PublishError as error:
-            return error
-    return None
 
 
 def _request_properties(headers: dict[str, Any]) -> dict[str, Any]:

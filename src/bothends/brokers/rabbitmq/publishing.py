@@ -18,7 +18,6 @@ from bothends.brokers.contract import Outgoing
 from bothends.brokers.log.log import Topic
 from bothends.brokers.log.refusing import not_sent, refused_topics
 from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
-from bothends.brokers.rabbitmq.messages import refusal_for
 from bothends.brokers.rabbitmq.seals import Seals
 from bothends.brokers.rabbitmq.wire import Publication, frames_of
 from bothends.codecs.requests import TO_QUEUES
@@ -126,20 +125,21 @@ class ConfirmedChannel:
         record; then this object cannot be used any more.
         """
         known = self._sent_before(records)
-        for index, record in enumerate(records[known:], known):
-            if (error := refusal_for(record)) is not None:
-                return {other: error if other == index else not_sent(error) for other in range(len(records))}
+        messages: list[Publication] = []
         counts = {topic: self._count_partitions(topic) for topic in {record.topic for record in records[known:]}}
         channel, frame_max = self._channel.channel_number, self._connection.frame_max
+        for index, record in enumerate(records[known:], known):
+            try:
+                messages.append(frames_of(record, self._partition(record.key, counts[record.topic]), channel, frame_max))
+            except PublishError as error:
+                return {other: error if other == index else not_sent(error) for other in range(len(records))}
         exchanges = self._to_check(records[known:])
         self._checks_asked += bool(exchanges)
         self._sent += records[known:]
         self._wanted = self._reported + len(records)
         self._answered.clear()
-        for start in range(known, len(records), _AT_ONCE):  # the server routes some while the next ones are encoded
-            self._connection.soon(partial(self._write, [
-                frames_of(record, self._partition(record.key, counts[record.topic]), channel, frame_max)
-                for record in records[start:start + _AT_ONCE]]))
+        for start in range(0, len(messages), _AT_ONCE):
+            self._connection.soon(partial(self._write, messages[start:start + _AT_ONCE]))
         if exchanges:
             self._connection.soon(partial(self._check, exchanges))
         if not self._is_done() and not self.refused:
