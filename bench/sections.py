@@ -160,8 +160,8 @@ With {inbox_rows} inbox rows, `schema apply` carries over [the first release's t
 ## Adapters beside their bare clients
 
 Events are published until all are confirmed, and then read. The bare client moves the same keys, bodies and headers, without
-a group or any check; on RabbitMQ it writes straight to the streams. The adapter goes through the topic's exchanges, so that other
-programs can bind queues to them, and there the server's processor time is the limit.
+a group or any check; on RabbitMQ it writes straight to the streams. The adapter goes through the topic's exchanges, so that
+other programs can bind queues to them, and there the server's processor time is the limit.
 
 | Events/s | Publishing | Bare client | Reading | Bare client |
 |---|---|---|---|---|
