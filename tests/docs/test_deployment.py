@@ -4,11 +4,13 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from confluent_kafka import Producer
 
 from bothends.brokers.kafka.client import common_settings
+from bothends.brokers.kafka.login import with_token
 from tests.docs.pages import ROOT, blocks
 
 BIN = Path(sys.executable).parent
@@ -39,6 +41,10 @@ URLS = re.findall(r"\| `(kafka://[^`]+)` \|", (ROOT / "docs/how-to/kafka.md").re
 
 
 @pytest.mark.parametrize("url", URLS)
-def test_the_kafka_client_takes_each_url(url: str) -> None:
-    """Files that a URL names are left out: the client reads them at once."""
-    Producer(common_settings(re.sub(r"&ssl\.(ca|certificate|key)\.location=[^&]+", "", url), {}))
+def test_the_kafka_client_takes_each_url(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Files that a URL names are left out, since the client reads them at once. So are its hosts, which it would look up."""
+    monkeypatch.setitem(sys.modules, "vault", SimpleNamespace(token=lambda: "dummy"))
+    url = re.sub(r"&ssl\.(ca|certificate|key)\.location=[^&]+", "", url)
+    settings = with_token(url, common_settings(url, {}))
+    assert settings.pop("bootstrap.servers")
+    Producer(settings)
