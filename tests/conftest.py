@@ -2,6 +2,7 @@
 
 import logging
 import os
+import sys
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -174,3 +175,12 @@ def topic_prefix(session_prefix: str) -> str:
 def orders_files() -> list[Path]:
     """The months of real orders, oldest first; use it with the marker `orders`."""
     return sorted(ORDERS.glob("*.csv.gz"))
+
+
+@pytest.fixture(autouse=True)
+def _import_path_stays() -> Iterator[None]:
+    """Takes back what a test has added to ``sys.path``. Alembic adds ``.``, by which a later test would import the modules of
+    another test's folder."""
+    before = sys.path[:]
+    yield
+    sys.path[:] = before
