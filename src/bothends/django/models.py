@@ -1,0 +1,28 @@
+"""Declares the dashboard's permissions. Django attaches permissions to a model, so there is one, without a table."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.db import models
+
+
+class _NoRows(models.Manager[Any]):
+    """Keeps ``dumpdata``, which also reads unmanaged models, from asking for the table."""
+
+    def get_queryset(self) -> models.QuerySet[Any]:
+        return super().get_queryset().none()
+
+
+class Dashboard(models.Model):
+    id = models.AutoField(primary_key=True)
+    objects = _NoRows()
+
+    class Meta:
+        managed = False
+        base_manager_name = "objects"
+        default_permissions = ()
+        permissions = (
+            ("view_dashboard", "Can see the dashboard, with the bodies of messages"),
+            ("operate_dashboard", "Can see the dashboard, and redrive, edit, discard and pause"),
+        )
