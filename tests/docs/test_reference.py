@@ -103,7 +103,7 @@ def test_the_limits_are_those_of_the_code() -> None:
     found = [int(re.findall(r"[\d,]+", row[2])[0].replace(",", "")) for row in rows("limits.md")[1:]]
     constants = [
         "handling.running.once.RESULT_MAX", "core.error_texts.ERROR_MAX", "inbox.RESULT_MAX", None,
-        "endpoints.http._RESPONSE_MAX", None, None, "brokers.rabbitmq.messages._HEADERS_MAX",
+        "endpoints.http_calls.RESPONSE_MAX", None, None, "brokers.rabbitmq.messages._HEADERS_MAX",
         "brokers.rabbitmq.messages._SHORT_MAX", "brokers.rabbitmq.seals._PUBLISHERS_MAX", None, *[None] * 5,
         "core.redaction.BODY_MAX", "core.redaction.SEARCHED_MAX", "core.redaction._PATH_MAX", "config.resolving._FILE_MAX",
         "cli.bodies.BODY_MAX", "cli.dead_screen._BODY_MAX", "admin.diffs._EXACT_MAX", "admin.redrive_jobs.JOB_MAX",

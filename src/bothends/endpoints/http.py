@@ -7,23 +7,18 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import json
 import os
-import re
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from datetime import timedelta
 from functools import partial
-from http import HTTPStatus
 from typing import Any
-from uuid import uuid4
 
-from bothends.core.hashing import content_hash
-from bothends.endpoints import dependencies
-from bothends.endpoints.calls import KEY, REPLAYED, Answer, Call, Caller, Refused, RollBack, outcome, retire, start
-from bothends.errors import ConfigError, InvalidEvent, MissingExtra
+from bothends.endpoints import dependencies, http_calls
+from bothends.endpoints.calls import KEY, Answer, Call, Caller, Refused, RollBack, outcome, retire, start
+from bothends.errors import ConfigError, MissingExtra
 from bothends.service import Service
 from bothends.stores.begins import Strict, check_begin, check_commits
 
@@ -38,12 +33,7 @@ except ImportError as error:  # pragma: no cover - the extras are installed in o
 __all__ = ["IdempotencyMiddleware", "idempotent", "transaction"]
 
 _SCOPE = "bothends.idempotency"
-_RESPONSE_MAX = 700_000  # bytes; in base64 and with its headers it must fit into a result of the inbox
 _THREADS = 32
-_NOT_STORED = frozenset({
-    b"set-cookie", b"date", b"connection", b"keep-alive", b"transfer-encoding", b"upgrade", b"authentication-info",
-})
-_BOUNDARY = re.compile(r'multipart/.*\bboundary="?([^";]+)', re.IGNORECASE)
 
 
 class IdempotencyMiddleware:
@@ -63,7 +53,7 @@ class IdempotencyMiddleware:
 
     def __init__(
         self, app: ASGIApp, *, service: Service, begin: Callable[[], Any], keep: timedelta | None = None,
-        request_max_bytes: int = 1_048_576,
+        request_max_bytes: int = http_calls.REQUEST_MAX,
     ) -> None:
         check_begin(begin)
         self.app, self.service, self.begin, self.keep, self.request_max_bytes = app, service, begin, keep, request_max_bytes
@@ -77,7 +67,7 @@ class IdempotencyMiddleware:
         return self._pools[os.getpid()]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http" or scope["method"] in ("GET", "HEAD", "OPTIONS"):
+        if scope["type"] != "http" or scope["method"] in http_calls.SAFE_METHODS:
             return await self.app(scope, receive, send)
         exchange = scope[_SCOPE] = _Exchange(self, receive, send)
         task = start(exchange.run(scope))
@@ -165,7 +155,7 @@ class _Body:
         return len(self._copy) > self._limit
 
     def refusal(self) -> Refused:
-        return Refused(413, f"Send a body of at most {self._limit} bytes.")
+        return http_calls.request_too_large(self._limit)
 
     async def _next(self) -> Message:
         message = await self._receive()
@@ -265,27 +255,27 @@ class _Exchange:
         """Refuses a large body while it arrives, since FastAPI reads all of it before it calls a dependency."""
         message = await self._request.receive()
         if self._request.is_too_large() and dependencies.is_idempotent(scope):
-            self.substitute = _problem(self._request.refusal())
+            self.substitute = http_calls.problem(self._request.refusal())
             raise HTTPException(self.substitute.status)
         return message
 
     async def open(self, request: Request, caller: Caller, required: bool) -> Any:
         """Returns the handle of the open transaction, or sets ``substitute``."""
-        keys = [key.removeprefix('"').removesuffix('"') for key in request.headers.getlist(KEY)]
         try:
-            self.transaction = _Transaction(self._middleware, Call(
-                self._middleware.service.inbox, "http", caller=caller, target=f"{request.method} {request.scope['path']}",
-                keys=keys if keys or required else [str(uuid4())], request=_fingerprint(request, await self._request.whole()),
-                keep=self._middleware.keep if keys else timedelta(seconds=1)))
+            fingerprint = http_calls.fingerprint(
+                request.scope["query_string"], request.headers.get("content-type", ""), await self._request.whole())
+            self.transaction = _Transaction(self._middleware, http_calls.call(
+                self._middleware.service.inbox, caller=caller, method=request.method, path=request.scope["path"],
+                keys=request.headers.getlist(KEY), fingerprint=fingerprint, required=required, keep=self._middleware.keep))
             tx, stored = await self.transaction.claim()
         except Refused as refused:
-            self.substitute = _problem(refused)
+            self.substitute = http_calls.problem(refused)
             return None
         except BaseException:
             self.failed = True
             raise
         if stored is not None:
-            self.substitute = Answer(stored.status, [*stored.headers, (REPLAYED.encode(), b"true")], stored.body)
+            self.substitute = http_calls.replayed(stored)
         return tx
 
     async def _hold_back(self, message: Message) -> None:
@@ -300,14 +290,13 @@ class _Exchange:
         if self.transaction is None or self._start is None:
             return await self._send(message)
         self._response += message.get("body", b"")
-        if message["type"] != "http.response.body" or len(self._response) > _RESPONSE_MAX:
-            raise InvalidEvent(f"an idempotent route must answer with a body of at most {_RESPONSE_MAX} bytes; return a link")
+        if message["type"] != "http.response.body" or len(self._response) > http_calls.RESPONSE_MAX:
+            raise http_calls.response_too_large()
         if not message.get("more_body", False):
             await self._end_writing()
-            status, headers, body = int(self._start["status"]), list(self._start.get("headers", ())), bytes(self._response)
-            stored = [(name, value) for name, value in headers if name.lower() not in _NOT_STORED]
-            await self.transaction.commit(Answer(status, stored, body))
-            await self._send_whole(Answer(status, headers, body))
+            answer = Answer(int(self._start["status"]), list(self._start.get("headers", ())), bytes(self._response))
+            await self.transaction.commit(http_calls.stored(answer))
+            await self._send_whole(answer)
 
     async def _end_writing(self) -> None:
         if self.writing and self.end_dependencies is not None:
@@ -324,18 +313,3 @@ class _Exchange:
     async def _send(self, message: Message) -> None:
         if not self.abandoned:
             await self._outer_send(message)
-
-
-def _fingerprint(request: Request, body: bytes) -> list[str]:
-    """Returns what must be equal in a retry. Clients choose a new multipart boundary for each try."""
-    if boundary := _BOUNDARY.match(request.headers.get("content-type", "")):
-        body = body.replace(f"--{boundary[1]}".encode("latin-1"), b"--")
-    return [request.scope["query_string"].hex(), content_hash(body).hex()]
-
-
-def _problem(refused: Refused) -> Answer:
-    body = json.dumps({"title": HTTPStatus(refused.status).phrase, "status": refused.status, "detail": str(refused)}).encode()
-    headers = [(b"content-type", b"application/problem+json"), (b"content-length", b"%d" % len(body))]
-    if refused.status == 409:
-        headers.append((b"retry-after", b"1"))
-    return Answer(refused.status, headers, body)

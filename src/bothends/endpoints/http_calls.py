@@ -1,0 +1,67 @@
+"""Says what makes two HTTP requests the same, and what is stored and answered, for every web framework."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from datetime import timedelta
+from http import HTTPStatus
+from uuid import uuid4
+
+from bothends.core.hashing import content_hash
+from bothends.endpoints.calls import REPLAYED, Answer, Call, Refused
+from bothends.errors import InvalidEvent
+from bothends.inbox import Inbox
+
+SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
+REQUEST_MAX = 1_048_576
+RESPONSE_MAX = 700_000  # bytes; in base64 and with its headers it must fit into a result of the inbox
+_NOT_STORED = frozenset({
+    b"set-cookie", b"date", b"connection", b"keep-alive", b"transfer-encoding", b"upgrade", b"authentication-info",
+})
+_BOUNDARY = re.compile(r'multipart/.*\bboundary="?([^";]+)', re.IGNORECASE)
+
+
+def call(
+    inbox: Inbox, *, caller: object, method: str, path: str, keys: Sequence[str], fingerprint: list[str], required: bool,
+    keep: timedelta | None,
+) -> Call:
+    """Returns the call of a request whose ``Idempotency-Key`` headers are ``keys``. Raises Refused."""
+    keys = [key.removeprefix('"').removesuffix('"') for key in keys]
+    return Call(
+        inbox, "http", caller=caller, target=f"{method} {path}", keys=keys if keys or required else [str(uuid4())],
+        request=fingerprint, keep=keep if keys else timedelta(seconds=1))
+
+
+def fingerprint(query: bytes, content_type: str, body: bytes) -> list[str]:
+    """Returns what must be equal in a retry. Clients choose a new multipart boundary for each try."""
+    if boundary := _BOUNDARY.match(content_type):
+        body = body.replace(f"--{boundary[1]}".encode("latin-1"), b"--")
+    return [query.hex(), content_hash(body).hex()]
+
+
+def stored(answer: Answer) -> Answer:
+    """Returns the answer without the headers that are only for its first receiver."""
+    headers = [(name, value) for name, value in answer.headers if name.lower() not in _NOT_STORED]
+    return Answer(answer.status, headers, answer.body)
+
+
+def replayed(answer: Answer) -> Answer:
+    return Answer(answer.status, [*answer.headers, (REPLAYED.encode(), b"true")], answer.body)
+
+
+def problem(refused: Refused) -> Answer:
+    body = json.dumps({"title": HTTPStatus(refused.status).phrase, "status": refused.status, "detail": str(refused)}).encode()
+    headers = [(b"content-type", b"application/problem+json"), (b"content-length", b"%d" % len(body))]
+    if refused.status == 409:
+        headers.append((b"retry-after", b"1"))
+    return Answer(refused.status, headers, body)
+
+
+def request_too_large(limit: int) -> Refused:
+    return Refused(413, f"Send a body of at most {limit} bytes.")
+
+
+def response_too_large() -> InvalidEvent:
+    return InvalidEvent(f"an idempotent route must answer with a body of at most {RESPONSE_MAX} bytes; return a link")
