@@ -39,7 +39,7 @@ def app(service: Service, *others: Service, login: Login | None = None, login_ur
 def mount(application: ASGIApp, path: str, dashboard: ASGIApp) -> ASGIApp:
     """Returns an ASGI application that gives requests below ``path`` to ``dashboard``, and all others to ``application``.
 
-    It is for frameworks that cannot mount, as in Django's ``asgi.py``. Raises ConfigError unless ``path`` is like ``/events``.
+    It is for frameworks that cannot mount. Raises ConfigError unless ``path`` is like ``/events``.
     """
     if not path.startswith("/") or not path.strip("/"):
         raise ConfigError(f"{path!r} is not a valid path for the dashboard; write one such as '/events'")

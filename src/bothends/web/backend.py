@@ -31,7 +31,8 @@ __all__ = ["Backend", "Visit"]
 T = TypeVar("T")
 QUERY_S = 5.0
 FRESH_S = 2.0
-_THREADS, _WAITING_MAX = 4, 64
+THREADS, _WAITING_MAX = 4, 64
+BUSY = "too many requests wait for the database; try again in a moment"
 
 
 class Backend:
@@ -41,7 +42,7 @@ class Backend:
         self._app = app = cache(load)
         self._clock = clock
         self.metrics = cache(lambda: DatabaseMetrics(app()))
-        self._threads = ThreadPoolExecutor(_THREADS, "bothends-web")
+        self._threads = ThreadPoolExecutor(THREADS, "bothends-web")
         self._room = threading.Semaphore(_WAITING_MAX)
         self._idle: deque[Console] = deque()
         self._reading = threading.Lock()
@@ -56,7 +57,7 @@ class Backend:
                 return work(console)
 
         if not self._room.acquire(blocking=False):
-            raise HTTPException(503, "too many requests wait for the database; try again in a moment")
+            raise HTTPException(503, BUSY)
         try:
             return await asyncio.wrap_future(self._threads.submit(lent))
         finally:

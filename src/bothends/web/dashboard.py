@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import quote, unquote
 
+from markupsafe import Markup
 from starlette import routing
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect, Request
@@ -37,6 +38,8 @@ _HEADERS = {
 }
 _SAID = "bothends-said"
 """The cookie that carries the result of an act to the next page. A link could not put false words there."""
+_CSRF = "csrfmiddlewaretoken"
+"""The field in which Django, as the host, looks for its token."""
 _PAGES = {route.path: route for route in ROUTES if route.template}
 Endpoint = Callable[[Request], Awaitable[Response]]
 
@@ -85,6 +88,8 @@ class Dashboard:
             if user.role != "operator":
                 raise HTTPException(403, f"a viewer cannot change anything; ask for the role of an operator for {user.name}")
         values = await inputs.values_of(request, api=api) | request.path_params
+        if "bothends.csrf_token" in request.scope:
+            values.pop(_CSRF, None)
         back = None if api else values.pop("back", None)
         if route.template:  # chat programs add parameters to links
             values = {name: value for name, value in values.items() if name in route.takes.__struct_fields__}
@@ -114,9 +119,11 @@ class Dashboard:
 
     def _html(self, request: Request, template: str, code: int, **values: Any) -> Response:
         user, query = request.scope.get("bothends.user"), request.scope["query_string"].decode("latin-1")
+        token = request.scope.get("bothends.csrf_token")
         text = showing.render(template, _root(request), {
             "user": user, "may_act": user is not None and user.role == "operator", "status": None, "said": "",
             "here": quote(_path(request)) + (f"?{query}" if query else ""),
+            "csrf_field": Markup('<input type="hidden" name="{}" value="{}">').format(_CSRF, token) if token else "",
             "has_session": self.access.of_session(request) is not None, **values})
         return Response(text.encode(errors="backslashreplace"), code, media_type="text/html")
 

@@ -1,0 +1,77 @@
+"""Answers a request for a synchronous host, such as Django, that has identified the user itself.
+
+All happens on the caller's thread, without an event loop, and no connection outlives the request. So it does not matter
+whether the host forks, uses greenlets, or drops its test database.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable
+from contextlib import closing
+from typing import TypeVar
+
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.types import Message
+
+from bothends.admin.console import Console
+from bothends.app import App
+from bothends.endpoints.calls import Answer
+from bothends.web.access import Access, User
+from bothends.web.backend import BUSY, QUERY_S, THREADS, Backend
+from bothends.web.dashboard import Dashboard
+
+__all__ = ["Hosted"]
+
+T = TypeVar("T")
+
+
+class Hosted:
+    def __init__(self, load: Callable[[], App]) -> None:
+        self._dashboard = Dashboard(_Inline(load), _Identified({}))
+
+    def answer(
+        self, user: User, csrf_token: str, *, method: str, scheme: str, root: str, path: str, query: bytes,
+        headers: Iterable[tuple[str, str]], body: bytes,
+    ) -> Answer:
+        """Returns the response for ``path`` below ``root``. Each form sends ``csrf_token`` back, for the host to check."""
+        sent: list[Message] = []
+
+        async def receive() -> Message:
+            return {"type": "http.request", "body": body}
+
+        async def send(message: Message) -> None:
+            sent.append(message)
+
+        scope = {
+            "type": "http", "method": method, "scheme": scheme, "root_path": root, "path": root + path, "query_string": query,
+            "headers": [(name.lower().encode("latin-1"), value.encode("latin-1", "replace")) for name, value in headers],
+            "bothends.user": user, "bothends.csrf_token": csrf_token}
+        with closing(self._dashboard(scope, receive, send)) as running:
+            try:
+                running.send(None)
+            except StopIteration:
+                return Answer(sent[0]["status"], sent[0]["headers"], b"".join(one["body"] for one in sent[1:]))
+        raise RuntimeError("the dashboard has waited for an event loop, and has none here; please report this")
+
+
+class _Identified(Access):
+    async def user(self, request: Request) -> User | None:
+        user: User = request.scope["bothends.user"]
+        return user
+
+
+class _Inline(Backend):
+    def __init__(self, load: Callable[[], App]) -> None:
+        super().__init__(load)
+        self._turn = threading.Semaphore(THREADS)
+
+    async def run(self, work: Callable[[Console], T]) -> T:
+        if not self._room.acquire(blocking=False):
+            raise HTTPException(503, BUSY)
+        try:
+            with self._turn, closing(Console(self._app(), limit_s=QUERY_S)) as console:
+                return work(console)
+        finally:
+            self._room.release()
