@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, TypeAlias, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypedDict, TypeVar
 
 from bothends.codecs.debezium import check as check_for_debezium
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row
@@ -38,10 +38,20 @@ __all__ = ["AddOptions", "AsyncTransaction", "Outbox", "SyncTransaction"]
 
 T = TypeVar("T")
 
+
+class _Psycopg2(Protocol):
+    def get_dsn_parameters(self) -> object: ...
+
+
+class _Django(Protocol):
+    def validate_no_broken_transaction(self) -> None: ...
+
+
 SyncTransaction: TypeAlias = (
-    "Session | SAConnection | psycopg.Connection[Any] | sqlite3.Connection | Context[Any]"
+    "Session | SAConnection | psycopg.Connection[Any] | sqlite3.Connection | _Psycopg2 | _Django | Context[Any]"
 )
-"""What ``add`` takes: a session or connection of SQLAlchemy, a connection of psycopg or sqlite3, or a handler's context."""
+"""What ``add`` takes: a session or connection of SQLAlchemy, a connection of psycopg, psycopg2, Django or sqlite3, or
+a handler's context."""
 # Two aliases: type checkers accept a type in one string literal, not in several joined ones.
 AsyncpgHandle: TypeAlias = "asyncpg.Connection[Any] | asyncpg.pool.PoolConnectionProxy[Any]"
 AsyncTransaction: TypeAlias = (

@@ -263,6 +263,8 @@ class Service:
         self.schema = schema
         self.publish = publish
         self.session_factory = session_factory
+        self.orm: Callable[[Consumer], object] | None = None
+        """Makes the ``Orm`` for one connection of a consumer. ``bothends.django`` sets it."""
         self.include = tuple(include)
         self.lifespan = lifespan
         self.middleware = tuple(middleware)

@@ -6,6 +6,7 @@ They never begin, commit or close, and they leave the connection's row factories
 from __future__ import annotations
 
 import sqlite3
+import sys
 from collections.abc import Callable
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
@@ -18,8 +19,8 @@ if TYPE_CHECKING:
     import sqlalchemy
 
 __all__ = [
-    "AiosqliteExecutor", "AsyncpgExecutor", "PsycopgAsyncExecutor", "PsycopgExecutor", "SqlalchemyExecutor",
-    "SqliteExecutor", "like_aiosqlite",
+    "AiosqliteExecutor", "AsyncpgExecutor", "Psycopg2Executor", "PsycopgAsyncExecutor", "PsycopgExecutor",
+    "SqlalchemyExecutor", "SqliteExecutor", "fetched", "like_aiosqlite",
 ]
 
 _UNKNOWN = Result([], -1)
@@ -66,6 +67,23 @@ class PsycopgAsyncExecutor:
         has_rows = cursor.description is not None or cursor.connection.info.pipeline_status
         rows = await cursor.fetchall() if has_rows else []  # in pipeline mode this waits
         return Result(rows, cursor.rowcount, cursor.statusmessage or "")
+
+
+class Psycopg2Executor:
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+
+    def execute(self, statement: Sql, /) -> Result:
+        plain = sys.modules["psycopg2.extensions"].cursor  # the connection's own class may return dicts
+        with self._connection.cursor(cursor_factory=plain) as cursor:
+            cursor.execute(*((pyformat(statement.text), dict(statement.params)) if statement.params else (statement.text,)))
+            return fetched(cursor, statement)
+
+
+def fetched(cursor: Any, statement: Sql) -> Result:
+    """Returns the result of a DB-API cursor, with bytes in place of psycopg2's memoryviews."""
+    rows = cursor.fetchall() if statement.rows and cursor.description else []
+    return Result([tuple(bytes(one) if type(one) is memoryview else one for one in row) for row in rows], cursor.rowcount)
 
 
 class AsyncpgExecutor:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from bothends.core.error_texts import attribute_of
 
-__all__ = ["StoreFault", "cannot_work", "fault_of", "fault_within", "sqlstate_of", "within"]
+__all__ = ["StoreFault", "cannot_work", "fault_of", "fault_within", "sqlstate_of", "unwrapped", "within"]
 
 
 class StoreFault(enum.Enum):
@@ -31,20 +31,22 @@ _SQLITE_CONTENTION = frozenset({sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED})
 _SQLITE_UNAVAILABLE = frozenset({sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_FULL})
 
 
+def unwrapped(error: BaseException) -> BaseException:
+    """Returns the driver's error if SQLAlchemy or Django has wrapped it, and else ``error``."""
+    inner = error.__cause__ if type(error).__module__ == "django.db.utils" else attribute_of(error, "orig")
+    return inner if isinstance(inner, BaseException) else error
+
+
 def sqlstate_of(error: BaseException) -> str | None:
-    """Returns the SQLSTATE of a driver's error, also if SQLAlchemy has wrapped it."""
-    inner = attribute_of(error, "orig")
-    if isinstance(inner, BaseException):
-        error = inner
+    """Returns the SQLSTATE of a driver's error, also if it is wrapped."""
+    error = unwrapped(error)
     code = attribute_of(error, "sqlstate") or attribute_of(error, "pgcode")
     return code if isinstance(code, str) else None
 
 
 def fault_of(error: BaseException) -> StoreFault | None:
     """Returns the class of ``error``, or None if no database driver raised it."""
-    inner = attribute_of(error, "orig")
-    if isinstance(inner, BaseException):
-        error = inner
+    error = unwrapped(error)
     if isinstance(error, sqlite3.Error):
         return _sqlite_fault(error)
     module = type(error).__module__.partition(".")[0]

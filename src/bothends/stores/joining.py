@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 
 from bothends.core.error_texts import attribute_of
 from bothends.errors import ConfigError, InvalidEvent, NoTransaction, UnsafeSavepoint
-from bothends.stores import executors
-from bothends.stores.faults import sqlstate_of
+from bothends.stores import django_connections, executors
+from bothends.stores.faults import sqlstate_of, unwrapped
 from bothends.stores.steps import Sql, Steps, run, run_async
 
 if TYPE_CHECKING:
@@ -38,6 +38,9 @@ _HANDLES = {
     "sqlalchemy.orm.scoping.scoped_session": Handle("registry", False),
     "sqlalchemy.engine.base.Connection": Handle("sqlalchemy", False),
     "psycopg.Connection": Handle("psycopg", False),
+    "psycopg2.extensions.connection": Handle("psycopg2", False),
+    "django.db.backends.base.base.BaseDatabaseWrapper": Handle("django", False),
+    "django.utils.connection.ConnectionProxy": Handle("django", False),
     "sqlite3.Connection": Handle("sqlite3", False),
     "bothends.contexts.Context": Handle("context", False),
     "sqlalchemy.ext.asyncio.session.AsyncSession": Handle("session", True),
@@ -72,8 +75,8 @@ def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox") -> Handle:
     if handle is None:
         raise TypeError(
             f"a {cls.__module__}.{cls.__qualname__} is no transaction that the {box} can join; pass "
-            "the Session, AsyncSession, Connection or AsyncConnection of SQLAlchemy, the connection of psycopg, "
-            "asyncpg, sqlite3 or aiosqlite, or a handler's ctx"
+            "the Session, AsyncSession, Connection or AsyncConnection of SQLAlchemy, the connection of psycopg, psycopg2, "
+            "Django, asyncpg, sqlite3 or aiosqlite, or a handler's ctx"
         )
     if handle.asynchronous and not asynchronous:
         raise TypeError(f"a {cls.__qualname__} is asynchronous: use `await {box}.add_async(...)`")
@@ -96,6 +99,16 @@ def join(tx: Any, work: Work[T], *, writes: bool = True) -> T:
             _check_sqlite(tx)
         with _EXPLAINING:
             return run(work("sqlite"), executors.SqliteExecutor(tx))
+    if name == "django":
+        if writes and not django_connections.in_transaction(tx):
+            raise _no_transaction(f"Django's {tx.alias!r}", f"with transaction.atomic(using={tx.alias!r}): ...")
+        with _EXPLAINING:
+            return run(work(django_connections.dialect_of(tx)), django_connections.DjangoExecutor(tx))
+    if name == "psycopg2":
+        if writes and tx.autocommit and tx.info.transaction_status == _IDLE:
+            raise _no_transaction("psycopg2 in autocommit mode", "connection.autocommit = False, then `with connection:`")
+        with _EXPLAINING:
+            return run(work("postgresql"), executors.Psycopg2Executor(tx))
     if name == "sqlalchemy":
         return _join_sqlalchemy(tx, work, writes)
     return _join_session(tx() if name == "registry" else tx, work, writes)
@@ -177,7 +190,7 @@ class _Explaining:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if not isinstance(error, Exception):
             return
-        lite = attribute_of(error, "orig", error)
+        lite = unwrapped(error)
         if isinstance(lite, UnicodeEncodeError) or sqlstate_of(error) == _UNTRANSLATABLE:
             raise InvalidEvent(
                 "an id, source, type or attribute has a character that the encoding of the database or the connection lacks; "

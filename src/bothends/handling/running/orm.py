@@ -6,8 +6,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
-from typing import TypeAlias
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeAlias
 
 from bothends.errors import ConfigError
 from bothends.stores.guard import Guard
@@ -33,6 +33,14 @@ class Orm:
 
     def enter(self) -> Done:
         """Joins the open transaction before a handler uses it. May be repeated within one transaction."""
+        return None
+
+    def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
+        """Returns what to call in place of a handler and its middleware. With ``effects=True`` it begins before ``enter``."""
+        return call
+
+    def restore(self) -> Done:
+        """Repeats the settings of ``attach``, after the worker has reset those of a handler. The transaction is open."""
         return None
 
     def session(self) -> object:

@@ -15,6 +15,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 
 from bothends.contexts import RUNNING
 from bothends.errors import StoreUnavailable
+from bothends.handling.running import django_writes
 from bothends.handling.running.middleware import surrounded
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.permit import Permit
@@ -70,6 +71,7 @@ class RunnerCore(ABC, Generic[K]):
         """The statement that began the transaction."""
         self._handlers: dict[int, Callable[[Any, Any], Any]] = {}
         listen()
+        django_writes.listen()
         watch_dropped()
 
     # Calls that wait, each runner in its own way. On an asynchronous runner these return coroutines.
@@ -114,10 +116,11 @@ class RunnerCore(ABC, Generic[K]):
 
         if (call := self._handlers.get(id(handler))) is None:
             call = self._handlers[id(handler)] = surrounded(self.config, handler)
-        call = partial(call, *self._arguments(deliveries, scope, batch=handler.batch))
+        event, ctx = self._arguments(deliveries, scope, batch=handler.batch)
+        run = link.orm.around(partial(call, event, ctx), ctx)
         RUNNING.set(scope)
         try:
-            error: BaseException | None = yield partial(self._run_user_code, call, link.orm, deliveries)
+            error: BaseException | None = yield partial(self._run_user_code, run, link.orm, deliveries)
         finally:
             RUNNING.set(None)
             scope.over = True
@@ -139,6 +142,8 @@ class RunnerCore(ABC, Generic[K]):
         if guard.altered:
             try:
                 yield partial(self.ask, self._settings_back(guard), link.connection)
+                if not guard.altered and guard.state() is TransactionIs.OPEN and (restoring := link.orm.restore()) is not None:
+                    yield lambda: restoring
             except Exception as left:  # the settings cannot be reset
                 error = left
         facts = _facts(link, error, begun=scope.begun)

@@ -11,7 +11,7 @@ import warnings
 from collections.abc import Callable
 from functools import cache
 from types import FrameType
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from bothends.contexts import RUNNING
 from bothends.errors import ConfigError, MissingExtra
@@ -141,6 +141,8 @@ def _before_greenlet() -> FrameType | None:
 
 def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> Orm:
     """Returns the ORM for one connection of this consumer."""
+    if consumer.service.orm is not None and not consumer.built_in:
+        return cast("Orm", consumer.service.orm(consumer))
     factory = consumer.service.session_factory
     if factory is None or consumer.built_in:
         return Orm()

@@ -124,6 +124,10 @@ class _Psycopg(Guard):
             self._registered = _Adapters(psycopg.adapters)
         return self._registered
 
+    def use(self, adapters: AdaptersMap, cursor_factory: type[Any]) -> None:
+        """Gives handlers an ORM's adapters and cursors. Must be called before ``keep``."""
+        self._registered, self.cursor_factory = _Adapters(adapters), cursor_factory
+
     def keep(self, *arguments: Any, **options: Any) -> None:
         super().keep(*arguments, **options)
         self._kept, self._registered = _Adapters(self.adapters), _Adapters(self.adapters)

@@ -1,0 +1,24 @@
+"""Starts the app: reads its setting, and imports ``handlers.py`` of each installed app."""
+
+from __future__ import annotations
+
+from django.apps import AppConfig
+from django.core.checks import Tags, register
+from django.utils.module_loading import autodiscover_modules
+
+__all__ = ["BothendsConfig"]
+
+
+class BothendsConfig(AppConfig):
+    name = "bothends.django"
+    label = verbose_name = "bothends"
+    default_auto_field = "django.db.models.BigAutoField"
+
+    def ready(self) -> None:
+        from bothends.django import checks
+        from bothends.django.conf import project_service
+
+        project_service()
+        register(checks.of_settings, "bothends")
+        register(checks.of_servers, "bothends", Tags.database, deploy=True)
+        autodiscover_modules("handlers")

@@ -1,0 +1,81 @@
+"""The outbox and the inbox of the project's service, on Django's connection."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextvars import ContextVar
+from datetime import timedelta
+from typing import Any, TypeVar, Unpack
+
+from django.db import connections
+
+from bothends.contexts import AsyncContext, Context
+from bothends.django.conf import configured, database_url, project_service
+from bothends.errors import ConfigError, EffectNotAllowed
+from bothends.events import UNSET, EventId
+from bothends.outbox import AddOptions
+
+__all__ = ["HANDLER", "DjangoInbox", "DjangoOutbox", "inbox", "outbox"]
+
+T = TypeVar("T")
+
+HANDLER: ContextVar[object | None] = ContextVar("bothends_django_handler", default=None)
+"""The ``ctx`` of the handler that has called this code."""
+
+
+def _connection(using: str | None) -> Any:
+    alias = configured().alias
+    if using not in (None, alias) and database_url(using or alias) != database_url(alias):
+        raise ConfigError(
+            f"using={using!r} is another database than {alias!r}, the one that has the tables of bothends; keep these rows in "
+            f"{alias!r}, or give {using!r} a Service of its own and pass connections[{using!r}] to its outbox")
+    return connections[using or alias]
+
+
+def _transaction(using: str | None) -> Any:
+    """Returns the handler's ``ctx``, so that its events name their cause, and else the connection."""
+    connection, ctx = _connection(using), HANDLER.get()
+    if isinstance(ctx, AsyncContext):
+        raise EffectNotAllowed("an `async def` handler has no transaction of Django; add its events with ctx.emit")
+    return ctx if isinstance(ctx, Context) else connection
+
+
+class DjangoOutbox:
+    """Adds events to the open ``transaction.atomic()``, or to the transaction of the handler that calls it."""
+
+    def add(self, event: object, *, using: str | None = None, id: str | None = None, **options: Unpack[AddOptions]) -> EventId:
+        """Adds one event as ``Outbox.add`` does, with its parameters, and returns its id.
+
+        ``using`` is the alias of your transaction, by default ``BOTHENDS["DATABASE"]``. Raises ConfigError if it is another
+        database, and NoTransaction outside of ``atomic()``.
+        """
+        return project_service().outbox.add(_transaction(using), event, id=id, **options)
+
+    def add_many(self, events: Iterable[object], *, using: str | None = None) -> list[EventId]:
+        """Adds many events as ``Outbox.add_many`` does, with its parameters. ``using`` is as in ``add``."""
+        return project_service().outbox.add_many(_transaction(using), events)
+
+
+class DjangoInbox:
+    """Recognises copies of a message in a view or a command, in the open ``transaction.atomic()``."""
+
+    def add(
+        self, consumer: str, *, id: str, source: str = "", body: object = None, result: object = UNSET,
+        keep: timedelta | None = None, wait: bool = True, using: str | None = None,
+    ) -> bool:
+        """Records a message as ``Inbox.add`` does, with its parameters, and returns False for a copy. ``using`` is as in
+        ``outbox.add``."""
+        return project_service().inbox.add(
+            _connection(using), consumer, id=id, source=source, body=body, result=result, keep=keep, wait=wait)
+
+    def set_result(self, consumer: str, *, id: str, source: str = "", result: object, using: str | None = None) -> None:
+        """Stores a result as ``Inbox.set_result`` does, with its parameters. ``using`` is as in ``outbox.add``."""
+        project_service().inbox.set_result(_connection(using), consumer, id=id, source=source, result=result)
+
+    def result(self, consumer: str, *, id: str, source: str = "", type: type[T], using: str | None = None) -> T:
+        """Returns a result as ``Inbox.result`` does, with its parameters. ``using`` is as in ``outbox.add``."""
+        return project_service().inbox.result(_connection(using), consumer, id=id, source=source, type=type)
+
+
+outbox = DjangoOutbox()
+inbox = DjangoInbox()

@@ -1,0 +1,1 @@
+"""The tables of bothends, for ``manage.py migrate``."""

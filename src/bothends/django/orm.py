@@ -1,0 +1,134 @@
+"""Implements the ORM seam for Django: while a handler runs, the service's alias leads to the worker's connection."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from django.db import connections, transaction
+from django.db.backends.signals import connection_created
+
+from bothends.contexts import RUNNING
+from bothends.django.boxes import HANDLER
+from bothends.errors import EffectNotAllowed
+from bothends.handling.running.django_writes import JUDGE, is_write
+from bothends.handling.running.orm import Orm
+from bothends.service import Consumer, name_of
+from bothends.stores.django_connections import lent, typed
+from bothends.stores.guard import Guard
+from bothends.telemetry import logs
+
+__all__ = ["DjangoOrm", "call_after_commit", "orm_for"]
+
+_log = logs.get("django")
+
+
+def orm_for(consumer: Consumer, alias: str) -> Orm:
+    return _Refusing() if consumer.is_async else DjangoOrm(consumer.name, alias)
+
+
+def call_after_commit(consumer: str, callbacks: list[Callable[[], object]]) -> None:
+    """Calls what handlers have given to ``on_commit``. An error is logged, since their messages can no longer fail."""
+    allowing = JUDGE.set(lambda alias, sql: None)
+    try:
+        for callback in callbacks:
+            try:
+                callback()
+            except Exception as error:
+                _log.error("on_commit_failed", consumer=consumer, callback=name_of(callback), exc_info=error,
+                           effect="the message stays handled, and the callback is not called again",
+                           do="emit an event for work that must happen")
+    finally:
+        JUDGE.reset(allowing)
+
+
+class DjangoOrm(Orm):
+    """Runs each handler as a view runs with ``ATOMIC_REQUESTS``, in the transaction that the worker has begun."""
+
+    _lent: Any
+
+    def __init__(self, consumer: str, alias: str) -> None:
+        self._consumer, self._alias = consumer, alias
+        self._block = transaction.Atomic(alias, savepoint=False, durable=False)
+        self._callbacks: list[Callable[[], object]] = []
+        """What the handlers of the open transaction have given to ``on_commit``."""
+
+    def connection_class(self, guarded: type[Guard]) -> type[Guard]:
+        return typed(guarded)
+
+    def attach(self, driver: object) -> None:
+        self._lent = lent(connections[self._alias], driver)
+
+    def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
+        def run() -> None:
+            HANDLER.set(ctx)  # each run has context variables of its own
+            JUDGE.set(self._judge)
+            with self._lending() as connection:
+                connection.in_atomic_block, connection.autocommit, connection.commit_on_exit = True, False, True
+                connection.atomic_blocks, connection.savepoint_ids, connection.run_on_commit = [self._block], [], []
+                connection.needs_rollback, connection.rollback_exc = False, None
+                connection.queries_log.clear()
+                call()
+                if connection.needs_rollback:
+                    raise transaction.TransactionManagementError(
+                        "the handler has caught a database error, or called set_rollback(True), and nothing of its run can be "
+                        "committed; put the statement that may fail into an atomic() of its own") from connection.rollback_exc
+                self._callbacks += [callback for _, callback, _ in connection.run_on_commit]
+
+        return run
+
+    def restore(self) -> None:
+        """Sets time zone and role again, and lets the project's receivers set the rest, as on a new connection."""
+        with self._lending() as connection:
+            connection.autocommit, connection.needs_rollback = True, False  # else Django would commit its settings
+            connection.init_connection_state()
+            connection_created.send(sender=type(connection), connection=connection)
+
+    def leave(self, *, committed: bool) -> None:
+        callbacks, self._callbacks = self._callbacks, []
+        if committed and callbacks:
+            call_after_commit(self._consumer, callbacks)
+        for connection in connections.all(initialized_only=True):  # as at the end of a request
+            if connection is not self._lent and not connection.in_atomic_block:
+                connection.close_if_unusable_or_obsolete()
+
+    @contextmanager
+    def _lending(self) -> Iterator[Any]:
+        own, connections[self._alias] = connections[self._alias], self._lent
+        try:
+            yield self._lent
+        finally:
+            connections[self._alias] = own
+
+    def _judge(self, alias: str, sql: object) -> None:
+        if not is_write(sql):
+            return
+        if alias == self._alias:
+            raise EffectNotAllowed(
+                f"a handler writes to {alias!r} from another thread or an event loop, where a retry would write again; write "
+                "in the handler's own thread")
+        if (run := RUNNING.get()) is not None and run.begun:
+            raise EffectNotAllowed(
+                f"a handler writes to the database {alias!r}, which does not commit with its inbox row in {self._alias!r}; "
+                "register it with effects=True, and write there with ctx.once")
+
+
+class _Refusing(Orm):
+    """Keeps coroutines from Django's ORM, which has no asynchronous transactions."""
+
+    def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
+        async def run() -> None:
+            handling, judging = HANDLER.set(ctx), JUDGE.set(_refuse)
+            try:
+                await call()
+            finally:
+                JUDGE.reset(judging)
+                HANDLER.reset(handling)
+
+        return run
+
+
+def _refuse(alias: str, sql: object) -> None:
+    raise EffectNotAllowed(
+        "an `async def` handler uses Django's ORM, which would run outside of the worker's transaction; write it with `def`")

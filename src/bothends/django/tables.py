@@ -1,0 +1,41 @@
+"""Creates and removes the tables of bothends on Django's connection, with the migrations that ``bothends schema`` runs."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from django.db import transaction
+
+from bothends.django.conf import configured, project_service
+from bothends.stores import open_store, schema
+from bothends.stores.connection import Connection
+from bothends.stores.django_connections import DjangoExecutor, dialect_of
+
+__all__ = ["migrate"]
+
+
+class _Migrating(DjangoExecutor):
+    """Gives ``schema.apply`` transactions of Django."""
+
+    _block: Any = None
+
+    def begin(self) -> None:
+        block = transaction.atomic(self._wrapper.alias)
+        block.__enter__()
+        self._block = block
+
+    def commit(self) -> None:
+        block, self._block = self._block, None
+        block.__exit__(None, None, None)
+
+    def rollback(self) -> None:
+        if self._block is not None:
+            self._wrapper.needs_rollback = True
+            self.commit()
+
+
+def migrate(connection: Any, version: int | None = None) -> None:
+    """Takes the tables to ``version``, by default the newest, if ``connection`` has the service's alias."""
+    if connection.alias == configured().alias:
+        store = open_store(f"{dialect_of(connection)}://", project_service().schema)
+        schema.apply(store, version, connection=cast("Connection", _Migrating(connection)))

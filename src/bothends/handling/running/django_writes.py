@@ -1,0 +1,79 @@
+"""Notices statements that a handler sends on a connection that Django has opened. They commit without the inbox row."""
+
+from __future__ import annotations
+
+import re
+import sys
+import warnings
+from collections.abc import Callable
+from contextvars import ContextVar
+from functools import cache
+from typing import Any
+
+from bothends.contexts import RUNNING
+
+__all__ = ["JUDGE", "is_write", "listen", "warn", "watch"]
+
+_WRITE = re.compile(
+    r"(?:[\s(]|--[^\n]*\n|/\*(?>.*?\*/))*+"
+    r"(?:insert|update|delete|merge|replace|truncate|create|alter|drop|call|with\b.*?[()]\s*+(?:insert|update|delete|merge))\b",
+    re.I | re.S)
+_READ_CHARS = 2_000
+_NOT_THE_CALLER = ("asgiref", "bothends", "contextlib", "django")
+
+
+def is_write(sql: object) -> bool:
+    """Returns whether a statement changes rows by its own words. One that is no text counts as a write."""
+    return not isinstance(sql, str) or _WRITE.match(sql, 0, _READ_CHARS) is not None
+
+
+def warn(text: str) -> None:
+    """Warns once for the line of code that has called Django."""
+    frame = sys._getframe(1)
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").partition(".")[0] in _NOT_THE_CALLER:
+        frame = frame.f_back
+    registry = globals().setdefault("__warningregistry__", {})
+    warnings.warn_explicit(text, RuntimeWarning, frame.f_code.co_filename, frame.f_lineno, registry=registry)
+
+
+def _without_the_app(_alias: str, sql: object) -> None:
+    if (run := RUNNING.get()) is not None and run.begun and is_write(sql):
+        warn("a handler writes through Django's own connection, outside the worker's transaction: these rows are written again "
+             "at each retry; add bothends.django to INSTALLED_APPS, and declare the consumer on bothends.django.service")
+
+
+JUDGE: ContextVar[Callable[[str, object], None]] = ContextVar("bothends_django_judge", default=_without_the_app)
+"""Gets the alias and the text of each statement before it is sent. ``bothends.django`` sets one that refuses."""
+
+
+def watch(connection: Any, wrapper: Callable[..., Any]) -> None:
+    """Lets ``wrapper`` see the statements of a connection that Django has opened itself."""
+    if wrapper not in connection.execute_wrappers and not hasattr(connection, "bothends_driver"):
+        connection.execute_wrappers.insert(0, wrapper)  # an open execute_wrapper() block removes the last one
+
+
+def _judged(execute: Callable[..., Any], sql: object, params: object, many: bool, context: dict[str, Any]) -> Any:
+    JUDGE.get()(context["connection"].alias, sql)
+    return execute(sql, params, many, context)
+
+
+def _created(connection: Any, **_: object) -> None:
+    watch(connection, _judged)
+
+
+def listen() -> None:
+    """Watches Django's connections from now on, if the application uses them."""
+    if "django.db" in sys.modules:
+        from django.conf import settings
+        from django.db import connections
+
+        _listen()
+        for connection in connections.all(initialized_only=True) if settings.configured else ():
+            _created(connection)
+
+
+@cache
+def _listen() -> None:
+    from django.db.backends.signals import connection_created
+
+    connection_created.connect(_created)

@@ -1,0 +1,155 @@
+"""Knows Django's connections to each database: their URL, their statements, and how one is put on the worker's connection.
+
+It imports nothing of Django. A ``wrapper`` is what Django calls a connection, an element of ``django.db.connections``.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from functools import cache
+from types import SimpleNamespace
+from typing import Any, Literal
+from urllib.parse import quote, urlencode
+
+from bothends.errors import ConfigError
+from bothends.stores.executors import fetched
+from bothends.stores.guard import Guard
+from bothends.stores.steps import Result, Sql, pyformat
+
+__all__ = ["DjangoExecutor", "dialect_of", "in_transaction", "lent", "may_fail_on_locks", "own_broker", "typed", "url_of"]
+
+_ONLY_DJANGO = frozenset({
+    "assume_role", "client_encoding", "context", "cursor_factory", "isolation_level", "pool", "prepare_threshold",
+    "server_side_binding"})
+"""Entries of ``OPTIONS`` that are no parameters of libpq, or that bothends sets itself."""
+
+
+def dialect_of(wrapper: Any) -> Literal["postgresql", "sqlite"]:
+    """Raises ConfigError for a database that bothends does not support."""
+    if wrapper.vendor not in ("postgresql", "sqlite"):
+        raise ConfigError(f"Django's database {wrapper.alias!r} is {wrapper.display_name}; use one on PostgreSQL or SQLite")
+    return "sqlite" if wrapper.vendor == "sqlite" else "postgresql"
+
+
+def url_of(wrapper: Any) -> str:
+    """Returns the URL by which relays and workers reach the same database, as the same role."""
+    settings = wrapper.settings_dict
+    if dialect_of(wrapper) == "sqlite":
+        name = str(settings["NAME"]).removeprefix("file:").partition("?")[0]
+        return "sqlite:///:memory:django" if wrapper.is_in_memory_db() else f"sqlite:///{name}"
+    query = {name: str(value) for name, value in settings["OPTIONS"].items() if name not in _ONLY_DJANGO and value is not None}
+    if role := settings["OPTIONS"].get("assume_role"):
+        escaped = role.replace("\\", "\\\\").replace(" ", "\\ ")
+        query["options"] = f"{query.get('options', '')} -c role={escaped}".lstrip()
+    user, password, host, port, name = (str(settings[key] or "") for key in ("USER", "PASSWORD", "HOST", "PORT", "NAME"))
+    if not host or any(sign in host + port for sign in "/,:@"):  # a socket, several hosts, or IPv6
+        query |= {key: value for key, value in (("host", host), ("port", port)) if value}
+        host = port = ""
+    login = quote(user, safe="") + (f":{quote(password, safe='')}" if password else "")
+    url = f"postgresql://{login}{login and '@'}{host}{port and ':'}{port}/{quote(name, safe='')}"
+    return f"{url}?{urlencode(query, quote_via=quote)}" if query else url
+
+
+def own_broker(wrapper: Any) -> str:
+    """Returns the URL of the broker that needs no further server: the database itself, or a file beside it."""
+    url = url_of(wrapper)
+    if dialect_of(wrapper) == "postgresql":
+        return url
+    return "memory://django" if wrapper.is_in_memory_db() else f"embedded:{url.removeprefix('sqlite:')}-events"
+
+
+def may_fail_on_locks(wrapper: Any) -> bool:
+    """Returns whether a transaction that reads and then writes fails at once while a relay or worker writes."""
+    mode = wrapper.settings_dict["OPTIONS"].get("transaction_mode") or ""
+    return dialect_of(wrapper) == "sqlite" and mode.upper() not in ("IMMEDIATE", "EXCLUSIVE")
+
+
+def in_transaction(wrapper: Any) -> bool:
+    """The blocks of a ``TestCase`` do not count: they would hide a missing ``atomic()`` until production."""
+    if wrapper.in_atomic_block:
+        return not all(block._from_testcase for block in wrapper.atomic_blocks)
+    return not wrapper.get_autocommit()
+
+
+class DjangoExecutor:
+    """Executes statements on Django's cursor, so that errors are Django's and ``assertNumQueries`` counts them."""
+
+    def __init__(self, wrapper: Any) -> None:
+        self._wrapper = wrapper
+
+    def execute(self, statement: Sql, /) -> Result:
+        wrapper = self._wrapper
+        text, params = (pyformat(statement.text), dict(statement.params)) if statement.params else (statement.text, None)
+        try:
+            with wrapper.cursor() as cursor:
+                cursor.execute(text, params)
+                return fetched(cursor, statement)
+        except Exception as error:
+            if wrapper.in_atomic_block:  # as after a failed save(): a caller that catches the error must not commit
+                wrapper.needs_rollback, wrapper.rollback_exc = True, error
+            raise
+
+
+@cache
+def typed(guarded: type[Guard]) -> type[Guard]:
+    """Returns a class of connections that gives dates and times as Django needs them. SQLite takes that only when it opens."""
+    if not issubclass(guarded, sqlite3.Connection):
+        return guarded
+
+    def begin(self: Any, *arguments: Any, **options: Any) -> None:
+        guarded.__init__(self, *arguments, **options, detect_types=sqlite3.PARSE_DECLTYPES | sqlite3.PARSE_COLNAMES)
+
+    return type(guarded.__name__, (guarded,), {"__init__": begin})
+
+
+class _Lent:
+    """Comes before the project's backend class, which sets the worker's connection up as if it had opened it. Django then only
+    makes savepoints on it."""
+
+    bothends_driver: Any
+    vendor: str
+
+    def get_new_connection(self, params: dict[str, Any]) -> Any:
+        driver, backend = self.bothends_driver, super().get_new_connection  # type: ignore[misc]
+        if self.vendor == "sqlite":
+            return backend({**params, "factory": lambda *_, **__: driver})
+        if "context" not in params:
+            raise ConfigError("Django uses psycopg2, and workers need psycopg 3; run: pip install 'bothends[postgresql]'")
+        driver.use(params["context"], params["cursor_factory"])
+        self.Database = SimpleNamespace(connect=lambda **_: driver)
+        try:
+            return backend(params)
+        finally:
+            del self.Database
+
+    def create_cursor(self, name: str | None = None) -> Any:
+        cursor = super().create_cursor(name)  # type: ignore[misc]
+        if name:  # the driver is in autocommit mode, for which Django asks for a cursor that outlives the transaction
+            cursor._withhold = False
+        return cursor
+
+    def _set_autocommit(self, autocommit: bool) -> None:
+        """Does nothing: the worker begins and ends transactions."""
+
+    def close(self) -> None:
+        """Does nothing: the worker closes the connection."""
+
+    def close_if_unusable_or_obsolete(self) -> None:
+        """Does nothing, so that a handler may call ``close_old_connections``."""
+
+
+def lent(wrapper: Any, driver: object) -> Any:
+    """Returns a connection of Django with the backend and settings of ``wrapper``, on the worker's connection ``driver``."""
+    options = {name: value for name, value in wrapper.settings_dict["OPTIONS"].items()
+               if name not in ("pool", "isolation_level")}
+    settings = wrapper.settings_dict | {"OPTIONS": options, "AUTOCOMMIT": True, "CONN_HEALTH_CHECKS": False}
+    made = _lent_class(wrapper.__class__)(settings, wrapper.alias)
+    made.bothends_driver = driver
+    made.inc_thread_sharing()  # the guard of the connection knows which threads may use it
+    made.connect()
+    return made
+
+
+@cache
+def _lent_class(backend: Any) -> Any:
+    return type(backend.__name__, (_Lent, backend), {})

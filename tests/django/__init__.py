@@ -1,0 +1,1 @@
+"""Tests of bothends.django. Django runs only in child processes."""
