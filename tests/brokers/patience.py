@@ -32,6 +32,7 @@ def be_patient(patch: pytest.MonkeyPatch) -> None:
     """No lease, session or request runs out, and members hear of each other soon."""
     for name, seconds in (dict.fromkeys(_LIMITS, LONG_S) | _PAUSES).items():
         patch.setattr(f"bothends.brokers.{name}", seconds)
+    patch.setattr("bothends.stores.postgresql.log_tables.ANSWER_S", LONG_S)
     patch.setitem(CONSUMER_DEFAULTS, "session.timeout.ms", int(LONG_S * 1000))
     patch.setitem(CONSUMER_DEFAULTS, "heartbeat.interval.ms", 100)
 

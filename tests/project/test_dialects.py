@@ -12,6 +12,7 @@ OF_DRIVERS = {"pgconn", "backend_pid", "sqlite_errorcode"}
 
 MAY_ASK = {
     "cli/demo.py": "checks a URL's scheme",
+    "config/schemes.py": "lists the schemes of brokers' URLs",
     "config/urls.py": "reads URLs",
     "integrations/sessions.py": "names the outbox of an SQLAlchemy engine",
     "integrations/sqlalchemy.py": "explicit_begin() is for SQLite alone",

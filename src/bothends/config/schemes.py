@@ -50,6 +50,7 @@ SCHEMES = {
         SizeLimit("Azure Service Bus", 256_000, head_bytes=30_000, option="message_bytes")),
     "mqtt": Scheme("mqtt", "MqttBroker", "paho.mqtt", "mqtt", 1883, _MQTT),
     "mqtts": Scheme("mqtt", "MqttBroker", "paho.mqtt", "mqtt", size=_MQTT),
+    "postgresql": Scheme("database", "DatabaseBroker", "psycopg", "postgresql", 5432),
     "embedded": Scheme("embedded", "EmbeddedBroker"),
     "memory": Scheme("memory", "MemoryBroker"),
     "memqueue": Scheme("queue.memory", "MemoryQueueBroker"),

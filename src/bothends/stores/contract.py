@@ -29,7 +29,7 @@ For all of them:
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol
 
 from bothends.core.risks import Risk
@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from bothends.core.relaying import Hold, Page, Segment, Stream
     from bothends.stores.connection import AsyncConnection, Connection
     from bothends.stores.guard import Guard
+    from bothends.stores.log_tables import LogTables
     from bothends.stores.postgresql.wal.relay_log import LogSteps
     from bothends.stores.postgresql.wal.replication import Replication
     from bothends.stores.steps import Executor, Steps
@@ -196,6 +197,11 @@ class Store(ABC):
     def risks(self, connection: Connection) -> list[Risk]:
         """Returns the settings of the database that can break a promise. Only reads, and needs no special rights."""
         return []
+
+    def log_tables(self, time_left: Callable[[float], float]) -> LogTables:
+        """Returns the tables in which this database serves as a broker, without any I/O yet. ``time_left`` shortens the
+        seconds for which an answer is awaited. Raises ConfigError if the store has none."""
+        raise ConfigError(f"{self.dialect.name} cannot serve as a broker: use PostgreSQL, or embedded:///events.db")
 
     def replicate(self, *, name: str) -> Replication:
         """Opens a connection that reads the database's log. Raises ConfigError without a log, and ReplicationFailed."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl
@@ -21,6 +22,7 @@ from bothends.stores.steps import run
 
 if TYPE_CHECKING:
     from bothends.stores.guard import Guard
+    from bothends.stores.log_tables import LogTables
     from bothends.stores.postgresql.wal.replication import Replication
 
 __all__ = ["PostgresqlStore"]
@@ -79,6 +81,11 @@ class PostgresqlStore(Store):
 
     def risks(self, connection: Connection) -> list[Risk]:
         return run(risks(connection.driver.info.backend_pid), connection) + run(self.sessions.risks(), connection)
+
+    def log_tables(self, time_left: Callable[[float], float]) -> LogTables:
+        from bothends.stores.postgresql.log_tables import PostgresqlLogTables
+
+        return PostgresqlLogTables(self.url, time_left)
 
     def replicate(self, *, name: str) -> Replication:
         from bothends.stores.postgresql.wal.replication import Replication

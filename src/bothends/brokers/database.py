@@ -1,0 +1,237 @@
+"""Keeps topics in a PostgreSQL database, which any number of hosts and services may share.
+
+The URL is that of the database. ``?retention_days=7`` says how long records are kept, for topics that are created through this
+URL (0: for ever). Groups are kept in the database of each consumer.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+import zlib
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from typing import Any
+
+import msgspec
+
+from bothends.brokers.contract import DatabaseId, Outgoing, Partition
+from bothends.brokers.log.broker import RecordsBroker, keep_s_of
+from bothends.brokers.log.log import Topic
+from bothends.brokers.log.refusing import refusals, refused_topics
+from bothends.brokers.time_limit import time_left
+from bothends.config.urls import mask, parts_of
+from bothends.core.risks import Risk
+from bothends.errors import ConfigError, PositionLost, PublishError
+from bothends.message import Headers, Record, RecordPosition
+from bothends.stores import open_store
+from bothends.stores.log_tables import Appended, LogPage, LogRow, LogTables, TopicUnusable
+from bothends.stores.rows import pack_headers, unpack_headers
+from bothends.telemetry import logs
+
+__all__ = ["DatabaseBroker", "DatabaseRecords"]
+
+_log = logs.get("brokers")
+
+_RETENTION = "retention_days"
+_KEEP_MAX_S = 36_500 * 86_400
+_TOGETHER, _TOGETHER_BYTES = 5_000, 8 * 1024 * 1024
+"""Records and bytes of one transaction."""
+_READ_MAX = 10_000
+_EXPIRE_EVERY_S = 60.0
+_LOOK_ALL_S = 1.0
+"""Seconds between two reads of partitions for which no notification has come."""
+_POLL_S = 0.1
+"""The same behind a pooler, where none can come."""
+
+
+@dataclass(slots=True)
+class Confirmed:
+    """Remembers how far the server has confirmed records to this process, to tell whether a failover has lost any."""
+
+    history: str = ""
+    ends: dict[Partition, tuple[str, int]] = field(default_factory=dict)
+    """The topic's id, and the offset behind the last confirmed record."""
+
+
+class DatabaseRecords:
+    """Implements ``log.Records``, for one thread at a time. With ``writes``, ``ping`` asks whether the server takes events."""
+
+    def __init__(self, tables: LogTables, keep_s: float | None, confirmed: Confirmed, *, writes: bool) -> None:
+        self._tables, self._keep_s, self._confirmed, self._writes = tables, keep_s, confirmed, writes
+        self._turn = 0
+        self._quiet: dict[Partition, tuple[str, int]] = {}
+        """Partitions that were read to their end, and had no notification since: the topic's id, and that end."""
+        self._look_all_at = self._expire_at = 0.0
+
+    def identity(self) -> str:
+        return self._tables.identity()
+
+    def ping(self, timeout_s: float) -> None:
+        self._tables.ping(timeout_s, writes=self._writes)
+
+    def topic(self, name: str) -> Topic | None:
+        return Topic(*found) if (found := self._tables.topic(name)) else None
+
+    def create(self, topic: str, partitions: int) -> bool:
+        return self._tables.create(topic, partitions, self._keep_s)
+
+    def delete(self, topic: str) -> None:
+        self._tables.delete(topic)
+
+    # Writing
+
+    def append(self, records: Sequence[Outgoing], timeout_s: float) -> dict[int, PublishError]:
+        if failures := refusals(records, lambda _: True):
+            return failures
+        if records:
+            self._expire_if_due()  # first, since it makes room on a full disk
+        try:
+            for rows in self._in_parts(records):
+                self._note(self._tables.append(rows))
+        except TopicUnusable as error:
+            return refused_topics(records, {error.topic}, error)
+        except PublishError as error:
+            if error.reason != "no_tables":
+                raise
+            return refusals(records, lambda _: False)
+        return {}
+
+    def _in_parts(self, records: Sequence[Outgoing]) -> Iterator[list[LogRow]]:
+        rows: list[LogRow] = []
+        size = 0
+        for topic, key, value, headers in records:
+            self._turn += key is None
+            rows.append(row := LogRow(topic, self._turn if key is None else zlib.crc32(key), key, value, pack_headers(headers)))
+            size += len(key or b"") + len(value or b"") + len(row.headers)
+            if len(rows) >= _TOGETHER or size >= _TOGETHER_BYTES:
+                yield rows
+                rows, size = [], 0
+        if rows:
+            yield rows
+
+    def _note(self, appended: Appended) -> None:
+        """Reports a failover, and the confirmed records that it has lost: a consumer that had not read them cannot know."""
+        for topic in appended.leapt:
+            _log.warning("broker_failed_over", topic=topic, effect="its latest records are lost if the standby was behind")
+        confirmed = self._confirmed
+        if confirmed.history != appended.history:
+            for partition, (log, end) in list(confirmed.ends.items()):
+                page = self._tables.read(*partition, end, 0)
+                if page is not None and page.log == log and (end > page.high or page.follows < end < page.starts):
+                    _log.error("confirmed_records_lost", topic=partition.topic, partition=partition.number, before=end,
+                               first=page.high if end > page.high else page.follows,
+                               do="publish their events again, unless the outbox is in the broker's database")
+            confirmed.history, confirmed.ends = appended.history, {}
+        confirmed.ends |= {Partition(topic, number): (log, end) for topic, number, log, end in appended.ends}
+
+    def _expire_if_due(self) -> None:
+        if (now := time.monotonic()) < self._expire_at:
+            return
+        self._expire_at = now + _EXPIRE_EVERY_S
+        try:
+            self._tables.expire()
+        except PublishError as error:  # old records can be removed later
+            _log.debug("old_records_kept", error=error)
+
+    def trim(self, partition: Partition, before: int) -> None:
+        self._tables.trim(*partition, before)
+
+    # Reading
+
+    def ends(self, topic: str) -> list[tuple[int, int]]:
+        return self._tables.ends(topic)
+
+    def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
+        if self._quiet.get(partition) == (log, offset):
+            return []
+        page = self._tables.read(*partition, offset, min(max_records, _READ_MAX))
+        if page is None or log not in (None, page.log):
+            return []
+        topic, number = partition
+        if not page.low <= offset <= page.high:
+            raise PositionLost(topic, number, position=offset, low=page.low, high=page.high)
+        rows = page.rows if log is None or not max_records else _unbroken(partition, offset, page)
+        if log is not None and (rows[-1][0] + 1 if rows else offset) == page.high:
+            self._quiet[partition] = (log, page.high)
+        return [Record(RecordPosition(topic, number, at), key, value, _headers(headers), at_ms, page.log)
+                for at, at_ms, key, value, headers in rows]
+
+    def version(self) -> int:
+        if not self._tables.listens or time.monotonic() >= self._look_all_at:
+            self._quiet.clear()
+            self._look_all_at = time.monotonic() + _LOOK_ALL_S
+        self._hear(0.0)
+        return 0  # ``wait`` knows from the notifications whether something is new
+
+    def wait(self, version: int, timeout_s: float) -> None:
+        deadline = time.monotonic() + (timeout_s if self._tables.listens else min(timeout_s, _POLL_S))
+        while not self._hear(max(0.0, deadline - time.monotonic())) and time.monotonic() < deadline:
+            pass
+
+    def _hear(self, timeout_s: float) -> bool:
+        """Returns whether a partition that was read to its end has got records."""
+        return any([self._quiet.pop(Partition(*one), None) for one in self._tables.news(timeout_s)])
+
+    # Names of groups
+
+    def owner(self, group: str, database: DatabaseId, *, adopt: bool = False) -> DatabaseId:
+        return DatabaseId(*json.loads(self._tables.owner(group, json.dumps(database), adopt=adopt)))
+
+    def disown(self, group: str) -> None:
+        self._tables.disown(group)
+
+    def close(self) -> None:
+        self._tables.close()
+
+
+def _headers(packed: bytes) -> Headers:
+    """Headers that another program has packed in its own way arrive as one, so that they stop no consumer."""
+    try:
+        return unpack_headers(packed)
+    except msgspec.DecodeError:
+        return [("unreadable-headers", packed)]
+
+
+def _unbroken(partition: Partition, offset: int, page: LogPage) -> list[tuple[int, int, bytes | None, bytes | None, bytes]]:
+    """Returns the rows that follow ``offset`` without a gap. Raises PositionLost if the very next record is missing."""
+    topic, number = partition
+    if page.follows < offset < page.starts:
+        resume, what = page.follows, f"a failover or a restore has lost the records from {page.follows} on, which were read"
+    else:
+        first = max(offset, page.starts)
+        rows = [row for index, row in enumerate(page.rows) if row[0] == first + index]
+        if rows or offset == page.high:
+            return rows
+        resume = page.rows[0][0] if page.rows else page.stops
+        what = f"another program has deleted the records {first} to {resume - 1} before this consumer read them"
+    raise PositionLost(topic, number, position=offset, low=page.low, high=page.high, what=(
+        f"{what}. Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} --to {resume}"))
+
+
+class DatabaseBroker(RecordsBroker):
+    """Implements ``contract.Broker`` for PostgreSQL. The module's text describes the URL."""
+
+    def __init__(self, url: str, **options: Any) -> None:
+        super().__init__(url)
+        query = parts_of(url)[3]
+        pairs = [pair.partition("=") for pair in query.split("&")]  # not decoded: libpq takes no + for a space
+        given = {name: value for name, _, value in pairs if name == _RETENTION} | options
+        self._keep_s = keep_s_of(given, url)
+        if (self._keep_s or 0) > _KEEP_MAX_S:
+            raise ConfigError(f"{mask(url)}: {_RETENTION} is at most 36500; 0 keeps records for ever")
+        if given:
+            raise ConfigError(f"{mask(url)} has no option {min(given)!r}; write libpq's parameters into the URL")
+        kept = "&".join("".join(pair) for pair in pairs if pair[0] != _RETENTION)
+        self._database = open_store((url.removesuffix(query) + kept).removesuffix("?"))
+        self._confirmed = Confirmed()
+
+    def open_records(self) -> DatabaseRecords:
+        return DatabaseRecords(self._database.log_tables(time_left), self._keep_s, self._confirmed, writes=self._store is None)
+
+    def risks(self, topic: str | None = None) -> list[Risk]:
+        if topic:
+            return []
+        with closing(self._database.log_tables(time_left)) as tables:
+            return tables.risks()

@@ -1,0 +1,98 @@
+"""Describes the tables in which a database serves as a broker. ``brokers/database.py`` builds on them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple, Protocol
+
+from bothends.core.risks import Risk
+from bothends.errors import Blame, PublishError
+
+__all__ = ["Appended", "LogPage", "LogRow", "LogTables", "TopicUnusable"]
+
+
+class TopicUnusable(PublishError):
+    """A topic is missing, or its table is."""
+
+    def __init__(self, topic: str, message: str, *, reason: str) -> None:
+        super().__init__(message, blame=Blame.TOPIC, reason=reason)
+        self.topic = topic
+
+
+class LogRow(NamedTuple):
+    topic: str
+    hash: int
+    """Modulo the topic's number of partitions, it is the record's partition."""
+    key: bytes | None
+    value: bytes | None
+    headers: bytes
+
+
+class Appended(NamedTuple):
+    history: str
+    """Changes with each failover or restore."""
+    leapt: list[str]
+    """Topics for which this was the first append since such a change."""
+    ends: list[tuple[str, int, str, int]]
+    """Topic, number, topic id and new end of each partition that got records."""
+
+
+class LogPage(NamedTuple):
+    """Has records of one table of a partition, and the offsets that tell whether any are missing."""
+
+    log: str
+    low: int
+    high: int
+    follows: int
+    """The offset behind the last record of earlier tables."""
+    starts: int
+    """The offset of this table's first record. It is greater than ``follows`` only after a failover or a restore."""
+    stops: int
+    """The offset behind this table's last record."""
+    rows: list[tuple[int, int, bytes | None, bytes | None, bytes]]
+    """Offset, time in milliseconds, key, value and headers."""
+
+
+class LogTables(Protocol):
+    """Uses the tables over one connection, for one thread at a time. The first use opens it, and so does the next one after an
+    error. The methods are those of ``brokers.log.log.Records``. They raise PublishError, and ConfigError for a wrong URL or an
+    unknown format."""
+
+    listens: bool
+    """Whether ``news`` hears of every append since the connection was opened."""
+
+    def identity(self) -> str: ...
+
+    def ping(self, timeout_s: float, *, writes: bool) -> None: ...
+
+    def risks(self) -> list[Risk]: ...
+
+    def topic(self, name: str) -> tuple[str, int, float | None] | None:
+        """Returns its id, its number of partitions, and the most seconds for which a record can be read."""
+
+    def create(self, topic: str, partitions: int, keep_s: float | None) -> bool:
+        """Also creates the tables, if this is the first topic."""
+
+    def delete(self, topic: str) -> None: ...
+
+    def append(self, rows: Sequence[LogRow]) -> Appended:
+        """Appends all rows or none, durably. No lock may wait for this process. Raises TopicUnusable."""
+
+    def ends(self, topic: str) -> list[tuple[int, int]]: ...
+
+    def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
+        """Returns None if there is no such partition."""
+
+    def news(self, timeout_s: float) -> set[tuple[str, int]]:
+        """Returns the partitions that were appended to since the last call. Waits up to ``timeout_s`` for one."""
+
+    def trim(self, topic: str, number: int, before: int) -> None: ...
+
+    def expire(self) -> None:
+        """Drops some expired tables, of any topic."""
+
+    def owner(self, group: str, database: str, *, adopt: bool) -> str: ...
+
+    def disown(self, group: str) -> None: ...
+
+    def close(self) -> None: ...

@@ -1,0 +1,90 @@
+"""Connects to a PostgreSQL database that serves as a broker. Every wait for an answer has a limit."""
+
+from __future__ import annotations
+
+import selectors
+import time
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import psycopg
+from psycopg.pq import ExecStatus, Format
+
+from bothends.config.urls import parts_of
+from bothends.stores.postgresql.connection import UNANSWERED, as_text, connect, result_of
+
+__all__ = ["Binary", "LogConnection", "Value"]
+
+_CONNECT_S = 3
+
+
+class Binary(NamedTuple):
+    """A parameter in PostgreSQL's binary format."""
+
+    data: bytes
+
+
+Value = str | int | float | Binary | None
+
+
+class LogConnection:
+    """Raises the driver's errors, after which it must be closed. Prepares no statement, so that it works behind a pooler."""
+
+    def __init__(self, url: str) -> None:
+        if "connect_timeout" not in (query := parts_of(url)[3]):
+            url = f"{url.removesuffix('?')}{'&' if query else '?'}connect_timeout={_CONNECT_S}"
+        self._driver: psycopg.Connection[Any] = connect(url, name="bothends broker", options=UNANSWERED).driver
+        self._pgconn = self._driver.pgconn
+        self.announced_pid = self._pgconn.backend_pid
+        """The process id that the server named at login. A pooler makes one up."""
+        self.warnings: list[str] = []
+        """What the server has warned of during the latest statement."""
+        warnings = self.warnings
+        self._driver.add_notice_handler(
+            lambda notice: warnings.append(notice.message_primary or "") if notice.severity_nonlocalized == "WARNING" else None)
+
+    def ask(self, statement: str, values: Sequence[Value], timeout_s: float) -> list[Any]:
+        """Returns the rows of one statement."""
+        self.warnings.clear()
+        self._pgconn.send_query_params(
+            statement.encode(), [value.data if isinstance(value, Binary) else as_text(value) for value in values],
+            param_formats=[Format.BINARY if isinstance(value, Binary) else Format.TEXT for value in values],
+            result_format=Format.BINARY)
+        return self._answer(timeout_s)
+
+    def run_script(self, script: str, timeout_s: float) -> None:
+        """Runs several statements as one transaction."""
+        self._pgconn.send_query(script.encode())
+        self._answer(timeout_s)
+
+    def _answer(self, timeout_s: float) -> list[Any]:
+        pgconn, deadline = self._pgconn, time.monotonic() + timeout_s
+        rows: list[Any] = []
+        while True:
+            while (sending := pgconn.flush()) or pgconn.is_busy():
+                if not self._ready(deadline - time.monotonic(), sending=bool(sending)):
+                    raise psycopg.OperationalError(f"no answer within {timeout_s:.1f} s")
+                pgconn.consume_input()
+            if (result := pgconn.get_result()) is None:
+                return rows
+            if result.status != ExecStatus.COMMAND_OK:
+                rows = list(result_of(self._driver, result).rows)
+
+    def _ready(self, timeout_s: float, *, sending: bool = False) -> bool:
+        with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:
+            selector.register(self._pgconn.socket, selectors.EVENT_READ | (selectors.EVENT_WRITE if sending else 0))
+            return bool(selector.select(max(0.0, timeout_s)))
+
+    def notifications(self, timeout_s: float) -> list[str]:
+        """Returns the payloads that have arrived. Waits up to ``timeout_s`` if there is none."""
+        found = self._arrived()
+        if not found and self._ready(timeout_s):
+            self._pgconn.consume_input()
+            return self._arrived()
+        return found
+
+    def _arrived(self) -> list[str]:
+        return [one.extra.decode(errors="replace") for one in iter(self._pgconn.notifies, None)]
+
+    def close(self) -> None:
+        self._driver.close()

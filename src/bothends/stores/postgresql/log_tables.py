@@ -1,0 +1,194 @@
+"""Calls the functions of ``log_tables.sql``, with which PostgreSQL serves as a broker."""
+
+from __future__ import annotations
+
+import json
+import struct
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from importlib.resources import files
+from typing import Any
+
+from bothends.config.urls import mask
+from bothends.core.risks import Risk
+from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
+from bothends.stores.faults import fault_of, sqlstate_of
+from bothends.stores.log_tables import Appended, LogPage, LogRow, TopicUnusable
+from bothends.stores.postgresql.dialect import texts
+from bothends.stores.postgresql.log_connection import Binary, LogConnection, Value
+
+__all__ = ["FORMAT", "PostgresqlLogTables"]
+
+FORMAT = 1
+ANSWER_S = 5.0
+_READ_BYTES = 4 * 1024 * 1024
+_BYTEA = 17
+_NULL = struct.pack("!i", -1)
+_NO_TABLES = ("3F000", "42883")
+"""There is no such schema, or it has no such function."""
+_MADE_MEANWHILE = ("23505", "42P06", "42P07")
+_TROUBLES = {
+    "42501": ("denied", "let its owner run: grant usage on schema bothends_broker to ROLE (the first `bothends topics create` "
+                        "needs a role that may create this schema, or owns it)"),
+    "53100": ("disk_full", "free some space"),
+    "55P03": ("locked", "this goes on by itself when the other transaction ends"),
+    "25006": ("unavailable", "use the URL of the primary"),
+} | dict.fromkeys(_NO_TABLES, ("no_tables", "it has no topics yet; create them with: bothends topics create"))
+_SERVER = """select current_setting('fsync') = 'off' and coalesce(current_setting('neon.timeline_id', true), '') = '',
+    pg_is_in_recovery(), current_setting('synchronous_standby_names') = '' and exists (
+        select from pg_stat_replication r join pg_stat_activity a using (pid) where a.datid is null)"""
+_RISKS = (
+    Risk("error", "broker-fsync", "fsync is off, so a crash of the server can lose confirmed events", "set fsync = on"),
+    Risk("error", "broker-standby", "this server is a standby, and takes no events", "use the URL of the primary"),
+    Risk("warning", "broker-asynchronous-standby", "commits wait for no standby, so a failover can lose confirmed events",
+         "set synchronous_standby_names, or never promote that standby"),
+)
+
+
+def _bytea_array(values: Sequence[bytes | None]) -> Binary:
+    parts = [struct.pack("!5i", 1, None in values, _BYTEA, len(values), 1)]
+    for value in values:
+        parts += (_NULL,) if value is None else (len(value).to_bytes(4), value)
+    return Binary(b"".join(parts))
+
+
+def _integers(values: Sequence[int]) -> str:
+    return "{" + ",".join(map(str, values)) + "}"
+
+
+class PostgresqlLogTables:
+    """Implements ``LogTables``. ``time_left`` shortens the seconds for which an answer is awaited."""
+
+    def __init__(self, url: str, time_left: Callable[[float], float]) -> None:
+        self._url, self._time_left = url, time_left
+        self._connection: LogConnection | None = None
+        self._format_known = self._asked_to_listen = self.listens = False
+
+    @contextmanager
+    def _connected(self) -> Iterator[LogConnection]:
+        """Closes the connection after any error: an answer may be outstanding, or another server be the primary by now."""
+        try:
+            if self._connection is None:
+                self._connection = LogConnection(self._url)
+            yield self._connection
+        except BaseException as error:
+            self.close()
+            if isinstance(error, StoreUnavailable) or fault_of(error) is not None:
+                raise self._explained(error) from error
+            raise
+
+    def _explained(self, error: Any) -> PublishError:
+        code, said = sqlstate_of(error) or "", str(error).partition("\n")[0]
+        if code in ("BE001", "BE002"):
+            topic = error.diag.message_detail
+            reason, act = ("unknown_topic", "create it") if code == "BE001" else (
+                "storage", f"run `select bothends_broker.delete_topic('{topic}')`, and create it again")
+            return TopicUnusable(topic, f"topic {topic!r}: {said}; {act} with: bothends topics create", reason=reason)
+        reason, act = _TROUBLES.get(code, ("unavailable", ""))
+        return PublishError(f"the broker {mask(self._url)}: {said}{act and '; '}{act}", blame=Blame.BROKER, reason=reason)
+
+    def _call(self, statement: str, *values: Value) -> list[Any]:
+        with self._connected() as connection:
+            if not self._format_known:
+                [(found,)] = connection.ask("select format from bothends_broker.about()", (), self._time_left(ANSWER_S))
+                if found != FORMAT:
+                    raise ConfigError(f"the broker {mask(self._url)} has tables of format {found}, and this version of "
+                                      f"bothends knows only format {FORMAT}; upgrade bothends")
+                self._format_known = True
+            return connection.ask(statement, values, self._time_left(ANSWER_S))
+
+    def _call_if_made(self, statement: str, *values: Value) -> list[Any]:
+        """Returns no rows if the tables do not exist."""
+        try:
+            return self._call(statement, *values)
+        except PublishError as error:
+            if error.reason != "no_tables":
+                raise
+            return []
+
+    def identity(self) -> str:
+        return str(self._call("select id from bothends_broker.about()")[0][0])
+
+    def ping(self, timeout_s: float, *, writes: bool) -> None:
+        with self._connected() as connection:
+            [(read_only,)] = connection.ask("select current_setting('transaction_read_only')::bool", (), timeout_s)
+            if writes and read_only:
+                raise StoreUnavailable("it is a standby or read-only, and takes no events; use the URL of the primary")
+
+    def risks(self) -> list[Risk]:
+        with self._connected() as connection:
+            [found] = connection.ask(_SERVER, (), ANSWER_S)
+        return [risk for risk, applies in zip(_RISKS, found, strict=True) if applies]
+
+    def topic(self, name: str) -> tuple[str, int, float | None] | None:
+        return next(iter(self._call_if_made("select * from bothends_broker.topic($1)", name)), None)
+
+    def create(self, topic: str, partitions: int, keep_s: float | None) -> bool:
+        if not self._call_if_made("select from bothends_broker.about()"):
+            self._make_tables()
+        return bool(self._call("select bothends_broker.create_topic($1, $2, $3)", topic, partitions, keep_s)[0][0])
+
+    def _make_tables(self) -> None:
+        try:
+            with self._connected() as connection:
+                connection.run_script(files(__package__).joinpath("log_tables.sql").read_text("utf-8"), 6 * ANSWER_S)
+        except PublishError as error:
+            if sqlstate_of(error.__cause__ or error) not in _MADE_MEANWHILE:
+                raise
+            if not self._call_if_made("select from bothends_broker.about()"):
+                raise ConfigError(f"{error}: another program has tables in the schema bothends_broker; move them") from error
+
+    def delete(self, topic: str) -> None:
+        self._call_if_made("select from bothends_broker.delete_topic($1)", topic)
+
+    def append(self, rows: Sequence[LogRow]) -> Appended:
+        topics, hashes, keys, values, headers = zip(*rows, strict=True)
+        places = {name: place for place, name in enumerate(dict.fromkeys(topics), 1)}
+        [(outcome,)] = self._call(
+            "call bothends_broker.append($1, $2, $3, $4, $5, $6, null)", texts(places), _integers([places[t] for t in topics]),
+            _integers(hashes), _bytea_array(keys), _bytea_array(values), _bytea_array(headers))
+        with self._connected() as connection:
+            if connection.warnings:  # a commit whose wait for the standby was cancelled ends without an error
+                raise StoreUnavailable(f"the records are not confirmed: {connection.warnings[0]}")
+        return Appended(*json.loads(outcome))
+
+    def ends(self, topic: str) -> list[tuple[int, int]]:
+        return self._call_if_made("select * from bothends_broker.ends($1)", topic)
+
+    def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
+        rows = self._call_if_made(
+            "select * from bothends_broker.read($1, $2, $3, $4, $5)", topic, number, offset, max_records, _READ_BYTES)
+        return LogPage._make((*rows[0][5:], [row[:5] for row in rows[1:]])) if rows else None
+
+    def news(self, timeout_s: float) -> set[tuple[str, int]]:
+        with self._connected() as connection:
+            if not self._asked_to_listen:
+                # Behind a pooler, LISTEN would stay with a server's session, and its notifications would go to other clients.
+                [(pid,)] = connection.ask("select pg_backend_pid()", (), self._time_left(ANSWER_S))
+                if pid == connection.announced_pid:
+                    connection.ask("listen bothends_broker", (), self._time_left(ANSWER_S))
+                self._asked_to_listen, self.listens = True, pid == connection.announced_pid
+            if not self.listens:
+                time.sleep(timeout_s)
+                return set()
+            heard = [payload.partition(" ") for payload in connection.notifications(timeout_s)]
+        return {(topic, int(number)) for number, _, topic in heard if number.isdecimal()}
+
+    def trim(self, topic: str, number: int, before: int) -> None:
+        self._call_if_made("select from bothends_broker.trim_partition($1, $2, $3)", topic, number, before)
+
+    def expire(self) -> None:
+        self._call("call bothends_broker.expire()")
+
+    def owner(self, group: str, database: str, *, adopt: bool) -> str:
+        return str(self._call("select bothends_broker.owner($1, $2, $3)", group, database, adopt)[0][0])
+
+    def disown(self, group: str) -> None:
+        self._call_if_made("select from bothends_broker.disown($1)", group)
+
+    def close(self) -> None:
+        connection, self._connection = self._connection, None
+        self._format_known = self._asked_to_listen = self.listens = False
+        if connection is not None:
+            connection.close()
