@@ -44,7 +44,7 @@ PASSING = {
     "batch_failed", "child_killed", "database_restored", "failures_repeated", "frozen_worker_ended", "handler_holds_sqlite",
     "handler_still_running", "job_runs_missed", "member_name_taken", "not_drained", "pipeline_failed", "positions_not_stored",
     "record_not_read", "redrive_interrupted", "redrive_refused", "relay_fenced", "reply_undeliverable", "request_expired",
-    "retry_topic_missing", "run_failed", "slot_recreated", "stopped",
+    "retry_topic_missing", "run_failed", "slot_recreated", "stopped", "broker_failed_over",
 }
 """Warnings about one moment, after which the work goes on."""
 WARNINGS = {"group_used_from_another_address", "not_purged", "retry_mode_ignored", "workers_not_watched"}

@@ -22,6 +22,7 @@ from bothends.brokers.log.log import Topic
 from bothends.brokers.log.refusing import refusals, refused_topics
 from bothends.brokers.time_limit import time_left
 from bothends.config.urls import mask, parts_of
+from bothends.core.retention import Window
 from bothends.core.risks import Risk
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import Headers, Record, RecordPosition
@@ -39,6 +40,8 @@ _KEEP_MAX_S = 36_500 * 86_400
 _TOGETHER, _TOGETHER_BYTES = 5_000, 8 * 1024 * 1024
 """Records and bytes of one transaction."""
 _READ_MAX = 10_000
+_NAMED = 8
+"""Partitions that an error names."""
 _EXPIRE_EVERY_S = 60.0
 _LOOK_ALL_S = 1.0
 """Seconds between two reads of partitions for which no notification has come."""
@@ -112,19 +115,21 @@ class DatabaseRecords:
             yield rows
 
     def _note(self, appended: Appended) -> None:
-        """Reports a failover, and the confirmed records that it has lost: a consumer that had not read them cannot know."""
+        """Raises ConfigError, once, if a failover has lost confirmed records: a consumer that had not read them cannot know."""
         for topic in appended.leapt:
             _log.warning("broker_failed_over", topic=topic, effect="its latest records are lost if the standby was behind")
-        confirmed = self._confirmed
+        confirmed, lost = self._confirmed, []
         if confirmed.history != appended.history:
-            for partition, (log, end) in list(confirmed.ends.items()):
-                page = self._tables.read(*partition, end, 0)
-                if page is not None and page.log == log and (end > page.high or page.follows < end < page.starts):
-                    _log.error("confirmed_records_lost", topic=partition.topic, partition=partition.number, before=end,
-                               first=page.high if end > page.high else page.follows,
-                               do="publish their events again, unless the outbox is in the broker's database")
+            lost = [f"{topic}[{number}]" for (topic, number), (log, end) in sorted(confirmed.ends.items())
+                    if (page := self._tables.read(topic, number, end, 0)) and page.log == log
+                    and (end > page.high or page.follows < end < page.starts)]
             confirmed.history, confirmed.ends = appended.history, {}
         confirmed.ends |= {Partition(topic, number): (log, end) for topic, number, log, end in appended.ends}
+        if lost:
+            raise ConfigError(
+                f"a failover or a restore of the broker has lost confirmed records of {len(lost)} partitions "
+                f"({', '.join(lost[:_NAMED])}). Start this relay again. Unless the outbox is in the broker's database, publish "
+                f"the latest events again. A synchronous standby prevents this")
 
     def _expire_if_due(self) -> None:
         if (now := time.monotonic()) < self._expire_at:
@@ -229,6 +234,10 @@ class DatabaseBroker(RecordsBroker):
 
     def open_records(self) -> DatabaseRecords:
         return DatabaseRecords(self._database.log_tables(time_left), self._keep_s, self._confirmed, writes=self._store is None)
+
+    def window(self, topic: str) -> Window:
+        keep_s = super().window(topic).keep_s
+        return Window(topic, keep_s, (keep_s or 0.0) / 7)  # a table takes records for a seventh of the retention
 
     def risks(self, topic: str | None = None) -> list[Risk]:
         if topic:

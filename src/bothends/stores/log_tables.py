@@ -68,7 +68,7 @@ class LogTables(Protocol):
     def risks(self) -> list[Risk]: ...
 
     def topic(self, name: str) -> tuple[str, int, float | None] | None:
-        """Returns its id, its number of partitions, and the most seconds for which a record can be read."""
+        """Returns its id, its number of partitions, and the seconds for which it keeps records."""
 
     def create(self, topic: str, partitions: int, keep_s: float | None) -> bool:
         """Also creates the tables, if this is the first topic."""

@@ -121,7 +121,7 @@ language sql stable security definer set search_path from current as 'select for
 
 create function topic(topic_name text) returns table (log text, partitions int, keep_s float8)
 language sql stable security definer set search_path from current
-as 'select log, partitions, extract(epoch from keep + keep / 7)::float8 from topics where name = topic_name';
+as 'select log, partitions, extract(epoch from keep)::float8 from topics where name = topic_name';
 
 create function create_topic(topic_name text, count int, keep_s float8) returns boolean
 language plpgsql security definer set search_path from current as $$
