@@ -1,12 +1,18 @@
 """Migrations, and events and inbox rows in Django's transactions."""
 
 import re
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
+import psycopg2
 import pytest
 from psycopg.conninfo import conninfo_to_dict
+from psycopg2.extras import RealDictCursor
 
+from bothends import Service
+from bothends.errors import NoTransaction
+from bothends.stores import open_store, schema
 from bothends.stores.django_connections import url_of
 from bothends.stores.migration_files import newest
 from bothends.stores.postgresql.connection import dsn
@@ -114,3 +120,22 @@ def test_the_url_says_what_djangos_settings_say(given):
     settings = dict.fromkeys(names, "") | given | {"OPTIONS": given.get("OPTIONS", {}) | {"pool": True}}
     expected = {name: str(given[key]) for key, name in names.items() if key in given} | given.get("OPTIONS", {})
     assert conninfo_to_dict(dsn(url_of(SimpleNamespace(vendor="postgresql", settings_dict=settings)))) == expected
+
+
+def test_a_connection_of_psycopg2_is_a_transaction_without_django(pg_database):
+    shop = Service("shop")
+    schema.apply(open_store(pg_database))
+    with closing(psycopg2.connect(pg_database, cursor_factory=RealDictCursor)) as connection:
+        with connection:
+            shop.outbox.add(connection, {}, type="a", key="100%", id="own")
+            shop.outbox.add_many(connection, [({}, {"type": "a", "key": key}) for key in "bc"])
+            assert [shop.inbox.add(connection, "hooks", id="1", body=b"a", result=7) for _ in range(2)] == [True, False]
+        shop.outbox.add(connection, {}, type="a", key="rolled back")
+        connection.rollback()
+        connection.autocommit = True
+        with pytest.raises(NoTransaction, match="psycopg2"):
+            shop.outbox.add(connection, {}, type="a")
+        assert shop.inbox.result(connection, "hooks", id="1", type=int) == 7
+        with connection.cursor() as cursor:
+            cursor.execute("select key from bothends.outbox order by seq")
+            assert [bytes(row["key"]) for row in cursor] == [b"100%", b"b", b"c"]

@@ -18,7 +18,8 @@ __all__ = ["PATH", "with_tables"]
 
 PATH = ROOT / "docs/reference/python.md"
 _LIST = re.compile(r"^(?:(?:\|.*\n)+\n)?(```\{eval-rst\}\n[^`]*```)", re.MULTILINE)
-_DIRECTIVE = re.compile(r"^\.\. auto(\w+):: ([\w.]+)\.(\w+).*\n((?: +:.*\n)*)", re.MULTILINE)
+_PLAIN = (type(None), bool, int, float, str)
+_DIRECTIVE = re.compile(r"^\.\. auto(\w+):: ([\w.]+)\.(\w+)(.*)\n((?: +:.*\n)*)", re.MULTILINE)
 
 
 def with_tables(page: str) -> str:
@@ -28,22 +29,38 @@ def with_tables(page: str) -> str:
 
 def _table(directives: str) -> str:
     rows = [row for directive in _DIRECTIVE.findall(directives) for row in _docstrings(*directive)]
-    return "| Name | Summary |\n| --- | --- |\n" + "".join(f"| `{name}` | {_summary(text)} |\n" for name, text in rows)
+    lines = (f"| `{name}` | {_summary(text)} | {signature and f'`{signature}`'} |\n" for name, text, signature in rows)
+    return "| Name | Summary | Parameters |\n| --- | --- | --- |\n" + "".join(lines)
 
 
-def _docstrings(kind: str, module: str, name: str, options: str) -> Iterator[tuple[str, str]]:
-    """Yields a name with its docstring, and then the methods and properties that the site shows for it."""
+def _signature(found: object) -> str:
+    """Returns the parameters without their types. Defaults that are no plain values are shown as dots."""
+    if isinstance(found, type) and inspect.isfunction(found.__init__) and not issubclass(found, Exception):
+        found = found.__init__
+    if not inspect.isfunction(found):
+        return ""
+    shown = [
+        one.replace(annotation=one.empty,
+                    default=one.default if type(one.default) in _PLAIN or one.default is one.empty else ...)
+        for one in inspect.signature(found).parameters.values() if one.name not in ("self", "cls")]
+    return str(inspect.Signature(shown)).replace("Ellipsis", "...")
+
+
+def _docstrings(kind: str, module: str, name: str, given: str, options: str) -> Iterator[tuple[str, str, str]]:
+    """Yields a name with its docstring and signature, and then the methods and properties that the site shows for it. ``given``
+    is ``()`` for a class that users do not call."""
     if kind == "data":
-        yield name, _below_assignment(name)
+        yield name, _below_assignment(name), ""
         return
     found = getattr(importlib.import_module(module), name)
-    yield name, found.__doc__ or ""
+    yield name, found.__doc__ or "", "" if given else _signature(found)
     if kind == "class" and ":no-members:" not in options:
         for owner in found.__mro__ if ":inherited-members:" in options else [found]:
             for member, value in vars(owner).items():
-                value = value.fget if isinstance(value, property) else getattr(value, "__func__", value)
-                if not member.startswith("_") and inspect.isfunction(value):
-                    yield f"{name}.{member}", value.__doc__ or ""
+                function = value.fget if isinstance(value, property) else getattr(value, "__func__", value)
+                if not member.startswith("_") and inspect.isfunction(function):
+                    signature = "" if isinstance(value, property) else _signature(function)
+                    yield f"{name}.{member}", function.__doc__ or "", signature
 
 
 def _below_assignment(name: str) -> str:

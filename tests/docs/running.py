@@ -34,10 +34,11 @@ READING = frozenset({
     "bothends status", "bothends health", "bothends trace", "bothends config", "bothends dead list", "bothends dead show",
     "bothends keys list", "bothends keys show", "bothends schema status", "bothends check", "python show.py",
     "curl --silent",
-    "bothends dead jobs",
+    "bothends dead jobs", "python manage.py shell -v 0",
 })
 _READY: dict[str, tuple[str, ...]] = {
     "bothends run": ('"ready","role":"relay"', '"ready","role":"work"'),
+    "python manage.py bothends run": ('"ready","role":"relay"', '"ready","role":"work"'),
     "bothends relay": ('"ready","role":"relay"',),
     "bothends work": ('"ready","role":"work"',),
     "bothends web": ("dashboard of",),

@@ -8,7 +8,7 @@ from __future__ import annotations
 import sqlite3
 from functools import cache
 from types import SimpleNamespace
-from typing import Any, Literal
+from typing import Any, Literal, cast
 from urllib.parse import quote, urlencode
 
 from bothends.errors import ConfigError
@@ -90,12 +90,13 @@ class DjangoExecutor:
             raise
 
 
-@cache
 def typed(guarded: type[Guard]) -> type[Guard]:
     """Returns a class of connections that gives dates and times as Django needs them. SQLite takes that only when it opens."""
-    if not issubclass(guarded, sqlite3.Connection):
-        return guarded
+    return _typed(cast("Any", guarded)) if issubclass(guarded, sqlite3.Connection) else guarded
 
+
+@cache
+def _typed(guarded: Any) -> type[Guard]:
     def begin(self: Any, *arguments: Any, **options: Any) -> None:
         guarded.__init__(self, *arguments, **options, detect_types=sqlite3.PARSE_DECLTYPES | sqlite3.PARSE_COLNAMES)
 

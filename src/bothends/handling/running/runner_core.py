@@ -141,9 +141,7 @@ class RunnerCore(ABC, Generic[K]):
         error = _failure(error, guard) if scope.failed is None else scope.failed
         if guard.altered:
             try:
-                yield partial(self.ask, self._settings_back(guard), link.connection)
-                if not guard.altered and guard.state() is TransactionIs.OPEN and (restoring := link.orm.restore()) is not None:
-                    yield lambda: restoring
+                yield from self._restore(link)
             except Exception as left:  # the settings cannot be reset
                 error = left
         facts = _facts(link, error, begun=scope.begun)
@@ -171,6 +169,13 @@ class RunnerCore(ABC, Generic[K]):
             return [one.event for one in deliveries], of_batch(
                 scope, messages=messages, attempt=first.attempts + 1, resources=resources)
         return first.event, of_one(scope, message=first.message, attempt=first.attempts + 1, resources=resources)
+
+    def _restore(self, link: Link[K]) -> Calls[None]:
+        """Takes a handler's settings back, and gives the ORM its own again."""
+        guard = link.guard
+        yield partial(self.ask, self._settings_back(guard), link.connection)
+        if not guard.altered and guard.state() is TransactionIs.OPEN:
+            yield link.orm.restore
 
     def _settings_back(self, guard: Guard) -> Steps[None]:
         """Resets the settings that a handler has changed. They must not reach the next message, not even in the same
