@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from django.apps import AppConfig
 from django.core.checks import Tags, register
+from django.db.models.signals import post_migrate
 from django.utils.module_loading import autodiscover_modules
 
 __all__ = ["BothendsConfig"]
@@ -15,10 +16,11 @@ class BothendsConfig(AppConfig):
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:
-        from bothends.django import checks
+        from bothends.django import checks, resetting
         from bothends.django.conf import project_service
 
         project_service()
         register(checks.of_settings, "bothends")
         register(checks.of_servers, "bothends", Tags.database, deploy=True)
+        post_migrate.connect(resetting.create_without_migrations, sender=self)
         autodiscover_modules("handlers")

@@ -25,6 +25,7 @@ from bothends.explorer.world.meetings import Handling, Meeting, kind_of_message,
 from bothends.service import Consumer, Service
 from bothends.testing.asking import RefusingCaller, asking_through
 from bothends.testing.guard import Action, Where
+from bothends.testing.stage import refuse_django
 
 __all__ = ["BUDGET", "explore"]
 
@@ -72,6 +73,7 @@ def explore(
     Raises ConfigError for services that cannot be explored, StoreUnavailable, and the errors of ``start``.
     """
     services = [service] if isinstance(service, Service) else list(service)
+    refuse_django(services)
     for included in dict.fromkeys(module for one in services for module in one.include):
         importlib.import_module(included)
     own = OwnCode.of(calls, loop)

@@ -15,7 +15,6 @@ from bothends.errors import ConfigError
 from bothends.events import describe
 from bothends.service import Service
 from bothends.testing.asking import SettlingCaller
-from bothends.testing.clock import forget_expired
 from bothends.testing.databases import memory_url
 from bothends.testing.dead_letters import Dead
 from bothends.testing.http import Answering
@@ -71,7 +70,7 @@ class Harness:
         self._opened: Stage | None = None
 
     def __enter__(self) -> Self:
-        stage = Stage(self._services, self._urls, self._resources, self._servers, guard=self._guard)
+        stage = self._new_stage()
         stage.open()
         return self._enter(stage)
 
@@ -81,7 +80,7 @@ class Harness:
             stage.close()
 
     async def __aenter__(self) -> Self:
-        stage = Stage(self._services, self._urls, self._resources, self._servers, guard=self._guard)
+        stage = self._new_stage()
         await stage.open_async()
         return self._enter(stage)
 
@@ -89,6 +88,9 @@ class Harness:
         stage, self._opened = self._opened, None
         if stage is not None:
             await stage.close_async()
+
+    def _new_stage(self) -> Stage:
+        return Stage(self._services, self._urls, self._resources, self._servers, guard=self._guard)
 
     def _enter(self, stage: Stage) -> Self:
         self._opened = stage
@@ -167,11 +169,7 @@ class Harness:
         Raises ValueError for a time that goes back."""
         if by < timedelta(0):
             raise ValueError(f"the clock only goes forward, not by {by}")
-        self._stage.refuse_open_writers()
-        self._stage.forward(by.total_seconds())
-        for database in self._stage.databases.values():
-            database.run(forget_expired(database.store))
-        self._stage.clock.jobs_s += by.total_seconds()
+        self._stage.advance(by.total_seconds())
         return self
 
     @property

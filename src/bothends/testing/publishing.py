@@ -5,8 +5,11 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
+from datetime import UTC, datetime
 
 from bothends.brokers.contract import Broker
+from bothends.codecs.cloudevents import unpack_attributes, unpack_headers
+from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.retry import Retry
 from bothends.message import Record
 from bothends.relay import Relay, RelaySettings
@@ -15,7 +18,7 @@ from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
 from bothends.testing.databases import StageDatabase
 
-__all__ = ["Publishing", "added_ids", "records_of"]
+__all__ = ["Publishing", "added_ids", "records_of", "take_events"]
 
 PASS_MAX_S = 30.0
 """Real seconds after which a pass fails. With the memory broker it takes much less."""
@@ -101,3 +104,18 @@ def added_ids(store: Store) -> Steps[list[str]]:
         f" order by seq"
     )
     return [str(id) for (id,) in result.rows]
+
+
+def take_events(store: Store) -> Steps[list[OutboxRow]]:
+    """Deletes the oldest events from the outbox, and returns them in the order of ``add``."""
+    result = yield store.admin.sql(
+        "delete from {s}.outbox where seq in (select seq from {s}.outbox order by seq limit :most) returning seq, id, source, "
+        "type, topic, key, body, content_type, time, version, attributes, headers, deliver_at", most=_PAGE)
+    taken = []
+    for row in sorted(result.rows):
+        _, id, source, type, topic, key, body, content_type, when, version, attributes, headers, due = row
+        due = datetime.fromtimestamp(due, UTC) if isinstance(due, int | float) else due
+        taken.append(OutboxRow(
+            id, source, type, topic, key, body, content_type, when, version, unpack_attributes(attributes),
+            unpack_headers(headers), due, delay_s=None, strict=False, given_id=False))
+    return taken

@@ -93,7 +93,7 @@ class _Left(NamedTuple):
 def _left(stage: Stage) -> _Left:
     replies = {service.replies for service in stage.services}  # a copy of a request is answered again
     return _Left(
-        [database.snapshot() for database in stage.databases.values()],
+        stage.snapshots(),
         {topic: len(list(records_of(stage.broker, topic))) for topic in stage.topics if topic not in replies},
         len(stage.dead()),
     )

@@ -18,18 +18,28 @@ from bothends.service import Service, check_receivers
 from bothends.telemetry import logs
 from bothends.testing.asking import RefusingCaller, asking_through
 from bothends.testing.clients import watched
-from bothends.testing.clock import VirtualClock
+from bothends.testing.clock import VirtualClock, forget_expired
 from bothends.testing.databases import StageDatabase, memory_name
 from bothends.testing.dead_letters import Dead, dead_of
 from bothends.testing.guard import Action, OutsideGuard
 from bothends.testing.http import Answering, http_answered
 from bothends.testing.intake import Intake
 from bothends.testing.publishing import Publishing
+from bothends.testing.snapshots import Snapshot
 
-__all__ = ["Stage"]
+__all__ = ["Stage", "refuse_django"]
 
 _log = logs.get("testing")
 _WAYS_OUT = "A server that runs for this test is named in servers=['host:port']; guard=False allows every action"
+
+
+def refuse_django(services: Sequence[Service]) -> None:
+    """Raises ConfigError for the service of a Django project, whose events and rows are in Django's database."""
+    for service in services:
+        if service.orm is not None:
+            raise ConfigError(
+                f"service {service.name} has its events and rows in Django's database, which this kind of test does not use; "
+                "test it with bothends.django.testing.Harness")
 
 
 class Stage:
@@ -48,7 +58,8 @@ class Stage:
         self._urls = urls
         self._guarded = guard
         self._stand_ins = [server for server in servers if isinstance(server, Answering)]
-        self._guard = OutsideGuard(urls.values(), reachable=[server for server in servers if isinstance(server, str)])
+        self._guard = OutsideGuard(
+            [*urls.values(), *self._admit()], reachable=[server for server in servers if isinstance(server, str)])
         self.broker: Broker = open_broker(f"memory://{memory_name()}")
         self.databases: dict[tuple[str, str], StageDatabase] = {}
         self.intakes: list[Intake] = []
@@ -59,6 +70,11 @@ class Stage:
         self._lifespans: list[AbstractAsyncContextManager[Any]] = []
         self._runner: asyncio.Runner | None = None
         self._kept = ExitStack()
+
+    def _admit(self) -> list[str]:
+        """Raises ConfigError for services that cannot run here. Returns the URLs of further databases that handlers may use."""
+        refuse_django(self.services)
+        return []
 
     # Opening and closing
 
@@ -243,6 +259,14 @@ class Stage:
         for database in self.databases.values():
             database.forward(seconds)
 
+    def advance(self, seconds: float) -> None:
+        """Moves the clock forward for jobs too, and forgets what has expired by then."""
+        self.refuse_open_writers()
+        self.forward(seconds)
+        for database in self.databases.values():
+            database.run(forget_expired(database.store))
+        self.clock.jobs_s += seconds
+
     def _create_topics(self, topics: Sequence[str]) -> None:
         """Creates topics with one partition, so that all published events have one order."""
         for topic in topics:
@@ -256,6 +280,10 @@ class Stage:
         """Returns the topics that have events, without those for copies of dead letters."""
         dead = {intake.consumer.dead_letter_topic for intake in self.intakes}
         return [topic for topic in self.topics if topic not in dead]
+
+    def snapshots(self) -> list[Snapshot]:
+        """Returns the rows of the users' tables, for each database."""
+        return [database.snapshot() for database in self.databases.values()]
 
     def database_of(self, service: Service | str | None) -> StageDatabase:
         """Returns the database of ``service``, a Service or its name. None is allowed if there is only one database."""

@@ -1,0 +1,105 @@
+"""Runs handlers on the connection of a Django test, while the worker keeps its own tables in the harness's database.
+
+The handlers' transaction on the test's connection follows the worker's: it begins, commits and rolls back with it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+from django.db import transaction
+
+from bothends.contexts import RUNNING
+from bothends.django.orm import DjangoOrm, call_after_commit
+from bothends.errors import EffectNotAllowed
+from bothends.handling.running.django_writes import is_write
+from bothends.stores.django_tests import InnerTransaction, borrowed, kept_open
+from bothends.stores.guard import Phase, guard_of
+
+__all__ = ["BorrowingOrm"]
+
+_SAVEPOINTS = re.compile(r"\s*(savepoint|release|rollback\s+to)\b", re.I)
+_ENDS = re.compile(r"\s*(commit|end|rollback|abort)\b", re.I)
+_CALLBACKS_MAX = 100_000
+
+
+class BorrowingOrm(DjangoOrm):
+    """Has the rules of ``DjangoOrm``, on ``own``, the test's connection."""
+
+    def __init__(self, consumer: str, own: Any) -> None:
+        super().__init__(consumer, own.alias)
+        self._own = own
+        self._transaction: InnerTransaction | None = None
+
+    def attach(self, driver: object) -> None:
+        self._worker: Any = driver
+        self._guard = guard_of(driver)
+
+    def enter(self) -> None:
+        if self._transaction is None:
+            self._transaction = InnerTransaction(self._own)
+
+    def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
+        self._lent = borrowed(self._own)
+        self._lent.execute_wrappers.append(self._execute)
+        handle = super().around(call, ctx)
+
+        def run() -> None:
+            scope: Any = RUNNING.get()
+            checked = scope.connection
+            scope.connection = lambda: self.given(checked())
+            with kept_open(self._own.connection, self._guard.refuse):
+                handle()
+
+        return run
+
+    def given(self, driver: object) -> object:
+        return self._own.connection
+
+    def restore(self) -> None:
+        """Does nothing: handlers never use the worker's connection."""
+
+    def finish(self) -> None:
+        """Checks deferred foreign keys, as the COMMIT of a worker does."""
+        self._own.check_constraints()
+
+    def leave(self, *, committed: bool) -> None:
+        callbacks, self._callbacks = deque(self._callbacks), []
+        ended, self._transaction = self._transaction, None
+        if ended is not None:
+            ended.end(committed=committed)
+        for _ in range(_CALLBACKS_MAX):
+            if not (committed and callbacks):
+                return
+            callbacks.extendleft(reversed(self._call(callbacks.popleft())))
+        raise AssertionError(f"the on_commit callbacks of {self._consumer} do not end after {_CALLBACKS_MAX} calls")
+
+    def _call(self, callback: Callable[[], object]) -> list[Callable[[], object]]:
+        """Calls a callback as if no transaction were open. Returns the callbacks that it has registered in a ``TestCase``."""
+        own = self._own
+        if not own.in_atomic_block:
+            call_after_commit(self._consumer, [callback])
+            return []
+        block: Any = transaction.atomic(own.alias)  # a failed statement must not end the test's transaction
+        block._from_testcase, before = True, len(own.run_on_commit)
+        with block:
+            call_after_commit(self._consumer, [callback])
+        own.run_on_commit, added = own.run_on_commit[:before], own.run_on_commit[before:]
+        return [one for _, one, _ in added]
+
+    def _execute(self, execute: Callable[..., Any], sql: object, *rest: object) -> Any:
+        """Refuses what the worker's connection refuses. Repeats savepoints there, so that they take emitted events back."""
+        guard, text = self._guard, sql if isinstance(sql, str) else ""
+        guard.admit()
+        if guard.phase is Phase.OUTSIDE and text and is_write(text):
+            raise EffectNotAllowed("a handler writes within ctx.reading(); write after ctx.begin()")
+        savepoint = _SAVEPOINTS.match(text)
+        if not savepoint and (ends := _ENDS.match(text)):
+            guard.refuse(f"sent {ends[1].upper()}")
+        result = execute(sql, *rest)
+        if savepoint and guard.phase is Phase.HANDLER:
+            self._worker.execute(text)
+        return result

@@ -1,0 +1,76 @@
+"""Joins the database of a Django test to the in-memory database in which a harness runs its relay and its inbox."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+from django.db import connections
+
+from bothends.django.conf import configured, database_url
+from bothends.django.testing_orm import BorrowingOrm
+from bothends.errors import ConfigError
+from bothends.stores import open_store
+from bothends.stores.django_connections import DjangoExecutor, dialect_of, in_transaction
+from bothends.stores.django_tests import is_test_database
+from bothends.stores.steps import Steps, run
+from bothends.testing.clock import clock_forward, forget_expired
+from bothends.testing.publishing import take_events
+from bothends.testing.snapshots import Snapshot, snapshot
+from bothends.testing.stage import Stage
+
+__all__ = ["DjangoStage"]
+
+T = TypeVar("T")
+
+
+class DjangoStage(Stage):
+    """The project's service in one test. Only the thread that opens it may use it, as with Django's connection."""
+
+    def _admit(self) -> list[str]:
+        self._own = own = connections[configured().alias]
+        own.ensure_connection()  # Django explains if this test may not use the database
+        if not is_test_database(own):
+            raise ConfigError(
+                f"Django's {own.alias!r} is not a database for tests, and a harness would take its waiting events: use it in a "
+                "django.test.TestCase, or with the fixture db of pytest-django")
+        self._store = open_store(f"{dialect_of(own)}://", self.services[0].schema)
+        return [database_url(one.alias) for one in connections.all() if one.vendor in ("postgresql", "sqlite")]
+
+    def _open(self, resources: Mapping[str, Any]) -> None:
+        service, own = self.services[0], self._own
+        real = service.orm
+        assert real is not None
+        self._kept.callback(setattr, service, "orm", real)
+        service.orm = lambda consumer: real(consumer) if consumer.is_async else BorrowingOrm(consumer.name, own)
+        super()._open(resources)
+
+    def publish(self) -> bool:
+        self._take_events()
+        return super().publish()
+
+    def refuse_open_writers(self) -> None:
+        if in_transaction(self._own):
+            raise AssertionError(
+                "an atomic() of the test is open, whose events no relay would see yet: leave it before settle() and advance()")
+        self._own.check_constraints()  # else the next handler would fail for a row of the test
+
+    def forward(self, seconds: float) -> None:
+        self._take_events()
+        super().forward(seconds)
+        self._run(clock_forward(self._store, seconds))
+
+    def advance(self, seconds: float) -> None:
+        super().advance(seconds)
+        self._run(forget_expired(self._store))
+
+    def snapshots(self) -> list[Snapshot]:
+        return [self._run(snapshot(self._store))]
+
+    def _take_events(self) -> None:
+        database = self.database_of(None)
+        while taken := self._run(take_events(self._store)):
+            database.run(database.store.outbox.add(taken, again=True))
+
+    def _run(self, steps: Steps[T]) -> T:
+        return run(steps, DjangoExecutor(self._own))

@@ -1,0 +1,87 @@
+"""Runs a handler's transaction on the connection of a Django test, inside the test's own transaction if it has one.
+
+It imports nothing of Django. A ``wrapper`` is an element of ``django.db.connections``.
+"""
+
+from __future__ import annotations
+
+import copy
+import sqlite3
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from pathlib import PurePath
+from typing import Any
+
+from bothends.stores.django_connections import _lent_class
+
+__all__ = ["InnerTransaction", "borrowed", "is_test_database", "kept_open"]
+
+_SAVEPOINT = "savepoint bothends_handlers"
+
+
+def is_test_database(wrapper: Any) -> bool:
+    """Returns whether the database has the name that Django gives one for tests. Parallel runs add a suffix to it."""
+    if wrapper.vendor == "sqlite" and wrapper.is_in_memory_db():
+        return True
+    name, chosen = wrapper.settings_dict["NAME"], wrapper.settings_dict["TEST"]["NAME"]
+    return PurePath(name or "").name.startswith(PurePath(chosen).stem if chosen else "test_")
+
+
+def borrowed(wrapper: Any) -> Any:
+    """Returns a second connection of Django on the driver of ``wrapper``, with blocks and callbacks of its own."""
+    wrapper.ensure_connection()
+    made = copy.copy(wrapper)
+    made.__class__ = _lent_class(wrapper.__class__)
+    made.bothends_driver, made.execute_wrappers, made.queries_log = wrapper.connection, [], deque(maxlen=wrapper.queries_limit)
+    return made
+
+
+class InnerTransaction:
+    """A savepoint in the test's transaction, or a transaction if the test has none. It begins at once."""
+
+    def __init__(self, wrapper: Any) -> None:
+        wrapper.ensure_connection()
+        self._driver = wrapper.connection
+        self._nested = wrapper.in_atomic_block or wrapper.vendor == "sqlite"  # there a savepoint begins a transaction
+        self._send(_SAVEPOINT if self._nested else "begin")
+
+    def end(self, *, committed: bool) -> None:
+        if not self._nested:
+            self._send("commit" if committed else "rollback")
+            return
+        if not committed:
+            self._send(f"rollback to {_SAVEPOINT}")
+        self._send(f"release {_SAVEPOINT}")
+
+    def _send(self, text: str) -> None:
+        with closing(self._driver.cursor()) as cursor:
+            cursor.execute(text)
+
+
+@contextmanager
+def kept_open(driver: Any, refuse: Callable[[str], None]) -> Iterator[None]:
+    """Keeps a handler from ending the test's transaction through the driver. psycopg2's connections cannot be changed."""
+    if isinstance(driver, sqlite3.Connection):
+        driver.set_authorizer(partial(_authorize, refuse))
+        try:
+            yield
+        finally:
+            driver.set_authorizer(None)
+        return
+    own = getattr(driver, "__dict__", {})
+    names = ("commit", "rollback", "close")
+    own.update({name: partial(refuse, f"called {name}()") for name in names})
+    try:
+        yield
+    finally:
+        for name in names:
+            del own[name]
+
+
+def _authorize(refuse: Callable[[str], None], action: int, name: str | None, *_: object) -> int:
+    if action != sqlite3.SQLITE_TRANSACTION:
+        return sqlite3.SQLITE_OK
+    refuse(f"sent {name}")  # SQLite denies a statement whose authorizer raises an error
+    return sqlite3.SQLITE_DENY
