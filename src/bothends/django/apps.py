@@ -16,11 +16,12 @@ class BothendsConfig(AppConfig):
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:
-        from bothends.django import checks, resetting
+        from bothends.django import checks, resetting, tasks
         from bothends.django.conf import project_service
 
         project_service()
         register(checks.of_settings, "bothends")
         register(checks.of_servers, "bothends", Tags.database, deploy=True)
         post_migrate.connect(resetting.create_without_migrations, sender=self)
+        tasks.declare_queues()
         autodiscover_modules("handlers")

@@ -1,0 +1,168 @@
+"""The backend for Django's tasks: a call of a task is an event, and a queue is a topic with one consumer."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
+from datetime import datetime
+from functools import partial
+from importlib import import_module
+from traceback import format_exception
+from typing import TYPE_CHECKING, Any
+
+import django
+from django.apps import apps
+from django.conf import settings
+from django.db import connections, transaction
+from django.utils import timezone
+from django.utils.module_loading import module_has_submodule
+
+from bothends.contexts import Context
+from bothends.core.retry import Retry
+from bothends.django.boxes import outbox
+from bothends.django.conf import configured, project_service
+from bothends.errors import ConfigError, InvalidEvent, Transient
+from bothends.events import event
+from bothends.stores.django_connections import in_transaction
+
+if TYPE_CHECKING or django.VERSION < (6,) or any(app.partition(".")[0] == "django_tasks" for app in settings.INSTALLED_APPS):
+    from django_tasks import signals
+    from django_tasks.backends.base import BaseTaskBackend
+    from django_tasks.base import Task, TaskContext, TaskError, TaskResult, TaskResultStatus
+else:
+    from django.tasks import signals
+    from django.tasks.backends.base import BaseTaskBackend
+    from django.tasks.base import Task, TaskContext, TaskError, TaskResult, TaskResultStatus
+
+__all__ = ["Backend"]
+
+_TIMEOUT_S = 300.0
+_OPTIONS: dict[str, tuple[type, ...]] = {
+    "timeout_s": (int, float), "retry": (Retry,), "concurrency": (int,), "owner": (str,), "runbook": (str,),
+}
+"""The parameters of ``Service.consumer`` that ``OPTIONS`` may give, with their types."""
+
+
+@event("django.task")
+@dataclass(frozen=True)
+class TaskCall:
+    """One call of a task. It has no key, so a task that fails lets the others pass."""
+
+    task: str
+    args: list[Any]
+    kwargs: dict[str, Any]
+
+
+class Backend(BaseTaskBackend):
+    """Enqueues tasks in the caller's transaction, and runs each in one transaction with its inbox row.
+
+    Supports ``run_after``. Priorities, stored results and ``async def`` tasks are refused.
+    """
+
+    supports_defer = True
+
+    def declare_queues(self) -> None:
+        """Declares the consumer ``tasks.<queue>`` for each queue. Raises ConfigError for wrong ``QUEUES`` and ``OPTIONS``."""
+        service, where = project_service(), f"TASKS[{self.alias!r}]"
+        if not self.queues or isinstance(getattr(settings, "TASKS", {})[self.alias].get("QUEUES"), str):
+            raise ConfigError(f"{where}: workers must know each queue; list them, as in 'QUEUES': ['default', 'mail']")
+        for name, value in self.options.items():
+            if name not in _OPTIONS:
+                raise ConfigError(f"{where} has the unknown option {name!r}; the options are {', '.join(_OPTIONS)}")
+            if not isinstance(value, _OPTIONS[name]):
+                raise ConfigError(f"{where}: the option {name} must be of type {_OPTIONS[name][-1].__name__}, not {value!r}")
+        for queue in sorted(self.queues):
+            if f"tasks.{queue}" in service.consumers:
+                raise ConfigError(f"{where}: another backend has the queue {queue!r} already; give each its own 'QUEUES'")
+            # In a shared transaction, the failure of one task would repeat the outside calls of the others.
+            consumer = service.consumer(
+                f"tasks.{queue}", topic=_topic(queue), batch_max=1, **{"timeout_s": _TIMEOUT_S, **self.options})
+            consumer.handle(TaskCall)(self._handler(queue))
+
+    def enqueue(self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult[Any]:
+        """Adds the call to the open transaction, or commits it at once if there is none.
+
+        Raises:
+            InvalidEvent: For arguments that JSON cannot carry exactly, and for a task that has another name than its function.
+        """
+        self.validate_task(task)
+        declared = _loaded(task.module_path)
+        if declared is None or declared.func is not task.func or task.func.__module__ == "__main__":
+            raise InvalidEvent(f"workers cannot find {task.module_path}; write @task above a function in an app's tasks.py")
+        result = self._result(task, "", args, kwargs)
+        due = task.run_after
+        if due is not None and timezone.is_naive(due):
+            due = timezone.make_aware(due, timezone.get_default_timezone())
+        alias = configured().alias
+        with nullcontext() if in_transaction(connections[alias]) else transaction.atomic(alias):
+            id = outbox.add(TaskCall(task.module_path, result.args, result.kwargs), using=alias,
+                            topic=_topic(task.queue_name), subject=task.module_path, deliver_at=due)
+        result = replace(result, id=id, enqueued_at=timezone.now())
+        signals.task_enqueued.send(type(self), task_result=result)
+        return result
+
+    def _handler(self, queue: str) -> Any:
+        def run_task(call: TaskCall, ctx: Context[Any]) -> None:
+            task = _declared(call.task).using(backend=self.alias, queue_name=queue, priority=0)
+            now = timezone.now()
+            self._run(replace(
+                self._result(task, ctx.message.id, call.args, call.kwargs), status=TaskResultStatus.RUNNING,
+                enqueued_at=_time(ctx.message.time), started_at=now, last_attempted_at=now,
+                # Django counts attempts by this list. The workers of earlier attempts are not recorded.
+                worker_ids=[""] * (ctx.attempt - 1) + [f"{socket.gethostname()}:{os.getpid()}"]))
+
+        return run_task
+
+    def _run(self, running: TaskResult[Any]) -> None:
+        """Calls the task and sends Django's signals. A success is signalled only after its commit."""
+        task, finished = running.task, partial(signals.task_finished.send_robust, type(self))
+        signals.task_started.send(type(self), task_result=running)
+        context = [TaskContext(task_result=running)] if task.takes_context else []
+        try:
+            value = task.call(*context, *running.args, **running.kwargs)
+        except Exception as error:
+            failure = TaskError(exception_class_path=f"{type(error).__module__}.{type(error).__qualname__}",
+                                traceback="".join(format_exception(error)))
+            finished(task_result=replace(running, status=TaskResultStatus.FAILED, finished_at=timezone.now(), errors=[failure]))
+            raise
+        done = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
+        object.__setattr__(done, "_return_value", value)  # as Django's backends do: the class has no other way
+        transaction.on_commit(lambda: finished(task_result=done), using=configured().alias)
+
+    def _result(self, task: Task[..., Any], id: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult[Any]:
+        return TaskResult(
+            task=task, id=id, status=TaskResultStatus.READY, enqueued_at=None, started_at=None, finished_at=None,
+            last_attempted_at=None, args=list(args), kwargs=dict(kwargs), backend=self.alias, errors=[], worker_ids=[])
+
+
+def _topic(queue: str) -> str:
+    return f"{project_service().name}.tasks.{queue}"
+
+
+def _time(text: str | None) -> datetime | None:
+    if text is None:
+        return None
+    time = datetime.fromisoformat(text)
+    return time if settings.USE_TZ else timezone.make_naive(time, timezone.get_default_timezone())
+
+
+def _loaded(path: str) -> Task[..., Any] | None:
+    """Returns the task that a loaded module declares under this name. Imports nothing, and runs no ``__getattr__``."""
+    module, _, name = path.rpartition(".")
+    found = getattr(sys.modules.get(module), "__dict__", {}).get(name)
+    return found if issubclass(type(found), Task) and found.module_path == path else None
+
+
+def _declared(path: str) -> Task[..., Any]:
+    """Returns the task that a message names. A message must not choose what is imported, beyond an app's ``tasks``."""
+    app = apps.get_containing_app_config(path)
+    if app is not None and module_has_submodule(app.module, "tasks"):
+        import_module(f"{app.name}.tasks")
+    found = _loaded(path)
+    if found is None:  # not Permanent: a worker of the next release may know it
+        raise Transient(f"this worker knows no task {path[:200]!r}; declare or import it in its app's tasks.py, then redrive")
+    return found

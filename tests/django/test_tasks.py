@@ -1,0 +1,221 @@
+"""The backend for Django's tasks."""
+
+import json
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.django.project import Project
+from tests.django.task_projects import BACKEND, INTERFACE, write_tasks
+from tests.docs.pages import blocks
+
+PAGE = Path(__file__).parents[2] / "docs/how-to/django-tasks.md"
+TASKS = """
+import time
+from pathlib import Path
+from bothends import Permanent
+
+@task
+def note(name):
+    Effect.objects.create(name=name)
+
+@task(takes_context=True)
+def flaky(context, *, until):
+    with open("attempts", "a") as file:
+        print(context.attempt, context.task_result.id, file=file)
+    Effect.objects.create(name=f"flaky {context.attempt}")
+    note.enqueue(f"child {context.attempt}")
+    if context.attempt < until:
+        raise ValueError("not yet")
+    return "at last"
+
+@task
+def nested():
+    try:
+        with transaction.atomic():
+            note.enqueue("in a savepoint that is rolled back")
+            raise KeyError
+    except KeyError:
+        transaction.on_commit(lambda: note.enqueue("from on_commit"))
+
+@task(queue_name="mail")
+def refund():
+    Effect.objects.create(name="refund")
+    if not Path("mended").exists():
+        raise Permanent("no such card")
+
+@task(queue_name="reports")
+def slow():
+    while not Path("mended").exists():
+        time.sleep(0.05)
+
+def plain():
+    Path("plain was called").touch()
+
+def finished(task_result, **_):
+    if task_result.task.name == "flaky":
+        with open("finished", "a") as file:
+            print(task_result.status, task_result.errors[0].exception_class_path if task_result.errors else
+                  task_result.return_value, file=file)
+
+signals.task_finished.connect(finished)
+"""
+ENQUEUE = """
+from datetime import timedelta
+from django.utils import timezone
+from asgiref.sync import async_to_sync
+from bothends import InvalidEvent
+from shop.tasks import *
+
+if connection.vendor == "postgresql":
+    slow.enqueue()  # delays no other queue
+note.enqueue("alone")
+async_to_sync(note.aenqueue)("awaited")
+with transaction.atomic():
+    note.enqueue("rolled back")
+    transaction.set_rollback(True)
+with transaction.atomic():
+    try:
+        note.enqueue(float("nan"))
+    except InvalidEvent:
+        note.enqueue(name="after a refusal")
+note.using(run_after=timezone.now() + timedelta(days=1)).enqueue("tomorrow")
+note.using(run_after=timezone.now() + timedelta(milliseconds=300)).enqueue("soon")
+nested.enqueue()
+refund.enqueue()
+print(flaky.enqueue(until=3).id)
+with transaction.atomic():
+    for name in ("shop.tasks.plain", "shop.tasks.Path", "shop.script.anything", "os.abort", ""):
+        outbox.add({"task": name, "args": [], "kwargs": {}}, type="django.task", topic="shop.tasks.default")
+"""
+
+
+@pytest.fixture
+def on_sqlite(tmp_path):
+    with closing(Project(tmp_path)) as made:
+        yield made
+
+
+def effects(project):
+    return sorted(name for (name,) in project.sql("select name from shop_effect"))
+
+
+def dead(project):
+    return project.sql(f"select id, reason from {project.table('dead_letters')} order by reason")
+
+
+def test_tasks_commit_with_their_caller_and_take_effect_once(project):
+    project.settings(f"""
+        from bothends import Retry
+        TASKS = {{"default": {{"BACKEND": {BACKEND!r}, "QUEUES": ["default", "mail", "reports"],
+                              "OPTIONS": {{"retry": Retry(attempts=3, first_s=0)}}}}}}""")
+    write_tasks(project, TASKS)
+    project.write("shop/script.py", "open('script was imported', 'w').close()")
+    project.migrate()
+    id = project.python(ENQUEUE).strip()
+    project.start("bothends", "run")
+    expected = ["after a refusal", "alone", "awaited", "child 3", "flaky 3", "from on_commit", "soon"]
+    project.until(lambda: set(effects(project)) >= set(expected) and len(dead(project)) == 6)
+    assert [reason for _, reason in dead(project)] == ["permanent"] + ["transient"] * 5
+    assert not {"plain was called", "script was imported"} & {path.name for path in project.folder.iterdir()}
+
+    (project.folder / "mended").touch()
+    project.manage("bothends", "dead", "redrive", "--consumer", "shop.tasks.mail", "--reason", "mended", "--wait", "--yes")
+    assert effects(project) == sorted([*expected, "refund"])
+    assert (project.folder / "attempts").read_text().splitlines() == [f"{attempt} {id}" for attempt in (1, 2, 3)]
+    assert (project.folder / "finished").read_text().splitlines() == ["FAILED builtins.ValueError"] * 2 + ["SUCCESSFUL at last"]
+
+
+def test_what_it_cannot_do_is_refused(on_sqlite):
+    on_sqlite.settings(f"TASKS = {{'default': {{'BACKEND': {BACKEND!r}}}}}")
+    write_tasks(on_sqlite, """
+        @task
+        def note(value): ...
+        async def later(): ...
+        def plain(): ...
+        renamed = task(plain)""")
+    said = json.loads(on_sqlite.python(f"""
+        import json
+        from django.conf import settings
+        from bothends.django.tasks import declare_queues
+        from shop.tasks import *
+
+        def declare(**entry):
+            settings.TASKS = {{"other": {{"BACKEND": {BACKEND!r}, "QUEUES": ["other"], **entry}}}}
+            declare_queues()
+
+        def refusal(code):
+            try:
+                eval(code)
+            except Exception as error:
+                return f"{{type(error).__name__}}: {{error}}"
+
+        print(json.dumps([refusal(code) for code in {list(REFUSED)!r}]))"""))
+    for (code, expected), refusal in zip(REFUSED.items(), said, strict=True):
+        assert expected in str(refusal), code
+
+
+REFUSED = {
+    "note.using(priority=1)": "does not support setting priority",
+    "task(later)": "does not support async",
+    "note.get_result('1')": "NotImplementedError",
+    "note.using(queue_name='other')": "Queue 'other' is not valid",
+    "note.enqueue(object())": "TypeError: Unsupported type",
+    "note.enqueue({1: 2})": "InvalidEvent",
+    "note.enqueue(2 ** 64)": "InvalidEvent",
+    "note.enqueue('x' * 900_001)": "InvalidEvent",
+    "renamed.enqueue()": "InvalidEvent: workers cannot find shop.tasks.plain",
+    "declare(QUEUES=[])": "ConfigError: TASKS['other']: workers must know each queue",
+    "declare(QUEUES='mail')": "ConfigError: TASKS['other']: workers must know each queue",
+    "declare(QUEUES=['default'])": "another backend has the queue 'default'",
+    "declare(QUEUES=['a b'])": "ConfigError: a consumer's name",
+    "declare(OPTIONS={'TIMEOUT': 1})": "unknown option 'TIMEOUT'",
+    "declare(OPTIONS={'retry': 3})": "must be of type Retry",
+    "declare(OPTIONS={'timeout_s': 0})": "timeout_s up to 86400",
+}
+
+
+def test_the_module_loads_without_a_tasks_interface(on_sqlite):
+    """Celery imports the module ``tasks`` of every installed app."""
+    on_sqlite.settings("import sys; sys.modules['django_tasks'] = sys.modules['django.tasks'] = None")
+    assert on_sqlite.python("import bothends.django.tasks; print(list(service.consumers))") == "[]\n"
+
+
+def test_the_page_is_true(on_sqlite):
+    first, tasks, queues = (block.text for block in blocks(PAGE))
+    on_sqlite.write("shop/models.py", """
+        from django.db import models
+        class Account(models.Model):
+            points = models.IntegerField(default=0)""")
+    on_sqlite.write("shop/tasks.py", tasks.replace("from django.tasks import task", INTERFACE))
+    on_sqlite.settings(first)
+    on_sqlite.migrate()
+    on_sqlite.python("from shop.tasks import sign_up; sign_up()")
+    on_sqlite.settings(queues)
+    on_sqlite.start("bothends", "run")
+    assert on_sqlite.python("""
+        for one in service.consumers.values():
+            print(one.short_name, *one.topics, one.timeout_s, one.retry.attempts, one.concurrency, one.batch_max)
+    """).splitlines() == [
+        "tasks.default shop.tasks.default 300.0 5 None 1", "tasks.mail shop.tasks.mail 300.0 5 None 1",
+        "tasks.reports shop.tasks.reports 3600.0 2 1 1"]
+    on_sqlite.until(lambda: on_sqlite.sql("select points from shop_account") == [(100,)])
+
+
+def test_a_test_case_runs_tasks_in_its_transaction(on_sqlite):
+    on_sqlite.settings(f"TASKS = {{'default': {{'BACKEND': {BACKEND!r}, 'QUEUES': ['default', 'mail', 'reports']}}}}")
+    write_tasks(on_sqlite, TASKS)
+    on_sqlite.write("shop/tests.py", """
+        from django.test import TestCase
+        from bothends.django.testing import Harness
+        from shop.tasks import Effect, note
+
+        class Notes(TestCase):
+            def test_once(self):
+                note.enqueue("outside of atomic")
+                self.assertFalse(Effect.objects.exists())
+                with Harness(deliver_twice=True) as harness:
+                    harness.settle()
+                self.assertEqual(Effect.objects.get().name, "outside of atomic")""")
+    assert "Ran 1 test" in on_sqlite.manage("test")
