@@ -15,7 +15,7 @@ class _NoRows(models.Manager[Any]):
 
 
 class Dashboard(models.Model):
-    id = models.AutoField(primary_key=True)
+    id: models.AutoField[int, int] = models.AutoField(primary_key=True)
     objects = _NoRows()
 
     class Meta:
