@@ -93,7 +93,7 @@ class _Running:
         except subprocess.TimeoutExpired:
             self.kill()
             raise PageError(self.block, f"`{self.command}` did not end on SIGTERM", self.said()) from None
-        ours = self.command.startswith("bothends")
+        ours = self.command.startswith(("bothends", "python manage.py bothends"))
         if status != 0 and (ours or status not in (-signal.SIGTERM, 128 + signal.SIGTERM)):
             raise PageError(self.block, f"`{self.command}` ended with {status}", self.said())
 
@@ -288,7 +288,7 @@ class Reader:
 
 def _starts(command: str, beginnings: frozenset[str] | Mapping[str, object]) -> str | None:
     words = command.split()
-    for n in (3, 2, 1):
+    for n in (5, 4, 3, 2, 1):
         if (beginning := " ".join(words[:n])) in beginnings:
             return beginning
     return None
