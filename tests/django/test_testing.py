@@ -23,6 +23,33 @@ from shop.models import Stock
 def reserve(order, ctx):
     Stock.objects.update(left=F("left") - 1)
 """
+EXPLORED = """
+from dataclasses import dataclass
+from django.db import transaction
+from bothends import event
+from bothends.explorer import case
+from shop.models import Effect
+
+@event("noted", key="how", topic="notes")
+@dataclass
+class Noted:
+    how: str
+
+@service.consumer("notes").handle(Noted)
+def note(event, ctx):
+    with transaction.atomic():
+        Effect.objects.create(name="in the transaction")
+    if event.how == "late":
+        transaction.on_commit(lambda: Effect.objects.create(name="after it"))
+
+@case
+def with_times(connection):
+    return [Noted("at once")]
+
+@case
+def with_a_callback(connection):
+    return [Noted("late")]
+"""
 CASES = Path(__file__).with_name("harness_cases.py.txt").read_text()
 
 
@@ -79,3 +106,76 @@ def test_only_a_confirmed_flush_takes_events_from_a_real_database(project):
         call_command("flush", interactive=False, inhibit_post_migrate=True)
         assert counts() == [0, 0, 0, 64], counts()
     """)
+
+
+def test_check_explores_orm_handlers_and_leaves_the_database_alone(project):
+    shop(project)
+    project.write("shop/handlers.py", HANDLERS + EXPLORED)
+    project.migrate()
+    said = project.manage("bothends", "check", status=1)
+    assert "one_order: 0 findings" in said and "with_times: 0 findings" in said and "with_a_callback: 1 finding" in said
+    assert 'INSERT INTO "shop_effect"' in said and "missing (id=‹varies›, name='after it'" in said
+    assert project.sql("select (select count(*) from shop_stock), (select count(*) from shop_effect)") == [(0, 0)]
+
+
+def test_in_a_project_with_views_tasks_a_replica_and_parallel_tests(project):
+    shop(project)
+    project.settings("""
+        from importlib.util import find_spec
+        TASKS_APP = "django.tasks" if find_spec("django.tasks") else "django_tasks"
+        INSTALLED_APPS += ["django.contrib.contenttypes", "django.contrib.auth"]
+        TASKS, ROOT_URLCONF = {"default": {"BACKEND": "bothends.django.tasks.Backend"}}, "shop.tasks"
+        DATABASES["replica"] = DATABASES["default"] | {"TEST": {"MIRROR": "default"}}
+        DATABASES["default"]["ATOMIC_REQUESTS"] = True
+        MIGRATION_MODULES = {"bothends": None}
+    """)
+    project.write("shop/tasks.py", """
+        from importlib import import_module
+        from django.conf import settings
+        from django.http import HttpResponse
+        from django.urls import path
+        from bothends.django import outbox
+        from shop.events import OrderPlaced
+        from shop.models import Effect
+
+        @import_module(settings.TASKS_APP).task
+        def place(order):
+            Effect.objects.create(name=order)
+            outbox.add(OrderPlaced(order))
+
+        urlpatterns = [path("", lambda request: HttpResponse(place.enqueue("1").id))]
+    """)
+    project.write("shop/test_more.py", """
+        from unittest import mock
+        from django.test import TestCase, TransactionTestCase
+        from bothends.django import service
+        from bothends.django.testing import Harness
+        from bothends.explorer import explore
+        from shop.models import Effect, Stock
+        from shop.tasks import place
+
+        class Views(TestCase):
+            def test_a_view_enqueues_a_task_after_an_exploration(self):
+                def start(connection):
+                    Stock.objects.create(sku="scratch", left=1)
+                    place.enqueue("1")
+
+                Stock.objects.create(sku="brie", left=5)
+                report = explore(service, start=start, invariant=lambda _: Stock.objects.get().left == 0, budget=5)
+                self.assertEqual((report.findings, report.runs), ((), 5))
+                with Harness(deliver_twice=True) as h:
+                    self.client.post("/")
+                    self.assertEqual(h.settle().dead, [])
+                self.assertEqual((Effect.objects.get().name, Stock.objects.get().left), ("1", 4))
+
+        class Replica(TransactionTestCase):
+            databases = "__all__"
+
+            def test_a_handler_reads_the_replica(self):
+                seen = []
+                reading = mock.patch("shop.handlers.F", lambda _: seen.append(Effect.objects.using("replica").count()) or 1)
+                with Harness() as h, reading:
+                    place.enqueue("1")
+                    self.assertEqual((h.settle().dead, seen), ([], [1]))
+    """)
+    assert "Ran 2 tests" in project.manage("test", "--noinput", "--parallel=2", "shop.test_more")

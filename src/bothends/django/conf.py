@@ -73,6 +73,12 @@ class _ProjectService(Service):
     def broker(self, url: str | None) -> None:
         self._given_broker = url
 
+    def _framework(self) -> object:
+        """Serves the crash explorer."""
+        from bothends.django.exploring import ExploredProject
+
+        return ExploredProject()
+
 
 @cache
 def project_service() -> Service:

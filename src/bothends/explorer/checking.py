@@ -13,6 +13,7 @@ from bothends.errors import ConfigError
 from bothends.explorer.cases import Case, cases_in
 from bothends.explorer.exploration import BUDGET, explore
 from bothends.explorer.findings.reports import Report
+from bothends.explorer.frameworks import framework_of
 from bothends.service import Service
 
 __all__ = ["check", "cases_of"]
@@ -29,11 +30,13 @@ def cases_of(app: str, services: Sequence[Service]) -> list[Case]:
     modules += [importlib.import_module(included) for service in services for included in service.include]
     if hasattr(sys.modules[name], "__path__") and importlib.util.find_spec(f"{name}.cases") is not None:
         modules.append(importlib.import_module(f"{name}.cases"))
-    found = cases_in(modules)
+    framework = framework_of(services)
+    found = cases_in(modules + (framework.modules() if framework else []))
     if not found:
+        where = "cases.py of an installed app" if framework else f"{name} or in a module of its include"
         raise ConfigError(
             f"{app} has no case to check; write a function that is given a session for the start state and returns the "
-            f"events, under @bothends.explorer.case, in {name} or in a module of its include"
+            f"events, under @bothends.explorer.case, in {where}"
         )
     return found
 

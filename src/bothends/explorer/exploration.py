@@ -17,6 +17,7 @@ from bothends.explorer.findings.judging import Verdict, is_reordered, judge
 from bothends.explorer.findings.own_causes import REMEDIES, own_cause_of, without_faults
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.findings.stories import Line, describe, story_of
+from bothends.explorer.frameworks import framework_of
 from bothends.explorer.loops.code import OwnCode
 from bothends.explorer.searching import Candidate, pairs, singles
 from bothends.explorer.simulations import Ending, Simulation
@@ -25,7 +26,6 @@ from bothends.explorer.world.meetings import Handling, Meeting, kind_of_message,
 from bothends.service import Consumer, Service
 from bothends.testing.asking import RefusingCaller, asking_through
 from bothends.testing.guard import Action, Where
-from bothends.testing.stage import refuse_django
 
 __all__ = ["BUDGET", "explore"]
 
@@ -73,7 +73,6 @@ def explore(
     Raises ConfigError for services that cannot be explored, StoreUnavailable, and the errors of ``start``.
     """
     services = [service] if isinstance(service, Service) else list(service)
-    refuse_django(services)
     for included in dict.fromkeys(module for one in services for module in one.include):
         importlib.import_module(included)
     own = OwnCode.of(calls, loop)
@@ -88,11 +87,14 @@ def explore(
         given = [*(more or ()), *events]
         opened.publish(session, services, given if own is None else own.take(given))
 
-    url = database or own_url(services)
+    url, framework = database or own_url(services), framework_of(services)
+    if framework is not None and (database is not None or own is not None):
+        raise ConfigError(
+            "a Django project is explored on a scratch database beside its own: leave out database=, calls= and loop=")
     with ExitStack() as stack:
-        if own is not None and url in (None, "sqlite://"):  # in memory, a reader would wait for a writer, unlike in a file
+        if (own or framework) and url in (None, "sqlite://"):  # in memory, a reader would wait for a writer, unlike in a file
             url = f"sqlite:///{stack.enter_context(TemporaryDirectory(prefix='bothends-check-'))}/scratch.db"
-        simulation = Simulation(services, prepare, invariant, url, seed, modules, own)
+        simulation = Simulation(services, prepare, invariant, url, seed, modules, own, framework)
         for one in services:
             stack.enter_context(one.outbox.kept())
             stack.enter_context(asking_through(one, RefusingCaller()))

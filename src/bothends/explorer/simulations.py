@@ -20,6 +20,7 @@ from bothends.errors import ConfigError
 from bothends.explorer import databases
 from bothends.explorer.databases.redriving import redrive_dead
 from bothends.explorer.databases.saved_states import SavedState
+from bothends.explorer.frameworks import Framework
 from bothends.explorer.loops.code import Calls, OwnCode, OwnRun
 from bothends.explorer.loops.loop import Loop
 from bothends.explorer.loops.sqlite import OwnSqlite
@@ -79,6 +80,7 @@ class Simulation:
     seed: int = 0
     modules: Sequence[str] = ()
     own: OwnCode | None = None
+    framework: Framework | None = None
     clock: Clock = field(default_factory=Clock)
     recording: Recording = field(default_factory=lambda: Recording({}))
 
@@ -114,10 +116,10 @@ class Simulation:
         simulated = installed(self.clock, self._chance, found, self.guard.is_own_thread)
         with simulated, _quiet(), watched(self.guard), self.guard.up(), databases.opened(
             self.services, url, self, token
-        ) as database, self._standing_in(found):
+        ) as database, self._standing_in(found, database.stores[0].url):
             self._database = database
             self.memory = Memory(found, self.services, functions)
-            with database.session() as session:
+            with (self.framework or database).session() as session:
                 self.prepare(session, database)
             self.memory = Memory(found, self.services, functions)
             self._states = [(port, port.state()) for port in self.memory.ports]
@@ -134,9 +136,11 @@ class Simulation:
                     self._runner.close()
 
     @contextmanager
-    def _standing_in(self, modules: Sequence[ModuleType]) -> Iterator[None]:
-        """Replaces the clients that the user's loop or function opens by itself."""
+    def _standing_in(self, modules: Sequence[ModuleType], url: str) -> Iterator[None]:
+        """Replaces the clients that the user's loop, function or framework opens by itself."""
         with ExitStack() as stack:
+            if self.framework is not None:
+                stack.enter_context(self.framework.moved_to(url))
             if self._own_sqlite is not None:
                 stack.enter_context(self._own_sqlite.installed())
             if self.own is not None and importlib.util.find_spec("confluent_kafka") is not None:
@@ -149,6 +153,8 @@ class Simulation:
         """Clears the memory of the user's code, and ends its connections."""
         self.memory.forget()
         self._database.drop_users()
+        if self.framework is not None:
+            self.framework.forget()
         if self._own_sqlite is not None:
             self._own_sqlite.drop()
         if self.own_run is not None:
@@ -181,6 +187,8 @@ class Simulation:
             published = self._published = None
         if published is None:
             self._database.restore(self._begin, noise=noise, afresh=afresh)
+        if self.framework is not None:
+            self.framework.forget()
         self.memory.begin()
         for port, state in self._states:
             port.put(state)
@@ -223,7 +231,7 @@ class Simulation:
     def _ask_invariant(self) -> str | None:
         if self.invariant is None:
             return None
-        with self._database.session() as session:
+        with (self.framework or self._database).session() as session:
             try:
                 answer = self.call(self.invariant, session)
             except AssertionError as error:

@@ -160,8 +160,9 @@ class Memory:
         elif isinstance(value, random.Random):
             self._notes.append(_Note(name, value, value.getstate(), random.Random.setstate))
         elif hasattr(value, "cache_clear") and hasattr(value, "__wrapped__"):
-            self._caches.append(value)
-            yield name, value.__wrapped__
+            if not str(getattr(value, "__module__", "")).startswith("bothends.django."):  # that has the project's one Service
+                self._caches.append(value)
+                yield name, value.__wrapped__
         elif isinstance(value, tuple | frozenset):
             yield from ((name, part) for part in value)
         elif isinstance(value, GeneratorType):

@@ -92,6 +92,14 @@ class _Cursor(sqlite3.Cursor):
         return _users(self.connection, sql, lambda: super(_Cursor, self).executescript(sql))
 
 
+@cache
+def _recorded(factory: Any) -> Any:
+    """Returns a subclass of a class of cursors, such as Django's, whose statements are recorded."""
+    if factory is sqlite3.Cursor:
+        return _Cursor
+    return type(factory.__name__, (_Cursor, factory), {}) if isinstance(factory, type) else factory
+
+
 def _close_cursors(driver: Any) -> None:
     """Closes cursors that the tracebacks of a dead process still hold. They would keep its transaction and its locks."""
     with contextlib.suppress(sqlite3.ProgrammingError):  # the connection is already closed
@@ -109,7 +117,7 @@ def probed_sqlite(base: Any) -> type[Any]:
             self.cursors: weakref.WeakSet[sqlite3.Cursor] = weakref.WeakSet()
 
         def cursor(self, factory: Any = None) -> Any:
-            made = super().cursor(_Cursor if factory is None else factory)
+            made = super().cursor(_Cursor if factory is None else _recorded(factory))
             self.cursors.add(made)
             return made
 

@@ -1,0 +1,65 @@
+"""Lets the crash explorer run the project's handlers, cases and invariants with Django's ORM, on its scratch database."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from types import ModuleType
+from typing import Any
+from urllib.parse import urlsplit
+
+from django.apps import apps
+from django.core.management import call_command
+from django.db import connections, transaction
+from django.utils.module_loading import module_has_submodule
+
+from bothends.django.conf import configured
+
+__all__ = ["ExploredProject"]
+
+
+class ExploredProject:
+    """Implements ``explorer.frameworks.Framework``."""
+
+    def __init__(self) -> None:
+        self._alias = configured().alias
+
+    def modules(self) -> list[ModuleType]:
+        return [
+            import_module(f"{app.name}.{name}") for app in apps.get_app_configs() for name in ("handlers", "cases")
+            if module_has_submodule(app.module, name)]
+
+    @contextmanager
+    def moved_to(self, url: str) -> Iterator[None]:
+        """Puts the open connections of all aliases aside, since the explorer only notices those that are opened."""
+        aside, own = {alias: connections[alias] for alias in connections}, connections.settings[self._alias]
+        connections.settings[self._alias] = own | {
+            "NAME": url.removeprefix("sqlite:///") if url.startswith("sqlite:") else urlsplit(url).path[1:], "CONN_MAX_AGE": 0,
+            "OPTIONS": {name: value for name, value in own["OPTIONS"].items() if name != "pool"}}
+        try:
+            self.forget()
+            call_command("migrate", database=self._alias, run_syncdb=True, interactive=False, verbosity=0)
+            connections.close_all()
+            yield
+        finally:
+            connections.close_all()
+            connections.settings[self._alias] = own
+            for alias, connection in aside.items():
+                connections[alias] = connection
+            if apps.is_installed("django.contrib.contenttypes"):  # it has remembered ids of the scratch database
+                contenttypes: Any = apps.get_model("contenttypes.ContentType").objects
+                contenttypes.clear_cache()
+
+    @contextmanager
+    def session(self) -> Iterator[Any]:
+        self.forget()
+        try:
+            with transaction.atomic(self._alias):
+                yield connections[self._alias]
+        finally:
+            connections.close_all()
+
+    def forget(self) -> None:
+        for alias in connections:
+            connections[alias] = connections.create_connection(alias)
