@@ -122,7 +122,7 @@ def test_everything_on_servers(tmp_path: Path, pg_database: str, kafka_url: str,
 
 @pytest.mark.parametrize("broker", [
     pytest.param(f"{name}_url", marks=pytest.mark.needs(name))
-    for name in ("amqp", "redis", "sqs", "pubsub", "servicebus", "mqtt")])
+    for name in ("amqp", "redis", "sqs", "pubsub", "servicebus", "mqtt")] + ["pg_database"])
 def test_everything_on_the_other_brokers(
     request: pytest.FixtureRequest, tmp_path: Path, pg_database: str, broker: str
 ) -> None:

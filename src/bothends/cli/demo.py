@@ -36,7 +36,7 @@ def demo(
     database: Annotated[
         str | None, typer.Option(metavar="URL", help="A PostgreSQL server.  [default: SQLite files]")
     ] = None,
-    broker: Annotated[str | None, typer.Option(metavar="URL", help="Kafka, RabbitMQ or Redis.  [default: a log file]")] = None,
+    broker: Annotated[str | None, typer.Option(metavar="URL", help="A server, such as Kafka.  [default: a log file]")] = None,
     source: Annotated[
         Literal["auto", "poll", "wal", "message"],
         typer.Option(help="Where relays read: `poll` the table, `wal` the log, `message` what is stored nowhere else."),

@@ -112,7 +112,8 @@ class Settings:
         verbatim=True)
     broker_url: str | None = _setting(
         str, None, "The broker: `kafka://host:port[,host:port]`, `amqp://user:password@host:port`, `redis://host:port`, "
-        "`sqs://`, `pubsub://`, `servicebus://`, `mqtt://host:port`, `embedded:///path`, `memory://` or `memqueue://`. "
+        "`postgresql://user@host/name`, `sqs://`, `pubsub://`, `servicebus://`, `mqtt://host:port`, `embedded:///path`, "
+        "`memory://` or `memqueue://`. "
         "Each broker's guide has its options. Kafka's query parameters are passed to the client: with "
         "`kafka://host:9092?linger.ms=20`, a busy relay waits up to 20 ms for fuller batches (default: 5 ms; a relay with "
         "few events does not wait).",

@@ -254,12 +254,14 @@ begin
     select t.log, s.follows[part + 1], s.starts[part + 1], coalesce(s.ends[part + 1], high) into log, follows, starts, stops;
     return next;
     if wanted >= low and wanted < high and to_regclass(table_of(s)) is not null then
+        -- A range and no LIMIT: without statistics of a new table, the server would sort the whole backlog for each page.
         return query execute format(
             'select "offset", at_ms, key, value, headers, null::text, null::bigint, null::bigint, null::bigint, null::bigint,
                 null::bigint
              from (select *, sum(coalesce(length(key), 0) + coalesce(length(value), 0) + length(headers)) over (
                     order by "offset" rows between unbounded preceding and 1 preceding) as before
-                from (select * from %s where partition = $1 and "offset" >= $2 order by "offset" limit $3) r) r
+                from %1$s where partition = $1 and "offset" >= $2 and "offset" < $3 + (
+                    select "offset" from %1$s where partition = $1 and "offset" >= $2 order by 1 limit 1)) r
              where coalesce(before, 0) < $4 order by "offset"', table_of(s)) using part, wanted, most, most_bytes;
     end if;
 end $$;

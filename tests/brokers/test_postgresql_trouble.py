@@ -1,0 +1,139 @@
+"""PostgreSQL as the broker, with a relay that is frozen and a server that fails over. The processes are real."""
+
+from __future__ import annotations
+
+import signal
+import sys
+import threading
+import zlib
+from contextlib import ExitStack, closing
+from typing import Any
+
+import psycopg
+import pytest
+
+from bothends.admin.status import outbox_status
+from bothends.brokers import open_broker
+from bothends.brokers.contract import Partition
+from bothends.errors import ConfigError, PositionLost, PublishError
+from bothends.message import RecordPosition
+from bothends.relay import Relay, RelaySettings
+from bothends.stores import open_store
+from bothends.stores.steps import run
+from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.topics import log_of, numbered, values
+from tests.acceptance.servers import Server, servers
+from tests.brokers.patience import LONG_S, returned, running
+from tests.brokers.test_postgresql_conformance import sql
+from tests.stores.conftest import prepared
+from tests.waiting import HANG_S, until
+
+pytestmark = [pytest.mark.usefixtures("patient"), pytest.mark.needs("postgresql")]
+
+RELAY = """
+import sys, threading
+from bothends.brokers import open_broker
+from bothends.relay import Relay, RelaySettings
+from bothends.stores import open_store
+settings = RelaySettings(lease_s=2.0, renew_s=0.2, poll_idle_s=0.01)
+Relay(open_store(sys.argv[1]), open_broker(sys.argv[1]), name=sys.argv[2], settings=settings).run(threading.Event())
+"""
+WAITING = ("select pid from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock' "
+           "and query like 'call bothends_broker.append%'")
+
+
+def add(url: str, start: int, stop: int) -> None:
+    sql(url, "insert into bothends.outbox (id, source, type, topic, key, body, time) select n::text, 'shop', 'placed', 't', "
+        "convert_to('k' || mod(n, 20), 'UTF8'), convert_to(n::text, 'UTF8'), now() from generate_series(%s::int, %s::int) n",
+        start, stop - 1)
+
+
+def test_a_relay_that_is_frozen_in_its_append_holds_up_no_other(pg_database: str) -> None:
+    url = prepared(pg_database)
+    with closing(open_broker(url)) as broker, ExitStack() as stack:
+        broker.create_topic("t", 4)
+
+        def arrived() -> list[int]:
+            return list(dict.fromkeys(int(value or b"") for value in values(log_of(broker, "t"))))
+
+        add(url, 0, 100)
+        with psycopg.connect(url) as holder:
+            holder.execute("select from bothends_broker.partitions where number = 3 for update")
+            frozen = stack.enter_context(running([sys.executable, "-c", RELAY, url, "frozen"]))
+            until(lambda: sql(url, WAITING))  # it has locked the other partitions
+            frozen.send_signal(signal.SIGSTOP)
+        stack.enter_context(running([sys.executable, "-c", RELAY, url, "other"]))
+        add(url, 100, 200)
+        until(lambda: len(arrived()) == 200)
+        frozen.send_signal(signal.SIGCONT)
+        add(url, 200, 300)
+        until(lambda: len(arrived()) == 300)
+        firsts = arrived()
+        assert all([n for n in firsts if n % 20 == key] == list(range(key, 300, 20)) for key in range(20))
+        for record in log_of(broker, "t"):
+            assert record.origin.partition == zlib.crc32(record.key or b"") % 4
+
+
+def test_a_failover_that_loses_the_tail_is_loud_also_after_the_log_has_grown_again(pg_database: str) -> None:
+    store = open_store(prepared(pg_database))
+    with servers() as folder, ExitStack() as stack:
+        primary = Server(15, folder, "primary")
+        primary.up()
+        sql(primary.url, "select pg_create_physical_replication_slot('standby', true)")
+        with closing(open_broker(primary.url)) as first:
+            for topic in ("t", "whole"):
+                first.create_topic(topic, 1)
+                publish(first, numbered(topic, 1000, 1005))
+        standby = primary.copy("standby")
+        hosts = ",".join(f"{server.address.host}:{server.address.port}" for server in (primary, standby))
+        relays = stack.enter_context(closing(open_broker(f"postgresql://postgres@{hosts}/postgres")))
+        broker = relays.grouped(store)
+        stop, ended = threading.Event(), []
+
+        def relay() -> None:
+            try:
+                Relay(store, relays, name="relay", settings=RelaySettings(lease_s=LONG_S, poll_idle_s=0.01)).run(stop)
+            except ConfigError as error:
+                ended.append(error)
+
+        (thread := threading.Thread(target=relay)).start()
+        stack.callback(thread.join, HANG_S)
+        stack.callback(stop.set)
+        add(pg_database, 0, 3)  # the standby is not running, and never gets these
+        with closing(Reader(broker, "ahead", "t")) as ahead, closing(Reader(broker, "level", "whole")) as level:
+            ahead.ack(ahead.read(8))
+            level.ack(level.read(5))
+        with closing(store.connect()) as connection:
+            until(lambda: run(outbox_status(store.admin), connection)["waiting"] == 0)
+        primary.kill()
+        standby.up()
+        standby.promote()
+        broker.close()
+
+        add(pg_database, 10, 30)
+        until(lambda: ended)
+        assert "has lost confirmed records of 1 partitions (t[0])" in str(ended[0])
+        publish(broker, numbered("whole", 5, 6))
+        with closing(Reader(broker, "level", "whole")) as level:
+            assert values(level.read(1)) == [b"5"], "a consumer that has lost nothing goes on"
+        with closing(Reader(broker, "ahead", "t")) as ahead, pytest.raises(PositionLost, match=r"failover .* --to 5$"):
+            ahead.read(1)
+        broker.set_position("ahead", RecordPosition("t", 0, 5))
+        with closing(Reader(broker, "ahead", "t")) as ahead:
+            assert values(ahead.read(20))[:20] == [b"%d" % n for n in range(10, 30)]
+
+
+def test_a_commit_whose_wait_for_the_standby_is_cancelled_is_not_confirmed() -> None:
+    with servers() as folder:
+        server = Server(15, folder, "alone", synchronous_standby_names="absent", synchronous_commit="local")
+        server.up()
+        broker: Any = open_broker(server.url)
+        with closing(broker), closing(broker.open_records()) as records:
+            broker.create_topic("t", 1)
+            canceller = threading.Thread(target=until, args=(lambda: sql(
+                server.url, "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'"),))
+            canceller.start()
+            with pytest.raises(PublishError, match="not confirmed"):
+                returned(lambda: records.append(numbered("t", 0, 1), HANG_S))
+            canceller.join(HANG_S)
+            assert len(records.read(Partition("t", 0), 0, 10)) == 1, "it is on this server alone"
