@@ -77,7 +77,7 @@ class _ProjectService(Service):
         """Serves the crash explorer."""
         from bothends.django.exploring import ExploredProject
 
-        return ExploredProject()
+        return ExploredProject(configured().alias)
 
 
 @cache

@@ -14,16 +14,14 @@ from django.core.management import call_command
 from django.db import connections, transaction
 from django.utils.module_loading import module_has_submodule
 
-from bothends.django.conf import configured
-
 __all__ = ["ExploredProject"]
 
 
 class ExploredProject:
-    """Implements ``explorer.frameworks.Framework``."""
+    """Implements ``explorer.world.frameworks.Framework``."""
 
-    def __init__(self) -> None:
-        self._alias = configured().alias
+    def __init__(self, alias: str) -> None:
+        self._alias = alias
 
     def modules(self) -> list[ModuleType]:
         return [

@@ -7,12 +7,12 @@ from typing import Any, TypeVar
 
 from django.db import connections
 
-from bothends.django.conf import configured, database_url
+from bothends.django.conf import configured
 from bothends.django.testing_orm import BorrowingOrm
 from bothends.errors import ConfigError
 from bothends.stores import open_store
 from bothends.stores.django_connections import DjangoExecutor, dialect_of, in_transaction
-from bothends.stores.django_tests import is_test_database
+from bothends.stores.django_tests import is_test_database, urls_of
 from bothends.stores.steps import Steps, run
 from bothends.testing.clock import clock_forward, forget_expired
 from bothends.testing.publishing import take_events
@@ -35,7 +35,7 @@ class DjangoStage(Stage):
                 f"Django's {own.alias!r} is not a database for tests, and a harness would take its waiting events: use it in a "
                 "django.test.TestCase, or with the fixture db of pytest-django")
         self._store = open_store(f"{dialect_of(own)}://", self.services[0].schema)
-        return [database_url(one.alias) for one in connections.all() if one.vendor in ("postgresql", "sqlite")]
+        return urls_of(connections.all())
 
     def _open(self, resources: Mapping[str, Any]) -> None:
         service, own = self.services[0], self._own

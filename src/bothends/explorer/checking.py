@@ -13,7 +13,7 @@ from bothends.errors import ConfigError
 from bothends.explorer.cases import Case, cases_in
 from bothends.explorer.exploration import BUDGET, explore
 from bothends.explorer.findings.reports import Report
-from bothends.explorer.frameworks import framework_of
+from bothends.explorer.world.frameworks import framework_of
 from bothends.service import Service
 
 __all__ = ["check", "cases_of"]

@@ -17,11 +17,11 @@ from bothends.explorer.findings.judging import Verdict, is_reordered, judge
 from bothends.explorer.findings.own_causes import REMEDIES, own_cause_of, without_faults
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.findings.stories import Line, describe, story_of
-from bothends.explorer.frameworks import framework_of
 from bothends.explorer.loops.code import OwnCode
 from bothends.explorer.searching import Candidate, pairs, singles
 from bothends.explorer.simulations import Ending, Simulation
 from bothends.explorer.world.boundaries import Boundary, Fault, Kind, Plan
+from bothends.explorer.world.frameworks import framework_of
 from bothends.explorer.world.meetings import Handling, Meeting, kind_of_message, meetings
 from bothends.service import Consumer, Service
 from bothends.testing.asking import RefusingCaller, asking_through

@@ -20,13 +20,13 @@ from bothends.errors import ConfigError
 from bothends.explorer import databases
 from bothends.explorer.databases.redriving import redrive_dead
 from bothends.explorer.databases.saved_states import SavedState
-from bothends.explorer.frameworks import Framework
 from bothends.explorer.loops.code import Calls, OwnCode, OwnRun
 from bothends.explorer.loops.loop import Loop
 from bothends.explorer.loops.sqlite import OwnSqlite
 from bothends.explorer.world.boundaries import RELAY, WORKER, Crash, Plan
 from bothends.explorer.world.brokers import ExploredBroker, ExploredLog
 from bothends.explorer.world.clock import EPOCH_S, Clock, installed
+from bothends.explorer.world.frameworks import Framework
 from bothends.explorer.world.meetings import Meeting
 from bothends.explorer.world.memory import Memory, modules_of
 from bothends.explorer.world.outside import OutsideWorld

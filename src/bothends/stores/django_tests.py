@@ -8,15 +8,15 @@ from __future__ import annotations
 import copy
 import sqlite3
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import PurePath
 from typing import Any
 
-from bothends.stores.django_connections import _lent_class
+from bothends.stores.django_connections import _lent_class, url_of
 
-__all__ = ["InnerTransaction", "borrowed", "is_test_database", "kept_open"]
+__all__ = ["InnerTransaction", "borrowed", "is_test_database", "kept_open", "urls_of"]
 
 _SAVEPOINT = "savepoint bothends_handlers"
 
@@ -27,6 +27,11 @@ def is_test_database(wrapper: Any) -> bool:
         return True
     name, chosen = wrapper.settings_dict["NAME"], wrapper.settings_dict["TEST"]["NAME"]
     return PurePath(name or "").name.startswith(PurePath(chosen).stem if chosen else "test_")
+
+
+def urls_of(wrappers: Iterable[Any]) -> list[str]:
+    """Returns the URLs of those databases that bothends supports."""
+    return [url_of(wrapper) for wrapper in wrappers if wrapper.vendor in ("postgresql", "sqlite")]
 
 
 def borrowed(wrapper: Any) -> Any:
