@@ -109,8 +109,8 @@ begin
     update segments set ends = s.follows where topic = t.id and number = old.number;
     insert into segments select s.*;
     execute format(
-        'create table %1$s (partition int, "offset" bigint, at_ms bigint not null, key bytea, value bytea, headers bytea not null,
-            primary key (partition, "offset"));
+        'create table %1$s (partition int, "offset" bigint, at_ms bigint not null, key bytea, value bytea,
+            headers bytea not null, primary key (partition, "offset"));
          create trigger unchanged before update or delete or truncate on %1$s execute function refuse_change()', table_of(s));
 end $$;
 
@@ -245,7 +245,8 @@ language plpgsql stable security definer set search_path from current as $$
 declare
     t topics := (select o from topics o where name = topic_name);
     s segments := (
-        select g from segments g where g.topic = t.id and (g.ends is null or g.ends[part + 1] > wanted) order by number limit 1);
+        select g from segments g where g.topic = t.id and (g.ends is null or g.ends[part + 1] > wanted)
+        order by number limit 1);
 begin
     select e.low, e.high into low, high from ends(topic_name, part) e;
     if not found then
