@@ -108,6 +108,7 @@ def dead(project):
 def test_tasks_commit_with_their_caller_and_take_effect_once(project):
     project.settings(f"""
         from bothends import Retry
+        USE_TZ, TIME_ZONE = {project.vendor == "postgresql"}, "America/Lima"
         TASKS = {{"default": {{"BACKEND": {BACKEND!r}, "QUEUES": ["default", "mail", "reports"],
                               "OPTIONS": {{"retry": Retry(attempts=3, first_s=0)}}}}}}""")
     write_tasks(project, TASKS)
@@ -178,8 +179,18 @@ REFUSED = {
 
 def test_the_module_loads_without_a_tasks_interface(on_sqlite):
     """Celery imports the module ``tasks`` of every installed app."""
-    on_sqlite.settings("import sys; sys.modules['django_tasks'] = sys.modules['django.tasks'] = None")
+    on_sqlite.settings("import sys; sys.modules['django_tasks'] = None")
     assert on_sqlite.python("import bothends.django.tasks; print(list(service.consumers))") == "[]\n"
+
+
+def test_the_code_of_bothends_is_not_searched_for_events(on_sqlite):
+    """That would take seconds at each start of a worker."""
+    on_sqlite.settings(f"TASKS = {{'default': {{'BACKEND': {BACKEND!r}}}}}")
+    assert on_sqlite.python("""
+        import bothends.django.app
+        from bothends.admin.topics import declared, modules_of
+        print(*(name for name in modules_of(service) if "bothends" in name), *declared(service))
+    """) == "shop.tasks.default shop.events\n"
 
 
 def test_the_page_is_true(on_sqlite):

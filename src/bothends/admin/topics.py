@@ -203,7 +203,8 @@ def modules_of(service: Service) -> set[str]:
         name for name, module in list(sys.modules.items())
         if any(value is service for value in list(getattr(module, "__dict__", {}).values()))
     )
-    return names
+    # Django's app holds the service too. With it, each start of a worker would search all of bothends for events.
+    return {name for name in names if not name.startswith("bothends.django.")}
 
 
 def _events(names: Iterable[str]) -> list[EventType]:

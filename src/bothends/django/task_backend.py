@@ -27,6 +27,7 @@ from bothends.django.boxes import outbox
 from bothends.django.conf import configured, project_service
 from bothends.errors import ConfigError, InvalidEvent, Transient
 from bothends.events import event
+from bothends.outbox import AddOptions
 from bothends.stores.django_connections import in_transaction
 
 if TYPE_CHECKING or django.VERSION < (6,) or any(app.partition(".")[0] == "django_tasks" for app in settings.INSTALLED_APPS):
@@ -94,13 +95,12 @@ class Backend(BaseTaskBackend):
         if declared is None or declared.func is not task.func or task.func.__module__ == "__main__":
             raise InvalidEvent(f"workers cannot find {task.module_path}; write @task above a function in an app's tasks.py")
         result = self._result(task, "", args, kwargs)
-        due = task.run_after
-        if due is not None and timezone.is_naive(due):
-            due = timezone.make_aware(due, timezone.get_default_timezone())
+        options = AddOptions(topic=_topic(task.queue_name), subject=task.module_path)
+        if (due := task.run_after) is not None:
+            options["deliver_at"] = timezone.make_aware(due, timezone.get_default_timezone()) if timezone.is_naive(due) else due
         alias = configured().alias
         with nullcontext() if in_transaction(connections[alias]) else transaction.atomic(alias):
-            id = outbox.add(TaskCall(task.module_path, result.args, result.kwargs), using=alias,
-                            topic=_topic(task.queue_name), subject=task.module_path, deliver_at=due)
+            id = outbox.add(TaskCall(task.module_path, result.args, result.kwargs), using=alias, **options)
         result = replace(result, id=id, enqueued_at=timezone.now())
         signals.task_enqueued.send(type(self), task_result=result)
         return result
@@ -153,7 +153,7 @@ def _time(text: str | None) -> datetime | None:
 def _loaded(path: str) -> Task[..., Any] | None:
     """Returns the task that a loaded module declares under this name. Imports nothing, and runs no ``__getattr__``."""
     module, _, name = path.rpartition(".")
-    found = getattr(sys.modules.get(module), "__dict__", {}).get(name)
+    found: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name)
     return found if issubclass(type(found), Task) and found.module_path == path else None
 
 
