@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextvars import ContextVar
 from datetime import timedelta
 from typing import Any, TypeVar, Unpack
 
@@ -11,16 +10,14 @@ from django.db import connections
 
 from bothends.contexts import AsyncContext, Context
 from bothends.django.conf import configured, database_url, project_service
+from bothends.django.orm import HANDLER
 from bothends.errors import ConfigError, EffectNotAllowed
 from bothends.events import UNSET, EventId
 from bothends.outbox import AddOptions
 
-__all__ = ["HANDLER", "DjangoInbox", "DjangoOutbox", "inbox", "outbox"]
+__all__ = ["DjangoInbox", "DjangoOutbox", "inbox", "outbox"]
 
 T = TypeVar("T")
-
-HANDLER: ContextVar[object | None] = ContextVar("bothends_django_handler", default=None)
-"""The ``ctx`` of the handler that has called this code."""
 
 
 def _connection(using: str | None) -> Any:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections
 
+from bothends.django.orm import orm_for
 from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.stores.django_connections import dialect_of, own_broker, url_of
@@ -83,8 +84,6 @@ class _ProjectService(Service):
 @cache
 def project_service() -> Service:
     """Returns the one Service of the project. Raises ConfigError."""
-    from bothends.django.orm import orm_for
-
     found = configured()
     service = _ProjectService(found.service, broker=found.broker, **found.options)
     service.orm = lambda consumer: orm_for(consumer, found.alias)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any
 
 from django.db import connections, transaction
 from django.db.backends.signals import connection_created
 
 from bothends.contexts import RUNNING
-from bothends.django.boxes import HANDLER
 from bothends.errors import EffectNotAllowed
 from bothends.handling.running.django_writes import JUDGE, is_write
 from bothends.handling.running.orm import Orm
@@ -19,8 +19,10 @@ from bothends.stores.django_connections import lent, typed
 from bothends.stores.guard import Guard
 from bothends.telemetry import logs
 
-__all__ = ["DjangoOrm", "call_after_commit", "orm_for"]
+__all__ = ["HANDLER", "DjangoOrm", "call_after_commit", "orm_for"]
 
+HANDLER: ContextVar[object | None] = ContextVar("bothends_django_handler", default=None)
+"""The ``ctx`` of the handler that has called this code."""
 _log = logs.get("django")
 
 
