@@ -98,6 +98,8 @@ def test_every_import_that_is_named_exists(page: Path) -> None:
             module, _, attribute = path.rpartition(".")
             if path.endswith((".toml", ".db", ".md")) or re.search(r"^\W*bothends\.(dead|keys)\b", text):
                 continue
+            if path in ("bothends.view_dashboard", "bothends.operate_dashboard"):  # permissions of Django
+                continue
             try:
                 importlib.import_module(path)
             except ModuleNotFoundError:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from django.conf import settings
 from django.core.exceptions import PermissionDenied
-from django.db.transaction import non_atomic_requests
+from django.db import connections
 from django.http import HttpRequest, HttpResponse
 from django.middleware.csrf import get_token
 from django.urls import path
@@ -54,8 +53,8 @@ def _to_login(request: HttpRequest, root: str, page: str) -> HttpResponse:
     return redirect_to_login(escape_uri_path(root + page) + (f"?{query}" if query else ""))
 
 
-for _alias in settings.DATABASES:  # on SQLite, the request's transaction would lock out the dashboard's own connection
-    non_atomic_requests(_alias)(_dashboard)
+# As `non_atomic_requests` for every alias: on SQLite, the request's transaction would lock out the dashboard's own connection.
+_dashboard._non_atomic_requests = connections  # type: ignore[attr-defined]
 
 app_name = "bothends"
 urlpatterns = [path("", _dashboard, name="dashboard"), path("<path:bothends_page>", _dashboard)]
