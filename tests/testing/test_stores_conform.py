@@ -103,8 +103,8 @@ ELSEWHERE = {
     "AdminSteps": {"recent_times", "slots", "prepare"},  # through admin.status, and stores.schema
     "InboxSteps": {"settings_back"},                     # tests/worker: each database has its own settings
     "RelaySteps": {"log"},                               # tests/relay: PostgreSQL's log
-    # tests/brokers: groups in a database; tests/relay; tests/cli; tests/worker: each driver has its own guard
-    "Store": {"connect_groups", "replicate", "risks", "guard_class"},
+    # tests/brokers: groups and topics in a database; tests/relay; tests/cli; tests/worker: each driver has its own guard
+    "Store": {"connect_groups", "log_tables", "replicate", "risks", "guard_class"},
 }
 
 
