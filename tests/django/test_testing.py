@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.django.project import MODELS
+from tests.django.project import MANAGE, MODELS
 from tests.docs.pages import ROOT, blocks
 
 MORE_MODELS = """
@@ -181,4 +181,5 @@ def test_in_a_project_with_views_tasks_a_replica_and_parallel_tests(project):
                     place.enqueue("1")
                     self.assertEqual((h.settle().dead, seen), ([], [1]))
     """)
+    project.write("manage.py", MANAGE.replace("\nexecute", "\nif __name__ == '__main__': execute"))  # workers import it
     assert "Ran 2 tests" in project.manage("test", "--noinput", "--parallel=2", "shop.test_more")
