@@ -30,8 +30,9 @@ def orm_for(consumer: Consumer, alias: str) -> Orm:
     return _Refusing() if consumer.is_async else DjangoOrm(consumer.name, alias)
 
 
-def call_after_commit(consumer: str, callbacks: list[Callable[[], object]]) -> None:
-    """Calls what handlers have given to ``on_commit``. An error is logged, since their messages can no longer fail."""
+def call_after_commit(consumer: str, callbacks: list[Callable[[], object]], recover: Callable[[], None] = lambda: None) -> None:
+    """Calls what handlers have given to ``on_commit``. An error is logged, since their messages can no longer fail, and
+    ``recover`` is called before the next callback."""
     allowing = JUDGE.set(lambda alias, sql: None)
     try:
         for callback in callbacks:
@@ -41,6 +42,7 @@ def call_after_commit(consumer: str, callbacks: list[Callable[[], object]]) -> N
                 _log.error("on_commit_failed", consumer=consumer, callback=name_of(callback), exc_info=error,
                            effect="the message stays handled, and the callback is not called again",
                            do="emit an event for work that must happen")
+                recover()
     finally:
         JUDGE.reset(allowing)
 
@@ -90,8 +92,13 @@ class DjangoOrm(Orm):
     def leave(self, *, committed: bool) -> None:
         callbacks, self._callbacks = self._callbacks, []
         if committed and callbacks:
-            call_after_commit(self._consumer, callbacks)
-        for connection in connections.all(initialized_only=True):  # as at the end of a request
+            self._close_old()  # the last transaction may have been hours ago
+            call_after_commit(self._consumer, callbacks, self._close_old)
+        self._close_old()
+
+    def _close_old(self) -> None:
+        """Closes Django's own connections if they are broken or too old, as before and after a request."""
+        for connection in connections.all(initialized_only=True):
             if connection is not self._lent and not connection.in_atomic_block:
                 connection.close_if_unusable_or_obsolete()
 
