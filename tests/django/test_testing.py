@@ -182,4 +182,5 @@ def test_in_a_project_with_views_tasks_a_replica_and_parallel_tests(project):
                     self.assertEqual((h.settle().dead, seen), ([], [1]))
     """)
     project.write("manage.py", MANAGE.replace("\nexecute", "\nif __name__ == '__main__': execute"))  # workers import it
-    assert "Ran 2 tests" in project.manage("test", "--noinput", "--parallel=2", "shop.test_more")
+    workers = 2 if project.url else 1  # without fork, Django's workers look for a copy of SQLite's mirror, and there is none
+    assert "Ran 2 tests" in project.manage("test", "--noinput", f"--parallel={workers}", "shop.test_more")
