@@ -6,13 +6,14 @@ import hashlib
 import os
 import shutil
 import subprocess
+import sys
 import zipfile
 from collections.abc import Sequence
 from pathlib import Path
 
 from bench.peers.peer import PROGRAMS, Unavailable
 
-__all__ = ["from_jar", "jars", "python_with", "requirement"]
+__all__ = ["from_jar", "jars", "packages", "python_with", "requirement"]
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "bothends" / "peers"
 PYTHONS = ("3.13", "3.14")
@@ -90,3 +91,13 @@ def from_jar(jar: Path, name: str) -> bytes:
     """A file that a product ships in its jar."""
     with zipfile.ZipFile(jar) as opened:
         return opened.read(name)
+
+
+def packages(name: str, pins: Path) -> Path:
+    """The folder with what ``pins`` names, to be put on this interpreter's path."""
+    folder, done = _place(f"{name}-{sys.implementation.cache_tag}", pins)
+    if not done:
+        _run([sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check", "--no-deps", "--target", folder,
+              "-r", pins])
+        (folder / "complete").touch()
+    return folder
