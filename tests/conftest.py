@@ -18,7 +18,8 @@ pytest.register_assert_rewrite(
 
 from tests.suite.services import ORDERS, VARIABLES  # noqa: E402
 
-pytest_plugins = [f"tests.suite.{name}" for name in ("services", "postgresql", "tiers", "inputs", "leftovers", "owners")]
+pytest_plugins = [
+    f"tests.suite.{name}" for name in ("services", "postgresql", "pgbouncer", "tiers", "inputs", "leftovers", "owners")]
 
 # No SDK of a cloud may look for credentials at a metadata address, here or in a child process.
 os.environ.update(AWS_EC2_METADATA_DISABLED="true", NO_GCE_CHECK="True")

@@ -1,13 +1,10 @@
 """`bothends doctor` names each fault that is planted in a real server, and is silent without it. `bothends plan` adds up."""
 
-import os
 import sqlite3
-import subprocess
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
-from urllib.parse import urlsplit
 
 import psycopg
 import pytest
@@ -180,20 +177,11 @@ def test_a_server_with_a_standby_seen_by_a_role_that_only_reads(bothends: Cli, m
 
 @pytest.mark.needs("pgbouncer")
 @pytest.mark.usefixtures("postgresql")
-def test_pgbouncer_is_noticed(bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch, port: int) -> None:
-    server = urlsplit(pg_database)
-    with servers() as folder:
-        (folder / "pool.ini").write_text(
-            f"[databases]\n* = host={server.hostname} port={server.port} user={server.username}\n[pgbouncer]\n"
-            f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n")
-        command, owner = [os.environ["BOTHENDS_TEST_PGBOUNCER"], folder / "pool.ini"], Server(15, folder, "pool").as_owner()
-        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, **owner) as pooler:
-            try:
-                assert any("process up" in line for line in pooler.stderr or ())
-                monkeypatch.setenv("BOTHENDS_DATABASE_URL", server._replace(netloc=f"shop@127.0.0.1:{port}").geturl())
-                assert rules(bothends) == ["pooler"]
-            finally:
-                pooler.kill()
+def test_pgbouncer_is_noticed(
+    bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch, pooled: Callable[..., str]
+) -> None:
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", pooled(pg_database, size=20))
+    assert rules(bothends) == ["pooler"]
 
 
 @pytest.mark.parametrize(("settings", "found"), [

@@ -1,8 +1,6 @@
 """Heartbeats of handlers' connections, and who may end which session, on a real PostgreSQL."""
 
 import asyncio
-import os
-import subprocess
 import uuid
 from contextlib import ExitStack, closing, contextmanager
 from urllib.parse import urlsplit
@@ -16,8 +14,6 @@ from bothends.stores.inbox_types import Entry, Lease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.schema import apply, grants
 from bothends.stores.steps import Sql, run, run_async
-from tests.acceptance.servers import Server, servers
-from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 
 LEASE_S = 4.0
@@ -286,27 +282,15 @@ def test_a_lapse_does_not_wait_for_sqlites_file(sqlite_url):
 
 @pytest.mark.needs("pgbouncer")
 @pytest.mark.parametrize("name", ["", "shop"])
-def test_behind_a_pooler_the_next_user_of_the_server_process_is_left_alone(desk, name):
-    server = urlsplit(desk.url)
-    with servers() as folder, reserved_port() as port:
-        (folder / "pool.ini").write_text(
-            f"[databases]\n* = host={server.hostname} port={server.port} user={server.username}\n[pgbouncer]\nauth_type = any\n"
-            f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = transaction\n"
-            "default_pool_size = 1\n")
-        command, owner = [os.environ["BOTHENDS_TEST_PGBOUNCER"], folder / "pool.ini"], Server(15, folder, "pool").as_owner()
-        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, **owner) as pooler:
-            try:
-                assert any("process up" in line for line in pooler.stderr)
-                url = server._replace(netloc=f"shop@127.0.0.1:{port}").geturl()
-                handler, session, pid = desk.opened(url=url, begin=False)
-                with psycopg.connect(url, application_name=name) as stranger:
-                    assert stranger.execute("select pg_backend_pid()").fetchone() == (pid,)
-                    stranger.execute("lock table bothends.inbox in row exclusive mode")  # as `inbox.add` does
-                    assert desk.expire() == 0
-                    run(desk.steps.end(session), desk.other)
-                handler.begin()
-                run(open_store(url).inbox.admit(1, [Entry("s", "m", b"h")], lock_timeout_ms=None, lease_s=HANG_S), handler)
-                run(desk.steps.end(session), desk.other)
-                desk.ends(pid)
-            finally:
-                pooler.kill()
+def test_behind_a_pooler_the_next_user_of_the_server_process_is_left_alone(desk, name, pooled):
+    url = pooled(desk.url, size=1)
+    handler, session, pid = desk.opened(url=url, begin=False)
+    with psycopg.connect(url, application_name=name) as stranger:
+        assert stranger.execute("select pg_backend_pid()").fetchone() == (pid,)
+        stranger.execute("lock table bothends.inbox in row exclusive mode")  # as `inbox.add` does
+        assert desk.expire() == 0
+        run(desk.steps.end(session), desk.other)
+    handler.begin()
+    run(open_store(url).inbox.admit(1, [Entry("s", "m", b"h")], lock_timeout_ms=None, lease_s=HANG_S), handler)
+    run(desk.steps.end(session), desk.other)
+    desk.ends(pid)
