@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 import psycopg
 import pytest
@@ -21,11 +18,9 @@ from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.stores import Store, open_store
 from bothends.testing.conformance.members import Reader, publish
 from bothends.testing.conformance.topics import log_of, numbered, values
-from tests.acceptance.servers import Server, servers
 from tests.brokers.patience import LONG_S, returned
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.conftest import fresh_database
-from tests.ports import reserved_port
 from tests.stores.conftest import prepared
 from tests.waiting import HANG_S, until
 
@@ -146,6 +141,14 @@ def test_an_append_is_durable_whatever_the_session_says(url: str, topic: str) ->
         assert records.append(numbered(topic, 0, 1), HANG_S) == {}
 
 
+def test_a_warning_about_something_else_does_not_repeat_an_append(url: str, topic: str, records: Any) -> None:
+    """A server that nears the wraparound of its transaction ids warns in every transaction."""
+    [table] = tables_of(url, topic)
+    sql(url, f"create function {topic}() returns trigger language plpgsql as $$ begin raise warning 'vacuum soon'; "
+        f"return null; end $$; create trigger warns after insert on {table} execute function public.{topic}()")
+    assert records.append(numbered(topic, 0, 1), HANG_S) == {}
+
+
 def test_a_long_transaction_hides_nothing_and_no_row_gets_a_second_version(url: str, topic: str, records: Any) -> None:
     versions = " union all ".join(f"select '{table}', ctid::text, xmin::text from bothends_broker.{table}"
                                   for table in ("meta", "owners", "topics", "partitions", "segments"))
@@ -224,32 +227,21 @@ def test_what_is_appended_while_the_connection_is_lost_is_read(
 
 
 @pytest.mark.needs("pgbouncer")
-def test_behind_a_pooler_it_polls_and_leaves_no_listener(url: str, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_behind_a_pooler_it_polls_and_leaves_no_listener(
+    url: str, topic: str, monkeypatch: pytest.MonkeyPatch, pooled: Callable[..., str]
+) -> None:
     monkeypatch.setattr("bothends.brokers.database._LOOK_ALL_S", LONG_S)
-    server = urlsplit(url)
-    with servers() as folder, reserved_port() as port:
-        (folder / "pool.ini").write_text(
-            f"[databases]\n* = host={server.hostname} port={server.port} user={server.username}\n[pgbouncer]\nauth_type = any\n"
-            f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = transaction\n"
-            "default_pool_size = 1\n")
-        command, owner = [os.environ["BOTHENDS_TEST_PGBOUNCER"], folder / "pool.ini"], Server(15, folder, "pool").as_owner()
-        pooled = server._replace(netloc=f"shop@127.0.0.1:{port}").geturl()
-        broker: Any = open_broker(pooled)
-        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, **owner) as pooler, \
-                closing(broker.open_records()) as records:
-            try:
-                assert any("process up" in line for line in pooler.stderr or ())
-                place, log = Partition(topic, 0), records.topic(topic).id
-                for n in range(3):
-                    records.version()
-                    assert records.read(place, n, 10, log) == []
-                    publish(broker, numbered(topic, n, n + 1))
-                    returned(lambda: records.wait(0, LONG_S))
-                    records.version()
-                    assert values(records.read(place, n, 10, log)) == [b"%d" % n]
-                assert sql(pooled, "select pg_listening_channels()") == []
-            finally:
-                pooler.kill()
+    broker: Any = open_broker(through := pooled(url, size=1))
+    with closing(broker.open_records()) as records:
+        place, log = Partition(topic, 0), records.topic(topic).id
+        for n in range(3):
+            records.version()
+            assert records.read(place, n, 10, log) == []
+            publish(broker, numbered(topic, n, n + 1))
+            returned(lambda: records.wait(0, LONG_S))
+            records.version()
+            assert values(records.read(place, n, 10, log)) == [b"%d" % n]
+        assert sql(through, "select pg_listening_channels()") == []
 
 
 def test_another_program_cannot_remove_records_unnoticed(broker: Any, url: str, topic: str, records: Any) -> None:
@@ -305,6 +297,24 @@ def test_usage_on_the_schema_is_the_only_right(url: str, topic: str) -> None:
             broker.delete_topic(role)
     finally:
         sql(url, f"drop owned by {role}; drop role {role}")
+
+
+def test_a_role_that_may_read_everything_is_kept_out_as_the_guide_says(pg_database: str) -> None:
+    role = f"role_{uuid.uuid4().hex}"
+    sql(pg_database, f"create role {role} login in role pg_read_all_data")
+    try:
+        with closing(open_broker(pg_database)) as owner, \
+                closing(open_broker(pg_database.replace("postgres@", f"{role}@"))) as its:
+            owner.create_topic("t", 1)
+            assert its.create_topic("u", 1), "it has USAGE on every schema"
+            sql(pg_database, "revoke execute on all routines in schema bothends_broker from public")
+            with pytest.raises(PublishError, match="grant execute on all routines in schema bothends_broker"):
+                its.delete_topic("t")
+            sql(pg_database, f"grant execute on all routines in schema bothends_broker to {role}")
+            publish(its, numbered("t", 0, 1))
+            assert values(log_of(its, "t")) == [b"0"]
+    finally:
+        sql(pg_database, f"drop owned by {role}; drop role {role}")
 
 
 def test_a_role_without_other_rights_fills_a_schema_that_it_owns(pg_database: str) -> None:

@@ -27,6 +27,11 @@ class Binary(NamedTuple):
 Value = str | int | float | Binary | None
 
 
+def _is_about_standby(notice: psycopg.errors.Diagnostic) -> bool:
+    """That warning has no code of its own, and its text is translated. One that names no source file may be it too."""
+    return notice.severity_nonlocalized == "WARNING" and (notice.source_file or "syncrep").startswith("syncrep")
+
+
 class LogConnection:
     """Raises the driver's errors, after which it must be closed. Prepares no statement, so that it works behind a pooler."""
 
@@ -38,10 +43,10 @@ class LogConnection:
         self.announced_pid = self._pgconn.backend_pid
         """The process id that the server named at login. A pooler makes one up."""
         self.warnings: list[str] = []
-        """What the server has warned of during the latest statement."""
+        """What the server has warned of during the latest statement, about its wait for a standby."""
         warnings = self.warnings
         self._driver.add_notice_handler(
-            lambda notice: warnings.append(notice.message_primary or "") if notice.severity_nonlocalized == "WARNING" else None)
+            lambda notice: warnings.append(notice.message_primary or "") if _is_about_standby(notice) else None)
 
     def ask(self, statement: str, values: Sequence[Value], timeout_s: float) -> list[Any]:
         """Returns the rows of one statement."""

@@ -29,8 +29,9 @@ _NO_TABLES = ("3F000", "42883")
 """There is no such schema, or it has no such function."""
 _MADE_MEANWHILE = ("23505", "42P06", "42P07")
 _TROUBLES = {
-    "42501": ("denied", "let its owner run: grant usage on schema bothends_broker to ROLE (the first `bothends topics create` "
-                        "needs a role that may create this schema, or owns it)"),
+    "42501": ("denied", "let its owner run: grant usage on schema bothends_broker to ROLE; grant execute on all routines in "
+                        "schema bothends_broker to ROLE (the first `bothends topics create` needs a role that may create "
+                        "this schema, or owns it)"),
     "53100": ("disk_full", "free some space"),
     "55P03": ("locked", "this goes on by itself when the other transaction ends"),
     "25006": ("unavailable", "use the URL of the primary"),
