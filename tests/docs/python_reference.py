@@ -6,8 +6,8 @@ Only the site expands the lists, so the tables are what a reader of the reposito
 from __future__ import annotations
 
 import ast
-import importlib
 import inspect
+import pkgutil
 import re
 from collections.abc import Iterator
 from itertools import pairwise
@@ -19,7 +19,8 @@ __all__ = ["PATH", "with_tables"]
 PATH = ROOT / "docs/reference/python.md"
 _LIST = re.compile(r"^(?:(?:\|.*\n)+\n)?(```\{eval-rst\}\n[^`]*```)", re.MULTILINE)
 _PLAIN = (type(None), bool, int, float, str)
-_DIRECTIVE = re.compile(r"^\.\. auto(\w+):: ([\w.]+)\.(\w+)(.*)\n((?: +:.*\n)*)", re.MULTILINE)
+_DIRECTIVE = re.compile(r"^\.\. auto(\w+):: ([\w.]+)(?:::|\.)([\w.]+)(.*)\n((?: +:.*\n)*)", re.MULTILINE)
+"""``module::object.method`` names the method of an object whose class is not public."""
 
 
 def with_tables(page: str) -> str:
@@ -37,7 +38,7 @@ def _signature(found: object) -> str:
     """Returns the parameters without their types. Defaults that are no plain values are shown as dots."""
     if isinstance(found, type) and inspect.isfunction(found.__init__) and not issubclass(found, Exception):
         found = found.__init__
-    if not inspect.isfunction(found):
+    if not (inspect.isfunction(found) or inspect.ismethod(found)):
         return ""
     shown = [
         one.replace(annotation=one.empty,
@@ -52,7 +53,7 @@ def _docstrings(kind: str, module: str, name: str, given: str, options: str) -> 
     if kind == "data":
         yield name, _below_assignment(name), ""
         return
-    found = getattr(importlib.import_module(module), name)
+    found = pkgutil.resolve_name(f"{module}:{name}")
     yield name, found.__doc__ or "", "" if given else _signature(found)
     if kind == "class" and ":no-members:" not in options:
         for owner in found.__mro__ if ":inherited-members:" in options else [found]:

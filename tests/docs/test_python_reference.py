@@ -3,6 +3,7 @@
 import ast
 import importlib
 import inspect
+import pkgutil
 import re
 import textwrap
 from collections.abc import Iterator
@@ -17,26 +18,28 @@ from tests.docs.python_reference import with_tables
 MODULES = [
     "bothends", "bothends.errors", "bothends.testing", "bothends.explorer", "bothends.integrations.alembic",
     "bothends.integrations.sqlalchemy", "bothends.endpoints.http", "bothends.endpoints.grpc", "bothends.endpoints.webhooks",
-    "bothends.integrations.redis",
+    "bothends.integrations.redis", "bothends.django", "bothends.django.testing", "bothends.django.views",
 ]
 PAGE = (ROOT / "docs/reference/python.md").read_text("utf-8")
-DIRECTIVES = re.findall(r"^\.\. auto(\w+):: (bothends[\w.]*)\.(\w+)(\(\))?$", PAGE, re.MULTILINE)
+DIRECTIVES = re.findall(r"^\.\. auto(\w+):: (bothends[\w.]*)(?:::|\.)([\w.]+)(\(\))?$", PAGE, re.MULTILINE)
 
 
 def _names() -> Iterator[tuple[str, Any, bool]]:
     """Each callable on the page, with whether users call it: ``Name()`` is a class of which they only get objects."""
     for kind, module, name, given in DIRECTIVES:
         if kind != "data":
-            found = getattr(importlib.import_module(module), name)
-            yield name, found, not given
-            if isinstance(found, type) and not issubclass(found, Exception) and "Conformance" not in name:
+            found = pkgutil.resolve_name(f"{module}:{name}")
+            yield name, getattr(found, "__func__", found), not given
+            with_members = f"{module}.{name}{given}\n   :no-members:" not in PAGE
+            if isinstance(found, type) and not issubclass(found, Exception) and with_members:
                 for member, value in vars(found).items():
                     value = value.fget if isinstance(value, property) else getattr(value, "__func__", value)
                     if not member.startswith("_") and inspect.isfunction(value):
                         yield f"{name}.{member}", value, True
 
 
-CALLABLES = {name: (found, called) for name, found, called in _names()}
+CALLABLES = list(_names())
+NAMES = [name for name, *_ in CALLABLES]
 
 
 def _raised(function: Any) -> set[str]:
@@ -47,7 +50,8 @@ def _raised(function: Any) -> set[str]:
 
 
 def test_every_public_name_is_on_the_page() -> None:
-    named = {name for _, _, name, _ in DIRECTIVES}
+    named = {name.partition(".")[0] for _, _, name, _ in DIRECTIVES}
+    named |= set(re.findall(r"^- `(\w+)` ", PAGE, re.MULTILINE))  # what cannot be imported without Django's settings
     public = (name for module in MODULES for name in importlib.import_module(module).__all__ if not isinstance(name, Starred))
     assert set(public) - named == set()
 
@@ -55,12 +59,11 @@ def test_every_public_name_is_on_the_page() -> None:
 def test_every_name_has_its_summary_for_readers_outside_the_site() -> None:
     assert with_tables(PAGE) == PAGE, "python -m tests.docs.python_reference"
     summarised = set(re.findall(r"^\| `([\w.]+)` \| \S", PAGE, re.MULTILINE))
-    assert {*CALLABLES, *(name for _, _, name, _ in DIRECTIVES)} - summarised == set()
+    assert {*NAMES, *(name for _, _, name, _ in DIRECTIVES)} - summarised == set()
 
 
-@pytest.mark.parametrize("name", CALLABLES)
-def test_a_docstring_names_each_parameter_and_each_error(name: str) -> None:
-    found, called = CALLABLES[name]
+@pytest.mark.parametrize(("found", "called"), [one[1:] for one in CALLABLES], ids=NAMES)
+def test_a_docstring_names_each_parameter_and_each_error(found: Any, called: bool) -> None:
     text = found.__doc__ or ""
     assert text, "it has no docstring"
     if not called:

@@ -108,11 +108,13 @@ def test_the_limits_are_those_of_the_code() -> None:
         "core.redaction.BODY_MAX", "core.redaction.SEARCHED_MAX", "core.redaction._PATH_MAX", "config.resolving._FILE_MAX",
         "cli.bodies.BODY_MAX", "cli.dead_screen._BODY_MAX", "admin.diffs._EXACT_MAX", "admin.redrive_jobs.JOB_MAX",
         "web.inputs.REQUEST_MAX", "web.bodies.SHOWN_MAX", "admin.dead.LIST_MAX", "web.views._READ_MAX", None, None, None, None,
+        None, None, None, "django.testing_orm._CALLBACKS_MAX",
     ]
     written = {name: number for name, number in zip(constants, found[9:], strict=True) if name}
     assert written == {name: pkgutil.resolve_name(f"bothends.{name}") for name in written}
     sqs, service_bus, pubsub, mqtt = (SCHEMES[name].size for name in ("sqs", "servicebus", "pubsub", "mqtt"))
     assert found[20:25] == [sqs.bytes, service_bus.bytes, service_bus.head_bytes, pubsub.head_bytes, mqtt.head_bytes]
+    assert found[-4:-2] == [pkgutil.resolve_name("bothends.brokers.database._KEEP_MAX_S") / 86_400, LIMITS.event_bytes]
     assert found[:9] == [
         LIMITS.event_bytes, LIMITS.key_bytes, LIMITS.topic_chars, LIMITS.type_chars, LIMITS.id_chars,
         LIMITS.header_name_chars, LIMITS.headers, LIMITS.attribute_bytes, LIMITS.delay.days,
