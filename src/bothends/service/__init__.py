@@ -310,8 +310,7 @@ class Service:
         batch_max: int = 100,
         at_most_once: bool = False,
         ordered: bool = True,
-        inbox: bool = True,
-        inbox_keep: timedelta | Literal["forever"] | None = None,
+        inbox: bool = True, inbox_keep: timedelta | Literal["forever"] | None = None,
         schema_patience: timedelta = timedelta(hours=24),
         dead_letter_topic: str | None = None,
         gap: Literal["wait", "pass", "dead"] = "wait", gap_patience: timedelta = timedelta(minutes=15),
@@ -352,10 +351,9 @@ class Service:
         if name in self.consumers:
             raise ConfigError(f"service {self.name} has a consumer {name!r} already; a second needs a name of its own")
         consumer = Consumer(
-            service=self, short_name=name, declared_topics=(topic,) if isinstance(topic, str) else
-            tuple(topic) if topic is not None else None, owner=owner, runbook=runbook,
-            retry=retry, start=start, timeout_s=float(timeout_s),
-            format=format, aliases=tuple(aliases), batch_max=whole(name, "batch_max", batch_max),
+            service=self, short_name=name, owner=owner, runbook=runbook, retry=retry, start=start, format=format,
+            declared_topics=None if topic is None else (topic,) if isinstance(topic, str) else tuple(topic),
+            timeout_s=float(timeout_s), aliases=tuple(aliases), batch_max=whole(name, "batch_max", batch_max),
             concurrency=None if concurrency is None else whole(name, "concurrency", concurrency),
             at_most_once=at_most_once, inbox=inbox, inbox_keep=inbox_keep, schema_patience=schema_patience,
             dead_letter_topic=dead_letter_topic, gap=gap, gap_patience=gap_patience,
