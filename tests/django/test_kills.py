@@ -2,11 +2,13 @@
 
 import os
 import signal
+import threading
 import time
 from collections import Counter, defaultdict
+from contextlib import closing
 
 from tests.django.task_projects import BACKEND, write_tasks
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 EVENTS, TASKS, KEYS = 5_000, 5_000, 100
 CHILDREN = range(0, EVENTS, 10)
@@ -26,6 +28,7 @@ class Effect(models.Model):
     number = models.IntegerField()
     attempt = models.IntegerField()
     process = models.IntegerField()
+    at = models.FloatField()
 
 class Account(models.Model):
     total = models.IntegerField(default=0)
@@ -41,12 +44,16 @@ class Paid:
     number: int
 """
 TASK = """
-import os
-from pathlib import Path
+import functools, os, time
+
+@functools.cache
+def announce(pid):
+    with open("handling", "a") as file:
+        file.write(f"{pid} ")
 
 def take_effect(kind, number, attempt):
-    Path(f"workers/{os.getpid()}").touch()
-    Effect.objects.create(kind=kind, number=number, attempt=attempt, process=os.getpid())
+    announce(os.getpid())
+    Effect.objects.create(kind=kind, number=number, attempt=attempt, process=os.getpid(), at=time.time())
     if attempt <= (number % 50 == 0) + (number % 250 == 0):
         raise ValueError("fails after its writes")
 
@@ -110,6 +117,8 @@ class Command(BaseCommand):
                     children.remove(os.wait()[0])
                 if child := os.fork():
                     children.add(child)
+                    with open("forked", "a") as file:
+                        file.write(f"{child} ")
                 else:
                     try:
                         logs.setup("json", "info", role="fork", pid=os.getpid())
@@ -124,22 +133,30 @@ class Command(BaseCommand):
 """Keeps three further workers running. Those of a supervisor cannot die each second: it pauses after quick deaths."""
 
 
-class Killer:
-    """Each second kills the worker that has been handling messages the longest, if that is two seconds or more."""
+class Killer(threading.Thread):
+    """Kills a worker each second: the one that has been handling messages the longest, if that is a second or more. If none
+    has, it takes the youngest fork, so that the others get to work on a slow machine too."""
 
     def __init__(self, folder):
-        self.folder, self.killed, self.since, self.seconds = folder, [], {}, 0
-        folder.mkdir()
+        super().__init__()
+        self.folder, self.killed, self.done = folder, [], threading.Event()
 
-    def __call__(self):
-        time.sleep(1)
-        self.seconds += 1
-        for pid in map(int, os.listdir(self.folder)):
-            self.since.setdefault(pid, self.seconds)
-        for pid, since in list(self.since.items())[len(self.killed):][:1]:
-            if self.seconds - since >= 2:
-                os.kill(pid, signal.SIGKILL)
-                self.killed.append(pid)
+    def spared(self, name):
+        """Returns the processes of a list that are not killed yet, in the order in which they came."""
+        pids = dict.fromkeys(map(int, (self.folder / name).read_text().split()))
+        return [pid for pid in pids if pid not in self.killed]
+
+    def run(self):
+        handling = self.spared("handling")
+        while not self.done.wait(1):
+            pid = handling[0] if handling else until(lambda: self.spared("forked"))[-1]
+            os.kill(pid, signal.SIGKILL)
+            self.killed.append(pid)
+            handling = self.spared("handling")
+
+    def close(self):
+        self.done.set()
+        self.join(HANG_S)
 
 
 def test_each_effect_happens_once_and_in_order(project):
@@ -151,7 +168,8 @@ def test_each_effect_happens_once_and_in_order(project):
     project.python(PRODUCER)
     expected = Counter([*(("event", n) for n in range(EVENTS)), *(("task", n) for n in range(TASKS)),
                         *(("child", n) for n in CHILDREN)])
-    killer = Killer(project.folder / "workers")
+    for name in ("handling", "forked"):
+        project.write(name, "")
     project.manage("bothends", "topics", "create")
     for command in (["bothends", "run"], ["forks"]):
         project.start(*command, BOTHENDS_LEASE_S="2")
@@ -159,8 +177,11 @@ def test_each_effect_happens_once_and_in_order(project):
     def count():
         return project.sql("select count(*) from (select distinct kind, number from shop_effect) as done")[0][0]
 
-    for goal in [*range(500, len(expected), 500), len(expected)]:  # a slow machine may take its time, as long as it gets on
-        until(lambda goal=goal: count() >= goal, meanwhile=killer, said=lambda: project.log()[-6000:])
+    project.until((project.folder / "handling").read_text)
+    (killer := Killer(project.folder)).start()
+    with closing(killer):
+        for goal in [*range(500, len(expected), 500), len(expected)]:  # a slow machine may take its time, if it gets on
+            until(lambda goal=goal: count() >= goal, meanwhile=lambda: time.sleep(0.5), said=lambda: project.log()[-6000:])
     project.close()
 
     rows = project.sql("select kind, number, attempt, process from shop_effect order by id")
@@ -175,6 +196,8 @@ def test_each_effect_happens_once_and_in_order(project):
     assert project.sql(f"select reason from {project.table('dead_letters')}") == []
     retried = sum(attempt > 1 for _, _, attempt, _ in rows)
     assert retried >= len(expected) // 50
-    assert {process for *_, process in rows} & set(killer.killed)
+    at_work = set(killer.killed) & {process for *_, process in rows}
+    assert at_work
+    [(seconds,)] = project.sql("select max(at) - min(at) from shop_effect")
     print(f"{project.vendor}: {len(rows)} effects, {retried} after a failure, {len(killer.killed)} kills "
-          f"in {killer.seconds} rounds")
+          f"in {seconds:.0f} seconds, {len(at_work)} of them of a worker that had committed effects")
