@@ -2,14 +2,13 @@
 
 import os
 import shutil
-import subprocess
 import tempfile
 from pathlib import Path
 from types import MappingProxyType
 
 from serving.conda import Conda
-from serving.machine import CACHE, HOST, alive, ask, read_pid, run, say
-from serving.service import Service
+from serving.machine import CACHE, HOST, ask, run, say
+from serving.service import Command
 
 PORT = 28085
 PSTEST = "v2.9.0"
@@ -38,7 +37,7 @@ def _emulator() -> Path | None:
     return max(Path(gcloud).resolve().parents[1].glob("platform/pubsub-emulator/lib/*.jar"), default=None)
 
 
-class PubSub(Service):
+class PubSub(Command):
     name = "pubsub"
     ports = (PORT,)
     urls = MappingProxyType({"BOTHENDS_TEST_PUBSUB_URL": f"pubsub://{HOST}:{PORT}/bothends?emulator=true"})
@@ -61,27 +60,17 @@ class PubSub(Service):
             Path(folder, "pstest").rename(self.pstest)
 
     def command(self) -> list[str]:
-        mark = f"-Dbothends.service={self.home}"
         if jar := _emulator():
-            return ["java", "-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", mark, "-jar", str(jar), f"--host={HOST}",
-                    f"--port={PORT}"]
-        return [str(self.pstest), f"{HOST}:{PORT}", mark]
-
-    def configuration(self) -> str:
-        return "\n".join(self.command())
+            return ["java", "-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", self.mark, "-jar", str(jar),
+                    f"--host={HOST}", f"--port={PORT}"]
+        return [str(self.pstest), f"{HOST}:{PORT}", self.mark]
 
     def version(self) -> str:
         return jar.stem.removesuffix("-all") if (jar := _emulator()) else f"pstest {PSTEST}"
 
     def start(self) -> None:
-        with (self.home / "log").open("wb") as log:
-            process = subprocess.Popen(
-                self.command(), cwd=self.home, start_new_session=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        (self.home / "pid").write_text(f"{process.pid}\n")
-
-    def pid(self) -> int | None:
-        pid = read_pid(self.home / "pid")
-        return pid if alive(pid, f"-Dbothends.service={self.home}") else None
+        (self.home / "log").unlink(missing_ok=True)
+        super().start()
 
     def answers(self) -> bool:
         return ask(PORT, _HTTP2, 4)[3:] == b"\4"

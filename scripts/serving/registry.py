@@ -2,18 +2,17 @@
 
 import os
 import shutil
-import subprocess
 from types import MappingProxyType
 
-from serving.machine import CACHE, HOST, MAVEN, Unavailable, alive, ask, read_pid, run, say
-from serving.service import Service
+from serving.machine import CACHE, HOST, MAVEN, Unavailable, ask, run, say
+from serving.service import Command
 
 VERSION = "2.6.13.Final"
 PORT = 28081
 API = "/apis/ccompat/v7"
 
 
-class Registry(Service):
+class Registry(Command):
     name = "registry"
     ports = (PORT,)
     urls = MappingProxyType({"BOTHENDS_TEST_REGISTRY_URL": f"http://{HOST}:{PORT}{API}"})
@@ -42,23 +41,10 @@ class Registry(Service):
 
     def command(self) -> list[str]:
         return [
-            "java", "-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Dbothends.service={self.home}",
+            "java", "-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", self.mark,
             f"-Dquarkus.http.host={HOST}", f"-Dquarkus.http.port={PORT}",
             "-jar", str(self.folder / f"apicurio-registry-app-{VERSION}-runner.jar"),
         ]  # fmt: skip
-
-    def configuration(self) -> str:
-        return "\n".join(self.command())
-
-    def start(self) -> None:
-        with (self.home / "log").open("ab") as log:
-            process = subprocess.Popen(
-                self.command(), cwd=self.home, start_new_session=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        (self.home / "pid").write_text(f"{process.pid}\n")
-
-    def pid(self) -> int | None:
-        pid = read_pid(self.home / "pid")
-        return pid if alive(pid, f"-Dbothends.service={self.home}") else None
 
     def answers(self) -> bool:
         return ask(PORT, f"GET {API}/config HTTP/1.1\r\nHost: {HOST}\r\n\r\n".encode(), 12) == b"HTTP/1.1 200"

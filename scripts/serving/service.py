@@ -4,12 +4,13 @@ import contextlib
 import os
 import shutil
 import signal
+import subprocess
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from serving.machine import START_S, STATE, STOP_S, Unavailable, port_taken, say, wait_until
+from serving.machine import START_S, STATE, STOP_S, Unavailable, alive, port_taken, read_pid, say, wait_until
 
 
 class Service(ABC):
@@ -90,3 +91,28 @@ class Service(ABC):
         if wipe and self.home.exists():
             shutil.rmtree(self.home)
             say(f"{self.name}: its data is deleted")
+
+
+class Command(Service):
+    """A service that is one command, which stays in the foreground and has ``mark`` among its arguments."""
+
+    @property
+    def mark(self) -> str:
+        return f"-Dbothends.service={self.home}"
+
+    @abstractmethod
+    def command(self) -> list[str]:
+        """The program and its arguments."""
+
+    def configuration(self) -> str:
+        return "\n".join(self.command())
+
+    def start(self) -> None:
+        with (self.home / "log").open("ab") as log:
+            process = subprocess.Popen(
+                self.command(), cwd=self.home, start_new_session=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        (self.home / "pid").write_text(f"{process.pid}\n")
+
+    def pid(self) -> int | None:
+        pid = read_pid(self.home / "pid")
+        return pid if alive(pid, self.mark) else None
