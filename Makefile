@@ -99,7 +99,7 @@ bench: $(STAMP) ## measure peers, limits and ours in one run; JSON and plots in 
 	@$(SERVICES)
 	$(BIN)/python -m bench $(ARGS)
 
-bench-%: $(STAMP) ## the bench of that name alone, bench-relay say (see docs/benchmarks.md) [ARGS="--quick"]
+bench-%: $(STAMP) ## the bench of that name alone, bench-latency say (see docs/benchmarks.md) [ARGS="--quick"]
 	@$(SERVICES)
 	$(BIN)/python -m bench $* $(ARGS)
 

@@ -1,4 +1,4 @@
-"""Ten million waiting rows: memory, and whether the relay drains them as fast as ten thousand."""
+"""Millions of waiting rows: memory, and whether the relay drains them as fast as ten thousand."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from bench.children import Child, Sample, child, until
 from bench.figures import figure, goal, report
 from bench.shop import BODY, backlog
 
-WAITING, WAITING_QUICK = 10_000_000, 100_000
+WAITING, WAITING_QUICK = 2_000_000, 100_000
 CHUNK = 500_000
 """Rows of one transaction that fills."""
 SMALL = 10_000

@@ -14,8 +14,10 @@ from urllib.parse import urlsplit
 
 import paho.mqtt.client as paho
 import pika
+import psycopg
 import redis
 from confluent_kafka import Consumer, Producer, TopicPartition
+from msgspec import msgpack
 from paho.mqtt.enums import CallbackAPIVersion
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
@@ -100,6 +102,36 @@ class _Kafka:
 
     def close(self) -> None:
         pass
+
+
+class _PostgreSQL:
+    """Copies into one plain table. As the only writer it counts the offsets itself."""
+
+    def __init__(self, url: str, topic: str) -> None:
+        self._connection = psycopg.connect(url, autocommit=True)
+        self._connection.execute("create table bare (position bigint primary key, key bytea, body bytea, headers bytea)")
+
+    def publish(self, records: Sequence[Outgoing], meter: Meter) -> None:
+        meter.begin()
+        for start in range(0, len(records), _AT_ONCE):
+            some = records[start:start + _AT_ONCE]
+            with self._connection.cursor().copy("copy bare from stdin (format binary)") as copying:
+                copying.set_types(["int8", "bytea", "bytea", "bytea"])
+                for position, (_, key, value, headers) in enumerate(some, start):
+                    copying.write_row((position, key, value, msgpack.encode(headers)))
+            meter.count(len(some))
+
+    def read(self, meter: Meter) -> None:
+        meter.begin()
+        after = -1
+        while rows := self._connection.execute(
+            "select * from bare where position > %s and position <= %s order by 1", [after, after + _AT_ONCE], binary=True,
+        ).fetchall():
+            after = rows[-1][0]
+            meter.count(len([(key, body, msgpack.decode(headers)) for _, key, body, headers in rows]))
+
+    def close(self) -> None:
+        self._connection.close()
 
 
 class _Redis:
@@ -249,5 +281,7 @@ class _Mqtt:
 
 
 _properties: Callable[[int], Any] = Properties
-BARE: dict[str, Callable[[str, str], Bare]] = {"kafka": _Kafka, "redis": _Redis, "amqp": _RabbitMQ, "mqtt": _Mqtt}
+BARE: dict[str, Callable[[str, str], Bare]] = {
+    "postgresql": _PostgreSQL, "kafka": _Kafka, "redis": _Redis, "amqp": _RabbitMQ, "mqtt": _Mqtt,
+}
 """By the name of the service. Each is given its URL, and a topic that the adapter has created."""

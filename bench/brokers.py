@@ -17,10 +17,11 @@ from bench.children import ROOT
 from bench.figures import figure, goal, ratios, report
 from bench.shop import BODY
 from bench.worker import code_of
+from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 
-ROUNDS = 5
-EVENTS = {"kafka": 100_000, "redis": 40_000, "amqp": 20_000, "mqtt": 5_000}
+ROUNDS = 3
+EVENTS = {"postgresql": 40_000, "kafka": 100_000, "redis": 40_000, "amqp": 15_000, "mqtt": 5_000}
 EVENTS_QUICK = 2_000
 HANDLED, HANDLED_QUICK = 10_000, 800
 KEYS = BATCH = 1_000
@@ -59,7 +60,8 @@ def measure(
         "Adapters beside their bare clients",
         f"""Events of {len(BODY)} bytes with six headers and {KEYS} keys go to {PARTITIONS} partitions, and are read when all
         are confirmed. The adapter publishes batches of {BATCH}, and reads and acknowledges as a member of a group. The bare
-        client does the least that moves the same keys, bodies and headers: on RabbitMQ it writes straight to the streams.
+        client does the least that moves the same keys, bodies and headers: on RabbitMQ it writes straight to the streams,
+        and on PostgreSQL it copies them into one plain table, {BATCH} to a transaction, with offsets that it counts itself.
         Connecting is not timed. For the clouds, the requests for {billed.EVENTS} events with {billed.KEYS} keys are counted at
         an emulator or stand-in; an idle hour is calculated from some seconds with `wait_s=1`. With `--against`, the batch
         handler of the bench `worker` also runs on RabbitMQ, and each version publishes and reads with its own code.""",
@@ -73,11 +75,11 @@ def compare(service: str, events: int, rounds: int) -> Iterator[tuple[str, dict[
     for number in range(rounds):
         for side, run in [("adapter", adapter), ("bare", bare)][::-1 if number % 2 else 1]:
             with (
-                places.broker(service) as broker, places.topic(broker, PARTITIONS) as topic,
-                traffic.records(topic, events, KEYS) as records,
+                places.broker_url(service) as url, closing(open_broker(url)) as broker,
+                places.topic(broker, PARTITIONS) as topic, traffic.records(topic, events, KEYS) as records,
             ):
                 meters = {"publish": Meter(events), "read": Meter(events)}
-                run(service, records, *meters.values())
+                run(service, url, records, *meters.values())
             for step, meter in meters.items():
                 speeds[step, side].append(meter.speed())
     for step in ("publish", "read"):
@@ -88,15 +90,15 @@ def compare(service: str, events: int, rounds: int) -> Iterator[tuple[str, dict[
         yield f"{step}_ratio", figure(ratios(rates["adapter"], rates["bare"]), "of the client's rate", 2)
 
 
-def bare(service: str, records: list[Outgoing], published: Meter, read: Meter) -> None:
-    with closing(BARE[service](places.service_url(service), records[0].topic)) as client:
+def bare(service: str, url: str, records: list[Outgoing], published: Meter, read: Meter) -> None:
+    with closing(BARE[service](url, records[0].topic)) as client:
         client.publish(records, published)
         client.read(read)
 
 
-def adapter(service: str, records: list[Outgoing], published: Meter, read: Meter) -> None:
+def adapter(service: str, url: str, records: list[Outgoing], published: Meter, read: Meter) -> None:
     batches = [records[:1], *(records[start:start + BATCH] for start in range(1, len(records), BATCH))]
-    with places.broker(service) as broker, traffic.consumer(broker, records[0].topic) as subscribe:
+    with closing(open_broker(url)) as broker, traffic.consumer(broker, records[0].topic) as subscribe:
         traffic.publish(broker, batches, published)
         # A queue's reader receives while others still connect, so its first records would come from memory.
         with closing(subscribe(lambda _: None if broker.features.positions else read.begin())) as subscription:

@@ -168,6 +168,8 @@ def consumer_of(
 
     @consumer.handle(Sold, **{"pipeline": True} if pipeline else {})  # an older version may not know the option
     def take(sold: Sold, ctx: Any) -> None:
+        if sold.at:
+            pending.reached.append(time.monotonic() - sold.at)
         if sold.order == failing:
             raise ValueError("this order cannot be handled")
         ctx.connection.execute("update stock set amount = amount - 1 where sku = %s", (sold.sku,))
@@ -180,11 +182,14 @@ def consumer_of(
 def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     from bothends.worker import Worker
 
+    reached: list[float] = []
+
     class Pending(threading.local):
         """Of the slot's open transaction."""
 
         def __init__(self) -> None:
             self.sold: list[float] = []
+            self.reached = reached  # of all slots: seconds from sending until the handler was called
 
     pending, lock, latencies = Pending(), threading.Lock(), []
 
@@ -218,12 +223,11 @@ def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     over.set()
     watching.join()
     broker.close()
-    state.final["latencies"] = latencies
+    state.final |= {"latencies": latencies, "reached": reached}
 
 
 def one_by_one(task: dict[str, Any], state: State, stop: threading.Event) -> None:
-    """The reference: the same polling and decoding, an inbox of two columns, one transaction per message. With
-    ``read_only`` it only polls and acknowledges, which shows what the broker and its client allow."""
+    """The reference: the same polling and decoding, an inbox of two columns, one transaction per message."""
     import psycopg
 
     consumer = consumer_of(task["topic"], failing=None, concurrency=1)
@@ -243,9 +247,7 @@ def one_by_one(task: dict[str, Any], state: State, stop: threading.Event) -> Non
     with psycopg.connect(task["database"]) as connection:
         while not stop.is_set():
             records = subscription.poll(_POLL_MAX, _POLL_S)
-            if records and task.get("read_only"):
-                state.count(len(records))
-            for record in () if task.get("read_only") else records:
+            for record in records:
                 delivery = read(consumer, record)
                 fresh = connection.execute(
                     "insert into one_by_one values (%s) on conflict do nothing returning 1", [delivery.name[1]]).fetchone()

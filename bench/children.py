@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 __all__ = ["Child", "Sample", "child", "until"]
 
-WAIT_S = 900.0
+WAIT_S = 180.0
 """Longer takes nothing that is measured here."""
 _STOP_S = 30.0
 ROOT = Path(__file__).parents[1]

@@ -13,14 +13,14 @@ from bench.figures import figure, goal, percentile, ratios, report
 from bench.shop import body, envelope, publish, stock, warmed
 from bothends.brokers.contract import Broker, Outgoing
 
-ROUNDS = 5
+ROUNDS = 3
 EVENTS, EVENTS_QUICK = 10_000, 500
 KEYS = 1_000
 FAILING = 13
 PARTITIONS = 4
 PACE = 400
 """Events per second while p99 is measured."""
-PACED_SECONDS, PACED_SECONDS_QUICK = 8, 1
+PACED_SECONDS, PACED_SECONDS_QUICK = 4, 1
 TICKS_PER_S = 50
 
 

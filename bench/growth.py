@@ -22,7 +22,7 @@ from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.delivery import read
 
-ROUNDS = 7
+ROUNDS = 5
 SIZES, SIZES_QUICK = (0, 100_000, 1_000_000), (0, 10_000)
 """Delivered rows; a tenth as many keys are held, and as many letters dead, on both sides."""
 HANDLED, HANDLED_QUICK = 2_000, 300

@@ -29,7 +29,7 @@ RATE, RATE_QUICK = 1_000, 100
 PRODUCERS = 4
 PARTITIONS = 8
 WORKERS = 2
-QUIET_S, QUIET_S_QUICK = 5.0, 0.5
+QUIET_S, QUIET_S_QUICK = 4.0, 0.5
 """Between work that goes on everywhere and the next kill."""
 WAIT_S = 60.0
 AROUND_S = 0.5

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from contextlib import closing
 from typing import Any
 
 import psycopg
@@ -11,16 +12,21 @@ import psycopg
 from bench import places
 from bench.children import child, until
 from bench.figures import figure, goal, percentile, report
+from bench.shop import body, envelope, stock
 from bothends import Service
+from bothends.brokers import open_broker
+from bothends.brokers.contract import Outgoing
 from bothends.config.settings import Source
 
-ROUNDS = 5
+ROUNDS = 3
 RATE = 1_000
-SECONDS, SECONDS_QUICK = 10, 1
+SECONDS, SECONDS_QUICK = 4, 1
 WARM_SECONDS = 1
 """Of each round, not counted."""
 PRODUCERS = 4
 LANES = 64
+APPENDS_PER_S = 40
+"""To the PostgreSQL broker: so few that the worker waits for each."""
 BODY = {"order_id": 17, "customer": "anna", "note": "x" * 120}
 
 
@@ -36,13 +42,15 @@ _UNITS = (
 def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
     seconds = SECONDS_QUICK if quick else SECONDS
     found: dict[Source, list[dict[str, float]]] = {source: [] for source in SOURCES}
+    woken: list[list[float]] = []
     for _ in range(rounds or (1 if quick else ROUNDS)):
+        woken.append(appended(seconds))
         for source in SOURCES:
             found[source].append(one_round(source, seconds))
     figures = {
         f"{source}_{name}": figure([each[name] for each in found[source]], unit, digits)
         for source in SOURCES for name, unit, digits in _UNITS
-    }
+    } | {f"wake_p{percent}_ms": figure([percentile(each, percent) for each in woken], "ms", 2) for percent in (50, 99)}
     goals = []
     for source, (middle, most) in GOALS.items():
         goals += [
@@ -56,10 +64,12 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         reads the write-ahead log (wal: the table's rows in it; message: events that are nowhere else). The sources take turns.
         Counted is from the return of COMMIT to the moment when the relay's publisher hears of the broker's confirmation, on
         one monotonic clock; with_commit_ counts from the call of COMMIT. Each figure is the median of the rounds'
-        percentiles.""",
+        percentiles. wake_ is of PostgreSQL as the broker: a relay's publisher appends {APPENDS_PER_S} single records a second,
+        and counted is from before that call until a waiting worker, a process of its own, calls the handler.""",
         """A thread that is woken late after its COMMIT makes an event look faster than it was: with_commit_ is the upper
         bound. Whether the database's disk is quick shows in commit_p50_ms, not in the goal.""",
-        setting={"rate_per_s": RATE, "seconds": seconds, "producers": PRODUCERS, "rounds": len(found["poll"])},
+        setting={"rate_per_s": RATE, "seconds": seconds, "producers": PRODUCERS, "rounds": len(found["poll"]),
+                 "appends_per_s": APPENDS_PER_S},
         figures=figures, goals=goals,
     )
 
@@ -92,6 +102,28 @@ def one_round(source: Source, seconds: int) -> dict[str, float]:
         "with_commit_p50_ms": percentile(whole, 50), "with_commit_p99_ms": percentile(whole, 99),
         "commit_p50_ms": percentile([(returned[n] - called[n]) * 1000 for n in counted], 50),
     }
+
+
+def appended(seconds: int) -> list[float]:
+    """Milliseconds from each append to the PostgreSQL broker until a waiting worker calls its handler."""
+    events = APPENDS_PER_S * (seconds + WARM_SECONDS)
+    with places.database() as url, closing(open_broker(url)) as broker, places.topic(broker, 8) as topic:
+        with psycopg.connect(url) as connection:
+            stock(connection, 1)
+        with child("worker", database=url, broker=url, topic=topic, concurrency=4) as worker:
+            until(lambda: worker.assigned == 8, worker, timeout_s=60)
+            publisher, start = broker.publisher("bench"), time.monotonic()
+            try:
+                for n in range(events):
+                    time.sleep(max(0.0, start + n / APPENDS_PER_S - time.monotonic()))
+                    publisher.send(n, [Outgoing(topic, b"%d" % n, body(n, 0, time.monotonic()), envelope(f"sold-{n}"))])
+                    while publisher.pending():
+                        if any(batch.failures for batch in publisher.poll(1)):
+                            raise SystemExit("the PostgreSQL broker refused a record")
+            finally:
+                publisher.close(1)
+            until(lambda: worker.done >= events, worker, timeout_s=60)
+            return [waited * 1000 for waited in worker.stop()["reached"][APPENDS_PER_S * WARM_SECONDS:]]
 
 
 def produce(

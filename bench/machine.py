@@ -14,9 +14,10 @@ import psycopg
 
 from bench.places import service_url
 
-__all__ = ["Load", "describe"]
+__all__ = ["Load", "describe", "settle"]
 
 _LOOK_S = 1.0
+_QUIET_PERCENT, _QUIET_LOOK_S, _QUIET_LOOKS = 15, 0.5, 16
 
 
 def describe() -> dict[str, Any]:
@@ -38,6 +39,25 @@ def _first(path: str, name: str) -> str:
     except OSError:
         return ""
     return next((line.partition(":")[2].strip() for line in lines if line.startswith(name)), "")
+
+
+def settle() -> int:
+    """Writes out what earlier work has left, and waits up to 8 s for quiet. Returns how busy the processors are, in percent."""
+    with psycopg.connect(service_url("postgresql"), autocommit=True) as server:
+        server.execute("checkpoint")
+    for _ in range(_QUIET_LOOKS):
+        before = _ticks()
+        time.sleep(_QUIET_LOOK_S)
+        idle, total = (now - then for now, then in zip(_ticks(), before, strict=True))
+        if (busy := round(100 - 100 * idle / max(1, total))) <= _QUIET_PERCENT:
+            break
+    return busy
+
+
+def _ticks() -> tuple[int, int]:
+    """Idle and all ticks of the processors. Waiting for the disk is not idle."""
+    ticks = [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
+    return ticks[3], sum(ticks)
 
 
 class Load:

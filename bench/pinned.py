@@ -21,12 +21,12 @@ from bothends.stores import open_store
 from bothends.stores.steps import run
 
 RATE = 800
-WINDOW_S, WINDOW_S_QUICK = 30.0, 1.0
+WINDOW_S, WINDOW_S_QUICK = 10.0, 1.0
 READER_WINDOWS = 4
 """So long reads one of the overlapping readers; the next one begins when half of it is over."""
-PINNED, PINNED_QUICK = 30, 4
+PINNED, PINNED_QUICK = 12, 4
 """Windows with readers."""
-COMPARED, COMPARED_QUICK = 4, 2
+COMPARED, COMPARED_QUICK = 3, 2
 """Windows without readers, before them, which are compared with as many at the end. One more goes before: processes and
 caches are cold."""
 FLAT = 1.5

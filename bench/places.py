@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import uuid
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from urllib.parse import urlsplit
 
 import psycopg
@@ -16,7 +16,7 @@ from bothends.brokers.contract import Broker
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 
-__all__ = ["broker", "database", "service_url", "topic"]
+__all__ = ["broker", "broker_url", "database", "service_url", "topic"]
 
 DURABLE = ("fsync", "synchronous_commit", "full_page_writes")
 
@@ -56,12 +56,16 @@ def database(*, tables: bool = True) -> Iterator[str]:
 
 
 @contextmanager
+def broker_url(name: str) -> Iterator[str]:
+    """PostgreSQL keeps its topics in a fresh database."""
+    with database(tables=False) if name == "postgresql" else nullcontext(service_url(name)) as url:
+        yield url
+
+
+@contextmanager
 def broker(name: str = "kafka") -> Iterator[Broker]:
-    opened = open_broker(service_url(name))
-    try:
+    with broker_url(name) as url, closing(open_broker(url)) as opened:
         yield opened
-    finally:
-        opened.close()
 
 
 @contextmanager

@@ -19,7 +19,7 @@ from bothends.brokers.contract import Broker, Outgoing
 RATE = 500
 TICKS_PER_S = 50
 EVERY_S, EVERY_S_QUICK = 5.0, 2.0
-CHANGES, CHANGES_QUICK = 24, 2
+CHANGES, CHANGES_QUICK = 6, 2
 """How often a member joins or leaves, in one run."""
 PARTITIONS = 8
 ROWS = 100

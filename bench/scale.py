@@ -18,7 +18,7 @@ PEAK = 5
 DATABASES = (1, 4, 16, 64)
 RELAYS, RELAYS_QUICK = (2, 4, 8, 16, 32, 64, 100), (2, 8)
 LANES, LANES_QUICK = (64, 10_000), (64, 200)
-SEEDS, SEEDS_QUICK = 20, 2
+SEEDS, SEEDS_QUICK = 10, 2
 CHILD_ROWS = 1_048_576
 FREEZE_XIDS = 200_000_000
 """autovacuum_freeze_max_age: after so many transactions PostgreSQL looks through each table."""
@@ -48,7 +48,7 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         f"""Counted: statements and round trips by libpq's trace, write-ahead log by pg_walinspect (records of our own
         transactions, COMMITs included, page images not), over {turns} turns each of a business transaction without and
         with `add`, of a relay's page, and of a worker's batch with an UPDATE per message. Measured: what the benches
-        relay, worker and enqueue found. Calculated from both: {EVENTS_PER_DAY:,} events a day, peaks of {PEAK} times the mean,
+        peers, worker and enqueue found. Calculated from both: {EVENTS_PER_DAY:,} events a day, peaks of {PEAK} times the mean,
         one consumer, spread evenly over so many databases (the last number of a name). Simulated: relays that start within a
         second, one that dies, one that joins, with the decisions of the relay itself, {seeds} times each; on another host
         than the others the dead one's lease has to end first. More lanes than 64 are what so many outboxes have together, or
@@ -77,13 +77,14 @@ def _measured() -> dict[str, float]:
     """Unit costs that other benches have found, in their own words."""
     found = {}
     for bench, names in (
-        ("relay", ("relay_per_s", "relay_cpu_us")), ("worker", ("worker_1_per_s",)), ("enqueue", ("add_us", "bare_us")),
+        ("peers", {"relay_per_s": "ours-poll_drain_per_s", "relay_cpu_us": "ours-poll_cpu_s"}),
+        ("worker", {"worker_1_per_s": "worker_1_per_s"}), ("enqueue", {"add_us": "add_us", "bare_us": "bare_us"}),
     ):
         try:
-            result = json.loads((RESULTS / f"{bench}.json").read_text())
-        except FileNotFoundError:
-            raise SystemExit(f"bench/results/{bench}.json is missing; measure {bench} first") from None
-        found |= {name: float(result["figures"][name]["median"]) for name in names}
+            figures = json.loads((RESULTS / f"{bench}.json").read_text())["figures"]
+            found |= {name: float(figures[there]["median"]) for name, there in names.items()}
+        except (FileNotFoundError, KeyError):
+            raise SystemExit(f"bench/results/{bench}.json is missing or incomplete; measure {bench} first") from None
     return found
 
 

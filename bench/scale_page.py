@@ -28,7 +28,7 @@ def write(result: dict[str, Any], page: Path) -> None:
 
 
 def tables(result: dict[str, Any]) -> str:
-    found, setting, machine = result["figures"], result["setting"], result["machine"]
+    found, setting = result["figures"], result["setting"]
 
     def value(name: str) -> str:
         number = found[name]["median"]
@@ -39,9 +39,8 @@ def tables(result: dict[str, Any]) -> str:
 
     return "\n".join([
         f"\nAt {setting['peak']} times the mean, the peak is {value('peak_per_s_1')} events/s. **This load was never run.** It "
-        f"is calculated from earlier runs of the [benchmarks](../benchmarks.md): "
-        f"{setting['relay_per_s']:,.0f} events/s per relay and {setting['worker_1_per_s']:,.0f} per worker (an UPDATE each), "
-        f"on {machine['cores']} cores ({machine['cpu']}). Queueing and other database work are left out.",
+        "is calculated from the measured rates of a [polling relay](../benchmarks.md#relay) and of a "
+        "[worker](../benchmarks.md#worker) with an ordinary handler on Kafka. Queueing and other database work are left out.",
         f"\nPer database at the peak, with one consumer whose inbox keeps {setting['kept_days']} days:\n",
         f"| Databases | {' | '.join(str(n) for n in DATABASES)} |", f"|---|{'---|' * len(DATABASES)}",
         *(f"| {what} | {' | '.join(value(f'{name}_{n}') for n in DATABASES)} |" for name, what in _CALCULATED.items()),

@@ -17,7 +17,7 @@ from bench.figures import figure, ratios, report
 from bothends.stores import open_store, schema
 
 ROUNDS = 3
-INBOX, INBOX_QUICK = 1_000_000, 2_000
+INBOX, INBOX_QUICK = 300_000, 2_000
 CHECKS = 20
 RECORDED = Path(__file__).parents[1] / "tests" / "releases" / "stored" / "data" / "deacb9c"
 

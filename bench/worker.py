@@ -8,7 +8,6 @@ import sys
 import tempfile
 from collections import defaultdict
 from collections.abc import Iterator
-from itertools import product
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -19,7 +18,7 @@ from bench.children import ROOT, child, until
 from bench.figures import figure, goal, ratios, report
 from bench.shop import publish, sales, stock
 
-ROUNDS = 5
+ROUNDS = 3
 EVENTS_QUICK = 800
 ROWS = 1_000
 MEMBERS = 4
@@ -33,17 +32,16 @@ class Kind(NamedTuple):
 
 
 KINDS = {
-    "one_by_one": Kind("one-by-one", {}, 8_000),
-    "worker": Kind("worker", {}, 20_000),
-    "before": Kind("worker", {}, 20_000),
-    "worker_pipeline": Kind("worker", {"pipeline": True}, 20_000),
-    "before_pipeline": Kind("worker", {"pipeline": True}, 20_000),
-    "worker_batch": Kind("worker", {"batch": True}, 20_000),
-    "before_batch": Kind("worker", {"batch": True}, 20_000),
-    "read": Kind("one-by-one", {"read_only": True}, 20_000),
+    "one_by_one": Kind("one-by-one", {}, 3_000),
+    "worker": Kind("worker", {}, 8_000),
+    "before": Kind("worker", {}, 8_000),
+    "worker_pipeline": Kind("worker", {"pipeline": True}, 16_000),
+    "before_pipeline": Kind("worker", {"pipeline": True}, 16_000),
+    "worker_batch": Kind("worker", {"batch": True}, 16_000),
+    "before_batch": Kind("worker", {"batch": True}, 16_000),
 }
 """Those that are compared run next to each other. ``before`` is the older commit."""
-BROKERS = {"kafka": ("", 1), "amqp": ("rabbitmq_", 4), "redis": ("redis_", 2)}
+BROKERS = {"kafka": ("", 1), "amqp": ("rabbitmq_", 2), "redis": ("redis_", 2)}
 """How the names of its figures begin, and by what its number of events is divided: slower clients need fewer."""
 
 
@@ -52,7 +50,8 @@ def measure(rounds: int | None = None, quick: bool = False, against: str | None 
     kinds = [kind for kind in KINDS if against or not kind.startswith("before")]
     figures: dict[str, dict[str, Any]] = {}
     with code_of(against) if against else contextlib.nullcontext() as older:
-        for (broker, (prefix, fewer)), members in product(BROKERS.items(), (1, MEMBERS)):
+        for broker, members in [*((broker, 1) for broker in BROKERS), ("kafka", MEMBERS)]:
+            prefix, fewer = BROKERS[broker]
             rates: dict[str, list[float]] = defaultdict(list)
             for number in range(rounds):
                 for kind in reversed(kinds) if number % 2 else kinds:
@@ -94,7 +93,6 @@ def _figures(rates: dict[str, list[float]], members: int) -> Iterator[tuple[str,
         yield f"ratio{suffix}_{members}", figure(ratios(ours, rates["one_by_one"]), "times one by one", 2)
         if before in rates:
             yield f"gain{suffix}_{members}", figure(ratios(ours, rates[before]), "times the older commit", 2)
-    yield f"broker_{members}_percent", figure([100 * part for part in ratios(rates["worker_batch"], rates["read"])], "%")
 
 
 @contextlib.contextmanager
@@ -135,6 +133,6 @@ def consume(kind: Kind, members: int, events: int, seed: int, broker: str = "kaf
             one.stop()
         with psycopg.connect(url) as connection:
             effects = connection.execute("select -sum(amount) from stock").fetchone()
-        if effects != (0 if kind.task.get("read_only") else events,):
+        if effects != (events,):
             raise SystemExit(f"{kind}: {events} events had {effects and effects[0]} effects")
         return events / (ended - began)

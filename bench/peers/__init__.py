@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import sys
+import traceback
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from bench.figures import figure, goal, ratios, report
+from bench.figures import figure, goal, report
 from bench.peers.debezium import Debezium
 from bench.peers.faststream_outbox import FaststreamOutbox
 from bench.peers.namastack import Namastack
@@ -22,7 +23,9 @@ from bench.peers.walbox import Walbox
 __all__ = ["ALL", "measure"]
 
 ROUNDS = 3
-FULL = Sizes(backlog=1_000_000, live=1_000_000, seconds=8, warm_seconds=4)
+FULL = Sizes(backlog=1_000_000, live=1_000_000, seconds=3, warm_seconds=2)
+AGAIN = Sizes(backlog=1_000_000, live=0, seconds=0, warm_seconds=0)
+"""Without ``--rounds``, later rounds are only the backlogs of bothends and of the bare client: a whole one takes minutes."""
 QUICK = Sizes(backlog=2_000, live=1_000, seconds=1, warm_seconds=0.5)
 PEERS_QUICK = ("raw", "ours-poll", "one-by-one")
 """Those that need nothing but this project's own environment."""
@@ -50,6 +53,7 @@ def measure(rounds: int | None = None, quick: bool = False, only: Sequence[str] 
     names = list(only or (PEERS_QUICK if quick else ALL))
     if unknown := set(names) - set(ALL):
         raise SystemExit(f"no such peer: {', '.join(sorted(unknown))}; there are {', '.join(ALL)}")
+    whole = rounds or 1
     rounds, sizes = rounds or (1 if quick else ROUNDS), QUICK if quick else FULL
     found: Rounds = {name: [] for name in names}
     missing: dict[str, str] = {}
@@ -57,14 +61,18 @@ def measure(rounds: int | None = None, quick: bool = False, only: Sequence[str] 
         try:
             ALL[name].fetch()
         except Unavailable as reason:
-            missing[name] = str(reason)
+            _say(0, name, str(reason))  # not kept: it may name a private mirror
+            missing[name] = "it could not be fetched or built"
     for number in range(1, rounds + 1):
         for name in names:
-            if name not in missing:
+            if name not in missing and (number <= whole or name.startswith(("raw", "ours-"))):
                 try:
-                    found[name].append(one_round(ALL[name], sizes))
+                    found[name].append(one_round(ALL[name], sizes if number <= whole else AGAIN))
                 except (Unavailable, SystemExit) as reason:
                     missing[name] = str(reason)
+                except Exception as error:  # the other peers are still measured
+                    traceback.print_exc()
+                    missing[name] = f"its round ended with {type(error).__name__}"
                 _say(number, name, missing.get(name) or found[name][-1])
     complete = {name: each for name, each in found.items() if name not in missing}
     return report(
@@ -77,12 +85,14 @@ def measure(rounds: int | None = None, quick: bool = False, only: Sequence[str] 
         the broker's clock, so no start is counted; live from the first write until all are in the topic, beside what was
         written per second. Latency is from the return of COMMIT to when a consumer with fetch.wait.max.ms=5 has the record.
         CPU is that of the relay's processes while it drained, memory the most they ever had resident. Each peer has the
-        settings that were best here; order is what it promises, and what was seen. Rounds alternate.""",
+        settings that were best here; order is what it promises, and what was seen. Of {rounds} rounds, {whole} had all
+        of this; the others only the backlogs of bothends and of the bare client.""",
         """Relay, database, broker, writers and consumer share two processors: a peer whose relay works less leaves them
         more. CPU of PostgreSQL and Kafka is that of the whole servers, neighbours included. Slow peers drain fewer events
         and, where they don't keep up, have their latency taken at a lower rate. A JVM that has run for an hour is faster
         than one that has run for seconds.""",
-        setting={"rounds": rounds, "body_bytes": BODY_BYTES, "own_headers": 3, "keys": 1000, "partitions": PARTITIONS},
+        setting={"rounds": rounds, "whole_rounds": whole, "seconds": sizes.seconds,
+                 "body_bytes": BODY_BYTES, "own_headers": 3, "keys": 1000, "partitions": PARTITIONS},
         figures=_figures(complete), goals=_goals(complete), table=_table(complete, missing, names, sizes),
     )
 
@@ -95,7 +105,7 @@ def _say(number: int, name: str, what: str | dict[str, float]) -> None:
 
 def _figures(found: Rounds) -> dict[str, dict[str, Any]]:
     return {
-        f"{name}_{what}": figure([each[what] for each in rounds], *UNITS[what])
+        f"{name}_{what}": figure([each[what] for each in rounds if what in each], *UNITS[what])
         for name, rounds in found.items() for what in UNITS if what in rounds[0]
     }
 
@@ -107,7 +117,7 @@ def _goals(found: Rounds) -> list[dict[str, Any]]:
         for peer, limit in GOALS.items():
             for what, words in WHILES.items() if peer == "debezium" else [("drain_per_s", "drain")]:
                 if peer in found and what in found[peer][0]:
-                    times = ratios([each[what] for each in found[ours]], [each[what] for each in found[peer]])
+                    times = [mine[what] / other[what] for mine, other in zip(found[ours], found[peer], strict=False)]
                     measured = figure(times, f"times {peer}", 1)
                     goals.append(goal(f"{ours} {words} against {peer}", measured, "at least", limit))
     return goals

@@ -27,7 +27,7 @@ PRODUCERS = 4
 WARM = 20
 """Events by which a relay is seen to run."""
 _LOOK_S = 0.05
-_START_S, _WAIT_S, _LATE_S = 90.0, 300.0, 60.0
+_START_S, _WAIT_S, _LATE_S = 60.0, 90.0, 30.0
 
 
 class Sizes(NamedTuple):
@@ -228,7 +228,7 @@ def one_round(peer: Peer, sizes: Sizes) -> dict[str, float]:
             if live:
                 measuring.warm(running)
                 figures["live_warm_per_s"] = measuring.live(running, live)["live_per_s"]
-            if peer.rate:
+            if peer.rate and sizes.seconds:
                 measuring.warm(running)
                 figures |= measuring.latency(sizes, peer.rate)
             running.check()

@@ -11,13 +11,14 @@ from typing import Any
 import pytest
 
 from bench import __main__ as command
+from bench import machine
 from bench.figures import figure, goal, report
 from bench.machine import Load, describe
 
 
 @pytest.fixture
 def pretended(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[tuple[int | None, bool]]:
-    """`relay` measures nothing; results go to a folder of the test."""
+    """`enqueue` measures nothing; results go to a folder of the test."""
     calls: list[tuple[int | None, bool]] = []
 
     def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
@@ -26,32 +27,33 @@ def pretended(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[tuple[int
         return report("Pretended", "How.", "Not.", setting={"n": 1}, figures={"ratio": ratio},
                       goals=[goal("relay", ratio, "at least", 0.6)])
 
-    module: Any = types.ModuleType("bench.relay")
+    module: Any = types.ModuleType("bench.enqueue")
     module.measure = measure
-    monkeypatch.setitem(sys.modules, "bench.relay", module)
+    monkeypatch.setitem(sys.modules, "bench.enqueue", module)
     monkeypatch.setattr(command, "RESULTS", tmp_path / "results")
-    monkeypatch.setattr(command, "PAGE", tmp_path / "benchmarks.md")
+    monkeypatch.setattr(command, "PAGE", tmp_path / "results" / "benchmarks.md")
+    monkeypatch.setattr(machine, "_QUIET_LOOKS", 1)
+    monkeypatch.setattr(machine, "_QUIET_LOOK_S", 0.02)
     return calls
 
 
 @pytest.mark.needs("postgresql")
-def test_a_run_leaves_its_result_the_plot_and_the_page(
+def test_a_run_leaves_its_result_and_the_page(
     pretended: list[tuple[int | None, bool]], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert command.main(["relay", "--rounds", "4"]) == 0
+    assert command.main(["enqueue", "--rounds", "4"]) == 0
     assert pretended == [(4, False)]
-    result = json.loads((tmp_path / "results" / "relay.json").read_text())
-    assert result["bench"] == "relay"
-    assert set(result["load"]) == {"before", "mean", "max", "seconds"}
+    result = json.loads((tmp_path / "results" / "enqueue.json").read_text())
+    assert result["bench"] == "enqueue"
+    assert set(result["load"]) == {"before", "mean", "max", "seconds", "busy_before_percent"}
     assert result["machine"]["cores"] >= 1
-    assert (tmp_path / "results" / "goals.svg").exists()
-    assert "## Pretended" in (tmp_path / "benchmarks.md").read_text()
+    assert "## Pretended" in (tmp_path / "results" / "benchmarks.md").read_text()
     assert "MISSED" in capsys.readouterr().out
 
 
 @pytest.mark.needs("postgresql")
 def test_quick_writes_nothing_but_the_file_asked_for(pretended: list[tuple[int | None, bool]], tmp_path: Path) -> None:
-    assert command.main(["relay", "--quick", "--json", str(tmp_path / "out.json")]) == 0
+    assert command.main(["enqueue", "--quick", "--json", str(tmp_path / "out.json")]) == 0
     assert pretended == [(None, True)]
     (result,) = json.loads((tmp_path / "out.json").read_text())
     assert result["quick"] is True
@@ -60,16 +62,26 @@ def test_quick_writes_nothing_but_the_file_asked_for(pretended: list[tuple[int |
 
 @pytest.mark.needs("postgresql")
 def test_page_alone_measures_nothing(pretended: list[tuple[int | None, bool]], tmp_path: Path) -> None:
-    command.main(["relay"])
-    (tmp_path / "benchmarks.md").unlink()
+    command.main(["enqueue"])
+    (tmp_path / "results" / "benchmarks.md").unlink()
     assert command.main(["--page"]) == 0
     assert len(pretended) == 1
-    assert (tmp_path / "benchmarks.md").exists()
+    assert (tmp_path / "results" / "benchmarks.md").exists()
+
+
+@pytest.mark.parametrize("option", ["--against", "--only"])
+def test_a_comparison_or_a_part_is_only_printed(option: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    measured = report("Pretended", "How.", "Not.", setting={}, figures={}) | {"load": {"seconds": 1, "mean": 1}}
+    monkeypatch.setattr(command, "run", lambda *_, **__: measured)
+    monkeypatch.setattr(command, "RESULTS", tmp_path / "results")
+    monkeypatch.setattr(command, "PAGE", tmp_path / "results" / "benchmarks.md")
+    assert command.main(["brokers", option, "something"]) == 0
+    assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.parametrize(("arguments", "says"), [
-    (["nonsense"], "no such bench: nonsense"), (["relay", "--rounds", "0"], "--rounds is 1 to 1000"),
-    (["relay", "--rounds", "1001"], "--rounds is 1 to 1000"),
+    (["nonsense"], "no such bench: nonsense"), (["enqueue", "--rounds", "0"], "--rounds is 1 to 1000"),
+    (["enqueue", "--rounds", "1001"], "--rounds is 1 to 1000"),
 ])
 def test_wrong_use_is_said(arguments: list[str], says: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as left:
@@ -87,7 +99,7 @@ def test_a_missing_service_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_an_unknown_broker_is_named() -> None:
-    with pytest.raises(SystemExit, match="no such broker: nats; there are kafka, "):
+    with pytest.raises(SystemExit, match="no such broker: nats; there are postgresql, kafka, "):
         command.main(["brokers", "--quick", "--only", "nats"])
 
 

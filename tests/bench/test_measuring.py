@@ -3,32 +3,35 @@
 from __future__ import annotations
 
 import importlib
+import json
 from pathlib import Path
 from typing import Any
 
 import psycopg
 import pytest
 
-from bench import brokers, children, enqueue, growth, places
+from bench import __main__ as command
+from bench import brokers, children, enqueue, growth, page, places
 from bench.__main__ import NAMES
 from bench.backlog import growth as memory_growth
 from bench.backlog import rates
 from bench.children import Sample, child
 from bench.kill import KINDS, LEFT
 from bench.peers.rounds import Sizes
+from bench.sections import SECTIONS
 from bench.shop import BODY, backlog, publish, records, sales
 from tests.waiting import HANG_S, until
 
 FIGURES = {
     "idempotency": {"bare_us", "by_hand_us", "inbox_us", "copy_us", "ratio", "ask_ms"},
-    "relay": {"client_per_s", "relay_per_s", "ratio", "client_cpu_us", "relay_cpu_us"},
     "latency": {
         f"{source}_{name}" for source in ("poll", "wal", "message") for name in (
-            "rate_per_s", "p50_ms", "p99_ms", "max_ms", "with_commit_p50_ms", "with_commit_p99_ms", "commit_p50_ms")},
+            "rate_per_s", "p50_ms", "p99_ms", "max_ms", "with_commit_p50_ms", "with_commit_p99_ms", "commit_p50_ms")
+    } | {"wake_p50_ms", "wake_p99_ms"},
     "worker": {
-        broker + name.format(members) for broker in ("", "rabbitmq_", "redis_") for members in (1, 2) for name in (
-            "one_by_one_{}_per_s", "worker_{}_per_s", "worker_pipeline_{}_per_s", "worker_batch_{}_per_s", "read_{}_per_s",
-            "ratio_{}", "ratio_pipeline_{}", "ratio_batch_{}", "broker_{}_percent")},
+        broker + name.format(members) for broker, members in (("", 1), ("rabbitmq_", 1), ("redis_", 1), ("", 2)) for name in (
+            "one_by_one_{}_per_s", "worker_{}_per_s", "worker_pipeline_{}_per_s", "worker_batch_{}_per_s",
+            "ratio_{}", "ratio_pipeline_{}", "ratio_batch_{}")},
     "enqueue": {"bare_us", "bare+trip_us", "add_us", "pipelined_bare_us", "pipelined_add_us", "add_over_trip",
                 "add_over_bare", "pipelined_add_over_bare", "message_us", "pipelined_message_us", "message_over_trip",
                 "message_over_bare", "pipelined_message_over_bare", "bare+insert_us", "add_over_insert"},
@@ -53,7 +56,8 @@ FIGURES = {
     "embedded": {"add_alone_per_s", "add_together_per_s", "relay_per_s", "worker_per_s"},
     "upgrade": {"rewrite_s", "postgresql_s", "ratio", "sqlite_s", "check_ms"},
     "brokers": {
-        *(f"{broker}_{step}_{what}" for broker in ("kafka", "redis", "rabbitmq", "mqtt") for step in ("publish", "read")
+        *(f"{broker}_{step}_{what}" for broker in ("postgresql", "kafka", "redis", "rabbitmq", "mqtt")
+          for step in ("publish", "read")
           for what in ("adapter_per_s", "adapter_cpu_us", "bare_per_s", "bare_cpu_us", "ratio")),
         *(f"{cloud}_{what}" for cloud in ("sqs", "pubsub", "servicebus") for what in ("requests", "requests_ratio")),
         "sqs_idle_requests", "servicebus_idle_requests",
@@ -69,14 +73,14 @@ FIGURES = {
 }
 GOALS = {
     "idempotency": [],
-    "relay": [0.6], "latency": [6, 15, 3, 10, 3, 10], "worker": [4, 8, 8, 2.5, 2.2], "enqueue": [1.1, 1.1, 1.08, 1.05],
+    "latency": [6, 15, 3, 10, 3, 10], "worker": [4, 8, 8, 2.5, 2.2], "enqueue": [1.1, 1.1, 1.08, 1.05],
     "failing_key": [0.95, 1.05], "backlog": [0.8, 200], "growth": [1.1] * 3, "pinned": [1.5] * 3, "kill": [5, 10, 0],
     "rebalance": [0], "embedded": [], "scale": [], "peers": [50], "dashboard": [100], "upgrade": [],
-    "brokers": [0.6] * 8 + [1.5] * 3,
+    "brokers": [0.6] * 10 + [1.5] * 3,
 }
 SMALLER: dict[str, dict[str, Any]] = {
     "idempotency": {"TRANSACTIONS": 3, "REQUESTS": 3},
-    "relay": {"EVENTS_QUICK": 500}, "latency": {"RATE": 100}, "worker": {"EVENTS_QUICK": 80, "MEMBERS": 2},
+    "latency": {"RATE": 100}, "worker": {"EVENTS_QUICK": 80, "MEMBERS": 2},
     "enqueue": {"ROUNDS_QUICK": 1, "ROUND": 2, "WARM_ROUNDS": 0},
     "failing_key": {"EVENTS_QUICK": 60, "KEYS": 20, "PACE": 50},
     "backlog": {"WAITING_QUICK": 3_000, "SMALL": 300},
@@ -92,7 +96,7 @@ SMALLER: dict[str, dict[str, Any]] = {
 
 
 @pytest.mark.needs("postgresql", "kafka", "amqp", "redis", "mqtt", "sqs", "pubsub", "servicebus")
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", [name for name in NAMES if name != "consumers"])  # that one fetches its peers
 def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bench = importlib.import_module(f"bench.{name}")
     for constant, value in SMALLER[name].items():
@@ -108,8 +112,29 @@ def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pyte
         assert set(found["figures"]) == FIGURES[name]
     elif name == "growth":
         assert {f"{what}_{size}_us" for what in ("add", "relay", "handle") for size in (0, 200)} <= set(found["figures"])
+    if name in SECTIONS and name not in ("worker", "kill"):  # these two ran with fewer kinds than their tables have
+        assert page._filled(SECTIONS[name], found).count("\n") == SECTIONS[name].count("\n")
     for row in found["series"].get("points", []):
         assert len(row) == len(found["series"]["columns"])
+
+
+@pytest.mark.needs("postgresql")
+def test_a_bench_that_fails_is_reported_and_the_next_one_runs(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.delenv("BOTHENDS_TEST_KAFKA_URL", raising=False)
+    assert command.main(["failing_key", "enqueue", "--quick", "--json", str(tmp_path / "out.json")]) == 1
+    assert [each["bench"] for each in json.loads((tmp_path / "out.json").read_text())] == ["enqueue"]
+    said = capfd.readouterr().err
+    assert "BOTHENDS_TEST_KAFKA_URL is not set" in said
+    assert "Repeat with: python -m bench failing_key\n" in said
+
+
+@pytest.mark.needs("postgresql")
+def test_a_bench_that_takes_too_long_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(command, "LIMIT_S", 0)
+    monkeypatch.setattr(command, "TIDY_S", 0)
+    assert command.apart("enqueue", None, True) is None
 
 
 @pytest.mark.needs("postgresql", "amqp")

@@ -12,6 +12,7 @@ import pytest
 from bench import page
 from bench.__main__ import NAMES, PAGE, RESULTS
 from bench.figures import figure, goal, report
+from bench.sections import HEADLINE
 
 MACHINE = {
     "cpu": "Pretend 3000", "cores": 2, "memory_gb": 24.0, "kernel": "6.1", "python": "3.11.7", "postgresql": "15.18",
@@ -49,85 +50,63 @@ def test_results_come_in_the_order_of_the_names(results: Path) -> None:
     assert [each["bench"] for each in page.load(("relay", "latency", "worker"), results)] == ["relay", "worker"]
 
 
-def test_the_page_says_what_was_measured_how_and_what_not() -> None:
-    text = page.text([result("relay")], "../bench/results")
-    assert "| relay against client | ≥0.6× | 0.7 (0.65 to 0.75) | met |" in text
-    assert "`make bench-relay`: 2026-01-01, load 0.1/2.5." in text
+def test_a_bench_without_a_section_is_shown_in_its_own_words_and_without_goals() -> None:
+    text = page.text([result("relay", measured=0.5)], "../bench/results")
     assert "## Title of relay\n\nHow it was done." in text
     assert "What it does not say: What it leaves out." in text
-    assert "| rate_per_s | 123,456 | events/s |" in text
-    assert "Pretend 3000, 2 cores, 24.0 GB" in text
+    assert "| rate_per_s | 123,000 | events/s |" in text
     assert "Setting: events 1000, body bytes 200." in text
+    assert "relay against client" not in text
 
 
-def test_the_page_begins_with_what_readers_come_for_and_ends_with_the_goals() -> None:
-    measured = result("relay")
-    measured["figures"]["relay_per_s"] = figure([87654.0], "events/s")
-    text = page.text([measured], "results")
-    assert text.startswith("# Benchmarks\n\n| | Median |\n|---|---|\n| One relay publishes a backlog | 87,654 events/s |\n\n")
-    assert re.findall(r"^## (.*)", text, re.MULTILINE) == ["How it was measured", "Title of relay", "Goals"]
+def test_machine_date_and_load_are_said_once() -> None:
+    found = [result("relay"), result("worker")]
+    for each, busy in zip(found, (3, 9), strict=True):
+        each["load"] |= {"busy_before_percent": busy}
+    (line,) = [line for line in page.text(found, "results").splitlines() if "Pretend 3000" in line or "2026" in line]
+    assert line.startswith("Measured on 2026-01-01 on Pretend 3000 with 2 cores")
+    assert line.endswith("at most 9 % busy.")
 
 
-def test_the_best_peer_stands_beside_a_goal_that_peers_have() -> None:
-    def row(peer: str, drain: float, p50: float, rate: int = 1000, version: str = "1") -> dict[str, Any]:
-        return {
-            "peer": peer, "version": version, "settings": "", "events": 1, "rate_per_s": rate, "order": "", "durability": "",
-            "missing": "", "figures": {
-                "drain_per_s": figure([drain], "events/s"), "p50_ms": figure([p50], "ms"), "swapped": figure([0.0], "records")},
-        }
-
-    peers = result("peers") | {"series": None, "goals": [], "table": {"kind": "peers", "rows": [
-        row("raw", 9e5, 0.1), row("ours-wal", 8e5, 1.0), row("slow", 10, 20.0), row("quick", 5000, 30.0),
-        row("gentle", 20, 5.0, rate=300)]}}
-    relay = result("relay")
-    relay["goals"][0]["what"] = "relay against the bare client"
-    latency = result("latency")
-    latency["goals"] = [goal("wal: median latency", figure([2.0], "ms", 1), "at most", 3.0)]
-    text = page.text([relay, latency, peers], "results")
-    assert "| met; best peer: quick 5,000 events/s |" in text
-    assert "| met; best peer: slow 20 ms |" in text  # not the one at a lower rate
+@pytest.mark.parametrize("other", [{"machine": MACHINE | {"cpu": "Other 4000"}}, {"measured_at": "2025-01-01T00:00:00Z"}])
+def test_a_result_of_another_run_is_named(other: dict[str, Any]) -> None:
+    text = page.text([result("worker") | other, result("relay"), result("latency")], "results")
+    assert "From another day or machine: `worker`." in text
 
 
-def test_a_missed_goal_stands_out() -> None:
-    assert "**missed**" in page.text([result("relay", measured=0.5)], "results")
+def test_a_section_shows_figures_ratios_and_settings_and_no_row_that_was_not_measured() -> None:
+    found = result("relay")
+    found["figures"]["other_per_s"] = figure([61728.0], "events/s")
+    words = "{events}: {ratio:spread}, {other_per_s/rate_per_s}\n| {rate_per_s} |\n| {absent} |\n"
+    assert page._filled(words, found) == "1,000: 0.7 (0.65 to 0.75), 0.5\n| 123,000 |\n"
+    assert page._filled(words + "{absent}\n", found) == ""
 
 
-def test_a_run_on_a_busy_machine_is_marked() -> None:
-    busy = result("relay") | {"load": {"before": 2.1, "mean": 2.5}}
-    assert "load 2.1/2.5, **busy**." in page.text([busy], "results")
-
-
-def test_each_bench_of_this_project_has_its_section_and_shows_every_missed_goal() -> None:
+def test_each_bench_of_this_project_has_its_section() -> None:
     found = page.load(NAMES, RESULTS)
     text = page.text(found, "results")
     assert [each["bench"] for each in found if each["how"] in text] == [], "write or repair it in bench/sections.py"
-    assert text.count("**missed**") == sum(not goal["met"] for each in found for goal in each["goals"])
 
 
-def test_results_of_two_machines_name_both() -> None:
-    other = result("worker") | {"machine": MACHINE | {"cpu": "Other 4000"}}
-    text = page.text([result("relay"), other], "results")
-    assert "Pretend 3000" in text
-    assert "Other 4000" in text
-
-
-def test_plots_are_written_and_linked_from_the_page(results: Path) -> None:
-    put(results, result("relay"), result("backlog", series=True))
+def test_the_plot_is_linked_and_the_same_results_give_the_same_bytes(results: Path) -> None:
+    put(results, result("worker"), result("kill", series=True))
     target = results.parents[1] / "docs" / "benchmarks.md"
     page.write(NAMES, results, target)
-    links = re.findall(r"\]\(([^)]+)\)", target.read_text())
-    assert links == ["../bench/results/backlog.svg", "../bench/results/goals.svg"]
-    for link in links:
-        assert (target.parent / link).read_text().startswith("<?xml")
-
-
-def test_the_same_results_give_the_same_bytes(results: Path) -> None:
-    put(results, result("relay"), result("backlog", series=True))
-    target = results.parents[1] / "docs" / "benchmarks.md"
-    page.write(NAMES, results, target)
+    (link,) = re.findall(r"\]\(([^)]+)\)", target.read_text())
+    assert (target.parent / link).read_text().startswith("<?xml")
     before = {path.name: path.read_bytes() for path in [*results.glob("*.svg"), target]}
     page.write(NAMES, results, target)
     assert before == {path.name: path.read_bytes() for path in [*results.glob("*.svg"), target]}
+
+
+def test_only_the_table_of_the_readme_is_replaced(results: Path) -> None:
+    put(results, result("latency") | {"figures": {f"{one}_p50_ms": figure([2.54], "ms", 2) for one in ("wal", "poll")}})
+    readme = results.parents[1] / "README.md"
+    readme.write_text("| first |\n\n## Speed\n\nBefore.\n\n| old |\n| row |\n\nAfter.\n\n| last |\n")
+    page.write(NAMES, results, readme.parent / "docs" / "benchmarks.md")
+    table = page.headline(page.load(NAMES, results))
+    assert "2.5 ms when it polls" in table
+    assert readme.read_text() == f"| first |\n\n## Speed\n\nBefore.\n\n{table}\nAfter.\n\n| last |\n"
 
 
 def test_without_results_it_says_so(results: Path) -> None:
@@ -143,12 +122,6 @@ def test_the_page_of_this_project_belongs_to_its_results() -> None:
 
 
 def test_the_speed_in_the_readme_is_that_of_the_results() -> None:
-    """Each figure is rounded to two digits."""
-    speed = (PAGE.parents[1] / "README.md").read_text("utf-8").split("\n## Speed\n")[1].split("\n## ")[0]
-    figures = {each["bench"]: each["figures"] for each in page.load(NAMES, RESULTS)}
-    for bench, name in (
-        ("relay", "relay_per_s"), ("relay", "ratio"), ("latency", "wal_p50_ms"), ("latency", "poll_p50_ms"),
-        ("worker", "worker_1_per_s"), ("worker", "worker_pipeline_1_per_s"), ("worker", "worker_batch_1_per_s"),
-    ):
-        rounded = float(f"{figures[bench][name]['median']:.2g}")
-        assert re.search(rf"(?<![\d,.]){f'{rounded:,g}' if rounded < 1000 else f'{rounded:,.0f}'}(?![\d,]|\.\d)", speed), name
+    table = page.headline(page.load(NAMES, RESULTS))
+    assert table.count("\n") == HEADLINE.count("\n")
+    assert table in (PAGE.parents[1] / "README.md").read_text("utf-8")

@@ -12,7 +12,7 @@ import psycopg
 import pytest
 
 from bench import __main__ as command
-from bench import page, peers, places, plots
+from bench import page, peers, places
 from bench.peers import fetching, rounds
 from bench.peers.namastack import murmur3, partition
 from bench.peers.ours import Ours
@@ -230,7 +230,8 @@ def test_goals_hold_ours_against_what_was_measured() -> None:
 @pytest.fixture
 def result() -> dict[str, Any]:
     sizes = Sizes(1000, 1000, 1, 1)
-    found: peers.Rounds = {"ours-poll": [FIGURES | {"live_per_s": 900.0}], "pactix": [FIGURES | {"swapped": 3}]}
+    live = {"live_per_s": 900.0, "live_warm_per_s": 950.0, "written_per_s": 2000.0}
+    found: peers.Rounds = {"ours-poll": [FIGURES | live], "pactix": [FIGURES | {"swapped": 3}]}
     table = peers._table(found, {"walbox": "it ended | so"}, ["ours-poll", "pactix", "walbox"], sizes)
     return {
         "bench": "peers", "title": "Peers", "how": "How.", "silent_on": "Not.", "goals": [], "machine": {"cores": 2},
@@ -242,24 +243,40 @@ def result() -> dict[str, Any]:
 
 def test_the_page_has_a_row_for_each_peer(result: dict[str, Any]) -> None:
     text = page._bench(result, "results")
-    rows = [line for line in text.splitlines() if line.startswith(("| bothends-poll", "| pactix", "| walbox"))]
-    assert "1,000 | 900 | – | – | 5 |" in rows[0]
-    assert rows[0].endswith("| 0 |")
-    assert "9 at 200/s" in rows[1]
-    assert rows[1].endswith("| 3 |")
-    assert "not measured: it ended / so" in rows[2]
-    assert len({row.count("|") for row in rows}) == 1
-    assert "- pactix: asyncpg" in text
-    assert "](results/peers.svg)" in text
+    assert "| **bothends**, `poll` | 1,000 | 5 / 9 | 20 | 60 | per key |" in text
+    assert "| pactix | 1,000 | 5 / 9 at 200/s | 20 | 60 | per key; 3 out of order |" in text
+    assert "| walbox | not measured | – | – | – | – |" in text
+    assert "| **bothends**, `poll` | 90 % | 95 % | 200 % |" in text
+    assert "- pactix 0.2.0: asyncpg" in text
 
 
-def test_the_plot_has_those_that_were_measured(result: dict[str, Any], tmp_path: Path) -> None:
-    plots.peers(result, tmp_path / "peers.svg")
-    assert (tmp_path / "peers.svg").read_text().startswith("<?xml")
+def test_what_a_failed_fetch_said_is_kept_nowhere(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fetch() -> None:
+        raise Unavailable("no answer from mirror.example")
+
+    peer = Pretended("")
+    monkeypatch.setattr(peer, "fetch", fetch)
+    monkeypatch.setattr(peers, "ALL", {"pretended": peer})
+    found = peers.measure(1, True, ["pretended"])
+    assert found["table"]["rows"][0]["missing"] == "it could not be fetched or built"
+    assert "mirror.example" not in str(found)
+
+
+def test_later_rounds_repeat_only_backlogs_and_a_broken_peer_costs_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
+    def pretended(peer: Peer, sizes: Sizes) -> dict[str, float]:
+        if peer.name == "raw":
+            raise OSError("broken")
+        return {name: value for name, value in FIGURES.items() if sizes.seconds or not name.endswith("_ms")}
+
+    monkeypatch.setattr(peers, "one_round", pretended)
+    found = peers.measure(None, False, ["raw", "ours-poll", "one-by-one"])
+    names = ("ours-poll_drain_per_s", "ours-poll_p50_ms", "one-by-one_drain_per_s")
+    assert [len(found["figures"][name]["all"]) for name in names] == [3, 1, 1]
+    assert [row["missing"] for row in found["table"]["rows"]] == ["its round ended with OSError", "", ""]
 
 
 @pytest.mark.parametrize(("arguments", "says"), [
-    (["relay", "--only", "raw"], "--only goes with the one name peers"), (["--only", "raw"], "--only goes with"),
+    (["latency", "--only", "raw"], "--only goes with the one name peers"), (["--only", "raw"], "--only goes with"),
 ])
 def test_only_is_for_peers(arguments: list[str], says: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):

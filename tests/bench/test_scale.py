@@ -100,7 +100,7 @@ def test_what_is_counted_is_ours(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_without_the_other_results_it_says_what_to_measure(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(scale, "RESULTS", tmp_path)
-    with pytest.raises(SystemExit, match="measure relay first"):
+    with pytest.raises(SystemExit, match="measure peers first"):
         scale._measured()
 
 
