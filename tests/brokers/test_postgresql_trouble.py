@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import json
+import os
 import signal
+import subprocess
 import sys
 import threading
 import zlib
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
 from typing import Any
 
 import psycopg
@@ -18,6 +22,7 @@ from bothends.brokers.contract import Partition
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.relay import Relay, RelaySettings
+from bothends.relay.events import Published
 from bothends.stores import open_store
 from bothends.stores.steps import run
 from bothends.testing.conformance.members import Reader, publish
@@ -25,6 +30,7 @@ from bothends.testing.conformance.topics import log_of, numbered, values
 from tests.acceptance.servers import Server, servers
 from tests.brokers.patience import LONG_S, returned, running
 from tests.brokers.test_postgresql_conformance import sql
+from tests.conftest import fresh_database
 from tests.stores.conftest import prepared
 from tests.waiting import HANG_S, until
 
@@ -121,6 +127,73 @@ def test_a_failover_that_loses_the_tail_is_loud_also_after_the_log_has_grown_aga
         broker.set_position("ahead", RecordPosition("t", 0, 5))
         with closing(Reader(broker, "ahead", "t")) as ahead:
             assert values(ahead.read(20))[:20] == [b"%d" % n for n in range(10, 30)]
+
+
+class Killed(BaseException):
+    """Ends a relay at once."""
+
+
+def relay_one(database: str, broker_url: str, number: int, *, killed: bool = False) -> None:
+    """Adds an event, and runs a new relay until that is published."""
+    stop = threading.Event()
+
+    def observe(event: object) -> None:
+        if isinstance(event, Published):
+            stop.set()
+            if killed:
+                raise Killed
+
+    add(database, number, number + 1)
+    with closing(open_broker(broker_url)) as broker, suppress(Killed):
+        Relay(open_store(database), broker, settings=RelaySettings(lease_s=LONG_S), observe=observe).run(stop)
+    sql(database, "update bothends.relays set lease_until = now()")
+
+
+def health(folder: Path, database: str, broker_url: str) -> list[str]:
+    """Returns what the command says of lost events, for a service that only publishes."""
+    (folder / "shop.py").write_text("from bothends import Service\nshop = Service('shop')\n")
+    said = subprocess.run(
+        [sys.executable, "-m", "bothends", "health", "shop", "--json"], cwd=folder, stdout=subprocess.PIPE, timeout=HANG_S,
+        env=os.environ | {"BOTHENDS_DATABASE_URL": database, "BOTHENDS_BROKER_URL": broker_url})
+    return [f"{one['kind']}: {one['what']}" for one in json.loads(said.stdout)["findings"]]
+
+
+def grow_older(database: str, seconds: int) -> None:
+    sql(database, "update bothends.meta set value = (split_part(value, ' ', 1)::float8 - %s) || substring(value from ' .*') "
+        "where starts_with(name, 'receipt:')", seconds)
+
+
+def test_health_tells_what_a_failover_has_lost_although_no_relay_saw_it(postgresql_url: str, tmp_path: Path) -> None:
+    with servers() as folder, ExitStack() as stack:
+        whole, lost, unknown, followed = (prepared(stack.enter_context(fresh_database(postgresql_url))) for _ in range(4))
+        primary = Server(15, folder, "primary")
+        primary.up()
+        sql(primary.url, "select pg_create_physical_replication_slot('standby', true)")
+        with closing(open_broker(primary.url)) as broker:
+            broker.create_topic("t", 2)
+        for database in (whole, lost):
+            relay_one(database, primary.url, 0)
+        for database in (unknown, followed, prepared(primary.url)):
+            relay_one(database, primary.url, 0, killed=True)
+        grow_older(followed, 3_600)
+        relay_one(followed, primary.url, 1)
+        standby = primary.copy("standby")
+        relay_one(lost, primary.url, 1)  # the standby is not running, and never gets it
+        assert health(tmp_path, lost, primary.url) == health(tmp_path, unknown, primary.url) == []
+        primary.kill()
+        assert health(tmp_path, lost, primary.url)[0].startswith("unreachable")
+        standby.up()
+        standby.promote()
+
+        [before] = health(tmp_path, lost, standby.url)
+        assert before.startswith("broker_lost_events: a failover or a restore of the broker has lost")
+        relay_one(lost, standby.url, 21)  # the same key, so its partition grows beyond the lost record
+        assert health(tmp_path, lost, standby.url) == [before]
+        [doubt] = health(tmp_path, unknown, standby.url)
+        assert doubt.startswith("broker_lost_events: a failover or a restore of the broker may have lost")
+        assert [health(tmp_path, database, standby.url) for database in (whole, followed, standby.url)] == [[], [], []]
+        grow_older(lost, 7 * 86_400)
+        assert health(tmp_path, lost, standby.url) == []
 
 
 def test_a_commit_whose_wait_for_the_standby_is_cancelled_is_not_confirmed() -> None:

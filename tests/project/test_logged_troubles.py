@@ -7,10 +7,12 @@ import bothends
 
 SOURCE = Path(bothends.__file__).parent
 LOGGING = ("worker", "relay", "brokers", "handling", "runtime", "telemetry/outages.py")
-FINDING = ("admin/health.py", "admin/status.py", "admin/troubles.py", "stores/troubles.py", "worker/troubles.py")
+FINDING = (
+    "admin/failovers.py", "admin/health.py", "admin/status.py", "admin/troubles.py", "stores/troubles.py", "worker/troubles.py")
 
 FINDINGS = {
     "broke": "worker_stopped relay_stopped",
+    "broker_failed_over": "broker_lost_events",
     "cannot_start": "no_worker no_relay",
     "child_died": "crashing no_worker no_relay",
     "child_not_ready": "no_worker no_relay",
@@ -44,7 +46,7 @@ PASSING = {
     "batch_failed", "child_killed", "database_restored", "failures_repeated", "frozen_worker_ended", "handler_holds_sqlite",
     "handler_still_running", "job_runs_missed", "member_name_taken", "not_drained", "pipeline_failed", "positions_not_stored",
     "record_not_read", "redrive_interrupted", "redrive_refused", "relay_fenced", "reply_undeliverable", "request_expired",
-    "retry_topic_missing", "run_failed", "slot_recreated", "stopped", "broker_failed_over",
+    "retry_topic_missing", "run_failed", "slot_recreated", "stopped",
 }
 """Warnings about one moment, after which the work goes on."""
 WARNINGS = {"group_used_from_another_address", "not_purged", "retry_mode_ignored", "workers_not_watched"}

@@ -14,7 +14,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
-from bothends.admin import causes, queues, troubles, warnings
+from bothends.admin import causes, failovers, queues, troubles, warnings
 from bothends.admin.audit import COUNT_MAX, SCAN_MAX, counted, named
 from bothends.admin.console import Console, WrongTables
 from bothends.admin.health import HealthFinding, unreachable
@@ -52,6 +52,8 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
             database = console.database(one)
             admin = database.store.admin
             outbox = {} if id(database) in seen else database.ask(outbox_status(admin))
+            if outbox:
+                outbox["troubles"] += failovers.losses(console, one, database, unknown)
             rows = database.ask(consumer_status(admin))
             jobs = {name for c in app.declared(one.name) if c.schedule is not None for name in console.names(c)}
             ours = {name for c in app.declared(one.name) for name in console.names(c)}

@@ -12,7 +12,7 @@ import zlib
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -28,6 +28,7 @@ from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import Headers, Record, RecordPosition
 from bothends.stores import open_store
 from bothends.stores.log_tables import Appended, LogPage, LogRow, LogTables, TopicUnusable
+from bothends.stores.receipts import Fate, Receipt
 from bothends.stores.rows import pack_headers, unpack_headers
 from bothends.telemetry import logs
 
@@ -56,6 +57,7 @@ class Confirmed:
     history: str = ""
     ends: dict[Partition, tuple[str, int]] = field(default_factory=dict)
     """The topic's id, and the offset behind the last confirmed record."""
+    latest: Receipt | None = None
 
 
 class DatabaseRecords:
@@ -121,15 +123,24 @@ class DatabaseRecords:
         confirmed, lost = self._confirmed, []
         if confirmed.history != appended.history:
             lost = [f"{topic}[{number}]" for (topic, number), (log, end) in sorted(confirmed.ends.items())
-                    if (page := self._tables.read(topic, number, end, 0)) and page.log == log
-                    and (end > page.high or page.follows < end < page.starts)]
+                    if self._since_failover(Receipt(confirmed.history, topic, number, log, end)) == "lost"]
             confirmed.history, confirmed.ends = appended.history, {}
         confirmed.ends |= {Partition(topic, number): (log, end) for topic, number, log, end in appended.ends}
+        confirmed.latest = Receipt(appended.history, *appended.ends[-1])
         if lost:
             raise ConfigError(
                 f"a failover or a restore of the broker has lost confirmed records of {len(lost)} partitions "
                 f"({', '.join(lost[:_NAMED])}). Start this relay again. Unless the outbox is in the broker's database, publish "
                 f"the latest events again. A synchronous standby prevents this")
+
+    def fate(self, receipt: Receipt) -> Fate:
+        return "no_failover" if receipt.history == self._tables.history() else self._since_failover(receipt)
+
+    def _since_failover(self, receipt: Receipt) -> Fate:
+        page = self._tables.read(receipt.topic, receipt.partition, receipt.end, 0)
+        if page is None or page.log != receipt.log:
+            return "no_failover"
+        return "lost" if receipt.end > page.high or page.follows < receipt.end < page.starts else "kept"
 
     def _expire_if_due(self) -> None:
         if (now := time.monotonic()) < self._expire_at:
@@ -216,7 +227,7 @@ def _unbroken(partition: Partition, offset: int, page: LogPage) -> list[tuple[in
 
 
 class DatabaseBroker(RecordsBroker):
-    """Implements ``contract.Broker`` for PostgreSQL. The module's text describes the URL."""
+    """Implements ``contract.Broker`` and ``GivesReceipts`` for PostgreSQL. The module's text describes the URL."""
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
@@ -234,6 +245,16 @@ class DatabaseBroker(RecordsBroker):
 
     def open_records(self) -> DatabaseRecords:
         return DatabaseRecords(self._database.log_tables(time_left), self._keep_s, self._confirmed, writes=self._store is None)
+
+    def shares_fate(self, database_url: str) -> bool:
+        return database_url == self._database.url
+
+    def receipt(self) -> Receipt | None:
+        return self._confirmed.latest
+
+    def fate(self, receipt: Receipt) -> Fate:
+        with self._using:
+            return cast(DatabaseRecords, self._records).fate(receipt)
 
     def window(self, topic: str) -> Window:
         keep_s = super().window(topic).keep_s

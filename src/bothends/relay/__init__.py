@@ -13,6 +13,7 @@ from bothends.errors import ConfigError, PublishError, StoreUnavailable
 from bothends.relay.events import BrokerPaused, Fenced, Observe, StoreLost
 from bothends.relay.lease import RelayLease
 from bothends.relay.pipeline import FencedOff
+from bothends.relay.receipts import Receipts
 from bothends.relay.settings import RelaySettings
 from bothends.stores import Store, schema
 from bothends.stores.connection import Connection
@@ -45,6 +46,7 @@ class Relay:
         self._store, self._broker, self._name, self._observe = store, broker, name, observe
         self._settings = settings or RelaySettings()
         self._sessions = store.sessions
+        self._receipts = Receipts(store, broker)
         self._former: int | None = None
         self.turns = 0
         """Grows as long as the relay's thread is not stuck."""
@@ -119,7 +121,7 @@ class Relay:
             run(clear_stops(self._store.admin, OUTBOX), connection)
             lease = RelayLease(
                 steps, steps.executor(connection), self._broker, self._settings, self._name, wake_up, self._observe,
-                self._former, replicate, self._sessions, self._store.admin)
+                self._former, replicate, self._sessions, self._store.admin, self._receipts)
             self._former = lease.me
             outages.back(self._store.url, self._name)
             lease.serve(stop, ready, stop_timeout_s, self._turned)

@@ -19,6 +19,7 @@ from bothends.relay.events import BrokerPaused, BrokerResumed, LanesChanged, Obs
 from bothends.relay.frozen import FrozenWorkers
 from bothends.relay.pipeline import FencedOff, Pipeline
 from bothends.relay.polling import Polling
+from bothends.relay.receipts import Receipts
 from bothends.relay.records import LANE, TOPIC
 from bothends.relay.retries import ASK_S, Retries
 from bothends.relay.settings import RelaySettings
@@ -50,7 +51,7 @@ class RelayLease:
     def __init__(
         self, steps: RelaySteps, executor: Executor, broker: Broker, settings: RelaySettings, name: str, wake_up: WakeUp,
         observe: Observe, former: int | None, replicate: Callable[[], Replication] | None, sessions: SessionSteps,
-        texts: SqlTexts,
+        texts: SqlTexts, receipts: Receipts,
     ) -> None:
         self._steps, self._executor, self._broker, self._name = steps, executor, broker, name
         self._settings, self._wake_up, self._observe = settings, wake_up, observe
@@ -59,7 +60,8 @@ class RelayLease:
             name=name, pid=os.getpid(), host=socket.gethostname()[:255], lease_s=settings.lease_s, former=former,
             process=this_process(), wants=settings.source, source="poll" if replicate is None else "standby",
         ), executor)
-        self._pipeline = Pipeline(self.me, steps, executor, broker, settings, name, self._renew_if_due)
+        self._pipeline = Pipeline(self.me, steps, executor, broker, settings, name, self._renew_if_due, receipts)
+        self._receipts = receipts
         self._run = self._pipeline.run
         self._retries = Retries(self._pipeline, observe)
         self._frozen = FrozenWorkers(sessions, texts, self._run, settings.lease_s)
@@ -163,6 +165,7 @@ class RelayLease:
         self._retries.abandon()
         self._source.end()
         self._pipeline.close(0.5)
+        self._run(self._receipts.tick(last=True))
         self._run(self._steps.leases.leave(self.me))
         self._observe(Stopped(self.me, drained))
 
@@ -178,6 +181,7 @@ class RelayLease:
         self._source.tick(now)
         self._renew(now)
         self._tick_at = now + self._settings.renew_s
+        self._run(self._receipts.tick())
         self._end_dead_relays()
         self._frozen.tick(now)
         self._watch_leftover(now)

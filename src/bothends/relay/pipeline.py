@@ -18,6 +18,7 @@ from bothends.core.relaying import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, Curs
 from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch, rejected, too_large, walk
 from bothends.relay.fetching import Blocked, Fetcher
+from bothends.relay.receipts import Receipts
 from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, Row, judged, outgoing
 from bothends.relay.registering import Registering
 from bothends.relay.settings import Policies, RelaySettings
@@ -49,10 +50,10 @@ class Pipeline:
 
     def __init__(
         self, me: int, steps: RelaySteps, executor: Executor, broker: Broker, settings: RelaySettings, name: str,
-        renew: Callable[[], None],
+        renew: Callable[[], None], receipts: Receipts | None = None,
     ) -> None:
         self.me, self.steps, self.broker, self.settings, self.name = me, steps, broker, settings, name
-        self._executor, self._renew = executor, renew
+        self._executor, self._renew, self._receipts = executor, renew, receipts
         self._publisher: Publisher | None = None
         self._number = 0
         self.fetcher = Fetcher(steps, executor, settings)
@@ -86,8 +87,13 @@ class Pipeline:
 
     def fenced(self, steps: Steps[bool]) -> None:
         """Runs steps that do nothing, and return False, if this relay's registration has ended. Then raises FencedOff."""
+        self._keep_receipt()
         if not self.run(steps):
             raise FencedOff
+
+    def _keep_receipt(self) -> None:
+        if self._receipts is not None:
+            self.run(self._receipts.before_settling())
 
     def new_publisher(self, name: str) -> Publisher:
         publisher, registry = self.broker.publisher(name), self.settings.registry
@@ -287,6 +293,7 @@ class Pipeline:
 
     def _settle_log(self, ready: Sequence[RowBatch]) -> None:
         """Notes finished pages of the log in memory; ``Log`` stores the position later."""
+        self._keep_receipt()
         holds = [hold for batch in ready for hold in batch.holds]
         delays = [seq for batch in ready for seq in batch.delays]
         if holds or delays:

@@ -63,6 +63,9 @@ class LogTables(Protocol):
 
     def identity(self) -> str: ...
 
+    def history(self) -> str | None:
+        """Returns what an append would report now, or None if the tables do not exist."""
+
     def ping(self, timeout_s: float, *, writes: bool) -> None: ...
 
     def risks(self) -> list[Risk]: ...

@@ -111,6 +111,9 @@ class PostgresqlLogTables:
     def identity(self) -> str:
         return str(self._call("select id from bothends_broker.about()")[0][0])
 
+    def history(self) -> str | None:
+        return next((history for history, in self._call_if_made("select bothends_broker.history()")), None)
+
     def ping(self, timeout_s: float, *, writes: bool) -> None:
         with self._connected() as connection:
             [(read_only,)] = connection.ask("select current_setting('transaction_read_only')::bool", (), timeout_s)
