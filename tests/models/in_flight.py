@@ -102,7 +102,7 @@ class Threads(RuleBasedStateMachine):
                 records.append(Record(RecordPosition(*partition, len(self.fates)), key, b"", (), 0))
                 state = "open" if partition in self.owned else "given up"
                 self.fates.append(Fate(partition, self.owned.get(partition, -1), key, state))
-        self.flight.take_in(records, [one.key and ("t", one.key) for one in records], self.now_s)
+        self.flight.take_in(records, [one.key and ("t", one.key) for one in records])
         self.go_on(then)
 
     @rule(partition=partitions, lost=st.booleans(), then=moves)
@@ -191,7 +191,7 @@ class Threads(RuleBasedStateMachine):
 
     @rule(key=st.sampled_from([b"a", b"b", b"d"]), then=moves)
     def lease(self, key: bytes, then: list[int]) -> None:
-        self.flight.take_in_key(Lease(OrderingKey("t", True, key), "retrying", 1), self.now_s)
+        self.flight.take_in_key(Lease(OrderingKey("t", True, key), "retrying", 1))
         self.go_on(then)
 
     # Handler threads
@@ -245,14 +245,14 @@ class Threads(RuleBasedStateMachine):
         claim.next = "settle"
 
     def settle(self, claim: Claim, count: int) -> None:
-        done, again = claim.work.items[:claim.committed], claim.work.items[claim.committed:]
+        done = claim.work.items[:claim.committed]
         for item in done:
             fate = self.fate(item)
             assert fate.state == "open", f"{fate} is settled"
             before = Fate(fate.partition, fate.assignment, fate.key)
             assert fate.key is None or before not in self.fates[:item.record.origin.offset], f"{fate} has overtaken"
             fate.state = "settled"
-        self.flight.settle(claim.work, done, again, self.now_s)
+        self.flight.settle(claim.work, done, self.now_s, TIMEOUT_S * (count % 2))
         del self.claims[claim.work.thread]
 
     @precondition(lambda self: self.abandoned)
@@ -274,22 +274,23 @@ class Threads(RuleBasedStateMachine):
 
     @invariant()
     def everything_has_one_place(self) -> None:
-        flight, places, keys = self.flight, Counter[int](), defaultdict(list)
+        flight, running, keys = self.flight, Counter[int](), defaultdict(set)
         for index, thread in enumerate(flight._threads):
             work = self.claims[index].work if index in self.claims else Work(index)
             assert thread.work is (work if index in self.claims else None)
-            items, leases = [*work.items, *thread.queue], [*filter(None, [work.lease]), *thread.keys]
-            for partition in PARTITIONS:
-                offsets = [item.record.origin.offset for item in items if item.partition == partition]
-                assert offsets == sorted(offsets), f"a thread has {partition} out of order"
-            places.update(item.record.origin.offset for item in items)
-            for key in [item.record.key for item in items] + [lease.key.key for lease in leases]:
-                keys[key].append(index)
-            assert flight._dispatcher._loads[index] == len(items) + len(leases)
-            assert not (self.jammed and thread.keys), "a jammed worker keeps a key from the others"
+            running.update(item.record.origin.offset for item in work.items)
+            for key in [item.record.key for item in work.items] + ([work.lease.key.key] if work.lease else []):
+                keys[key].add(index)
         keys.pop(None, None)
-        assert all(len(set(threads)) == 1 for threads in keys.values()), f"a key is on two threads: {keys}"
-        assert flight._dispatcher._keys == {("t", key): [threads[0], len(threads)] for key, threads in keys.items()}
+        assert all(len(threads) == 1 for threads in keys.values()), f"a key is on two threads: {keys}"
+        assert set(running.values()) <= {1}, "a record is on two threads"
+        assert {key for key in flight._dispatcher._held if isinstance(key, tuple)} == {("t", key) for key in keys}
+        assert not (self.jammed and flight._dispatcher.leases), "a jammed worker keeps a key from the others"
+        for partition in PARTITIONS:
+            offsets = [item.record.origin.offset for item in flight._dispatcher if item.partition == partition]
+            assert offsets == sorted(offsets), f"{partition} is out of order"
+        places = Counter(item.record.origin.offset for item in flight._dispatcher)
+        assert flight._dispatcher.waiting == len(places.keys() - running.keys())
         for offset, fate in enumerate(self.fates):
             allowed = (0,) if fate.state != "open" else (1,) if self.may_run(fate) else (0, 1)
             assert places[offset] in allowed, f"{fate} is in {places[offset]} places"
@@ -307,5 +308,5 @@ class Threads(RuleBasedStateMachine):
             self.go_on([9, 10, 11])
         self.acknowledge([])
         assert not [fate for fate in self.fates if fate.state == "open" and self.may_run(fate)]
-        assert (self.flight._dispatcher._loads, self.flight.duties().leases) == ([0] * self.size, ())
+        assert (self.flight._dispatcher._held, self.flight.duties().leases) == (set(), ())
         assert not self.flight.busy()

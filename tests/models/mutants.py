@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from bothends.errors import Blame
 from bothends.relay.fetching import Blocked
 from bothends.relay.lease import RelayLease
@@ -80,18 +82,11 @@ OF_RELAYS = [
     ),
 ]
 
-def _in_turn(dispatcher: Any) -> int:
-    """The next slot, whatever the line."""
-    slot: int = sum(dispatcher._loads) % len(dispatcher._loads)
-    dispatcher._loads[slot] += 1
-    return slot
-
-
 OF_WORKERS = [
     Mutant("a key retry does not look whether the key is still its own", SqliteInbox, "hold", answers(True)),
     Mutant("a handler that hangs keeps its transaction", SqliteSessions, "end", answers(None)),
-    Mutant("messages of one key go to any slot", Dispatcher, "dispatch",
-           lambda plain: lambda self, keys, now_s: [_in_turn(self) for _ in keys]),
+    Mutant("messages of one key go to any slot", Dispatcher, "add",
+           lambda plain: lambda self, items: plain(self, [replace(item, key=None) for item in items])),
     *_the_explorers(
         "the inbox row is not written", "a copy counts as new", "the inbox row is committed apart", "waiting keys are not seen",
         "its key does not wait", "the key retry takes the newest first",

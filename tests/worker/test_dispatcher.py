@@ -1,86 +1,124 @@
-"""Which thread a message goes to: keys are never split, quick work fills one thread, slow work is spread."""
+"""Which thread gets a message: one while handlers compute, all while they wait, and never two for one key."""
 
-from hypothesis import given
-from hypothesis import strategies as st
+import threading
+import uuid
+from contextlib import closing
 
-from bothends.worker.dispatcher import SOON_S, Dispatcher, DispatchKey
+import pytest
 
-A, B = ("orders", b"a"), ("orders", b"b")
-
-
-def dispatch(dispatcher: Dispatcher, key: DispatchKey | None, now_s: float) -> int:
-    return dispatcher.dispatch([key], now_s)[0]
-
-
-def quick(dispatcher: Dispatcher) -> None:
-    """Batches of 100 in a millisecond each."""
-    for n in range(50):
-        dispatcher.begin(0, n)
-        dispatcher.end(0, n + 0.001, 100)
+from bothends.brokers import open_broker
+from bothends.brokers.contract import Partition
+from bothends.message import Record, RecordPosition
+from bothends.worker.in_flight import InFlight
+from bothends.worker.width import SOON_S, Width
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import TOPIC, Desk
+from tests.worker.working import fast_time, publish, working
 
 
-def test_until_something_is_known_each_thread_gets_one() -> None:
-    dispatcher = Dispatcher(3)
-    assert [dispatch(dispatcher, ("t", bytes([n])), 0.0) for n in range(3)] == [0, 1, 2]
+def flight_with(keys, threads=4, *, alone=False):
+    """Each letter is a record's key, and a dot stands for none."""
+    flight = InFlight(threads, 100)
+    flight.assign([Partition("t", 0)])
+    flight.checked(1)
+    if alone:
+        flight._width.ran(1000, -1.0, 0.0, 1.0)
+    flight.take_in([Record(RecordPosition("t", 0, n), None, b"", (), 0) for n in range(len(keys))],
+                   [None if key == "." else ("t", key.encode()) for key in keys])
+    return flight
 
 
-def test_quick_messages_share_a_thread_and_what_would_wait_goes_to_the_next() -> None:
-    dispatcher = Dispatcher(4)
-    quick(dispatcher)
-    chosen = [dispatch(dispatcher, None, 0.0) for _ in range(10_000)]
-    assert chosen[:1000] == [0] * 1000
-    assert {n: chosen.count(n) > 1000 for n in range(4)} == dict.fromkeys(range(4), True)
+def offsets(work):
+    return None if work is None else [item.record.origin.offset for item in work.items]
 
 
-def test_a_line_stays_on_its_thread_while_any_of_it_is_there() -> None:
-    dispatcher = Dispatcher(4)
-    assert (dispatch(dispatcher, A, 0.0), dispatch(dispatcher, B, 0.0), dispatch(dispatcher, B, 0.0)) == (0, 1, 1)
-    dispatcher.leave(0, [A])
-    dispatcher.leave(1, [B])
-    assert dispatch(dispatcher, B, 0.0) == 1
-    dispatcher.leave(1, [B, B])
-    assert dispatch(dispatcher, B, 0.0) == 0
+@pytest.mark.parametrize(("keys", "taken"), [
+    ("abcabc", [[0, 3], [1, 4], [2, 5], None]),
+    ("........", [[0, 1], [2, 3], [4, 5], [6, 7]]),
+    ("aaaa", [[0, 1, 2, 3], None, None, None]),
+    ("aaaaaab", [[0, 1, 2, 3, 4, 5], [6], None, None]),
+])
+def test_handlers_that_may_be_slow_share_the_keys_among_all_threads(keys, taken):
+    flight = flight_with(keys)
+    assert [offsets(flight.hand_out(index, 100, 0.0)) for index in range(4)] == taken
 
 
-def test_nothing_new_waits_behind_a_batch_that_takes_its_time() -> None:
-    dispatcher = Dispatcher(2)
-    quick(dispatcher)
-    assert dispatch(dispatcher, A, 100.0) == 0
-    dispatcher.begin(0, 100.0)
-    assert dispatch(dispatcher, B, 100.0 + 2 * SOON_S) == 1
-    assert dispatch(dispatcher, A, 100.0 + 2 * SOON_S) == 0, "its key goes before"
+def test_a_few_quick_messages_share_one_transaction_of_the_first_thread():
+    flight = flight_with("abcd")
+    for _ in range(50):
+        flight._width.ran(100, 0.0, 0.001, 0.0)
+    assert flight.hand_out(1, 100, 0.0) is None
+    assert offsets(flight.hand_out(0, 100, 0.0)) == [0, 1, 2, 3]
 
 
-def test_slow_messages_are_spread_evenly() -> None:
-    dispatcher = Dispatcher(4)
-    dispatcher.begin(0, 0.0)
-    dispatcher.end(0, 10.0, 1)
-    chosen = [dispatch(dispatcher, None, 20.0) for _ in range(40)]
-    assert [chosen.count(n) for n in range(4)] == [10] * 4
+def test_handlers_that_compute_keep_one_thread_as_long_as_it_gets_on():
+    flight = flight_with("abcdefgh", alone=True)
+    work = flight.hand_out(0, 4, 0.0)
+    for step in range(1, 10):
+        flight.enter(work, ["a delivery"], 100.0 + step)
+        flight.time_out(step * 2 * SOON_S)
+        assert flight.hand_out(1, 4, step * 2 * SOON_S) is None
 
 
-_STEPS = st.sampled_from(["dispatch", "leave", "begin", "end"])
-_moves = st.lists(st.tuples(_STEPS, st.integers(0, 4), st.floats(0, 1)), max_size=80)
+@pytest.mark.parametrize(("keys", "others"), [("abab", [1, 3]), ("....", [1, 2, 3])])
+def test_a_slow_message_delays_only_its_own_key(keys, others):
+    flight = flight_with(keys, alone=True)
+    flight.hand_out(0, 1, 0.0)
+    flight.news = False
+    flight.time_out(SOON_S)
+    assert flight.news
+    assert offsets(flight.hand_out(1, 100, SOON_S)) == others
 
 
-@given(_moves)
-def test_a_line_is_never_on_two_threads_and_loads_add_up(moves: list[tuple[str, int, float]]) -> None:
-    dispatcher = Dispatcher(3)
-    there: list[tuple[int, DispatchKey | None]] = []
-    now_s = 0.0
-    for what, which, wait_s in moves:
-        now_s += wait_s
-        if what == "dispatch":
-            key = ("t", bytes([which])) if which else None
-            there.append((dispatch(dispatcher, key, now_s), key))
-        elif what == "leave" and there:
-            thread, key = there.pop(which % len(there))
-            dispatcher.leave(thread, [key])
-        elif what == "begin":
-            dispatcher.begin(which % 3, now_s)
-        elif what == "end":
-            dispatcher.end(which % 3, now_s, which)
-        for key in {key for _, key in there if key is not None}:
-            assert len({thread for thread, other in there if other == key}) == 1
-    assert dispatcher._loads == [sum(thread == n for thread, _ in there) for n in range(3)]
-    assert len(dispatcher._keys) == len({key for _, key in there if key is not None})
+def test_a_key_goes_to_another_thread_whole_and_only_when_none_of_it_runs():
+    flight = flight_with("abab" "ab", 2)
+    first, second = flight.hand_out(0, 1, 0.0), flight.hand_out(1, 1, 0.0)
+    flight.settle(second, second.items, 0.1)
+    second = flight.hand_out(1, 100, 0.1)
+    assert offsets(second) == [3, 5]
+    flight.settle(second, [], 0.15)
+    flight.settle(first, first.items, 0.15)
+    assert [offsets(flight.hand_out(index, 100, 0.15)) for index in (0, 1)] == [[2, 4], [3, 5]]
+
+
+def share_alone(alone_share, together_share, seconds=60):
+    """Returns the share of the time in which one thread works alone, if the threads use these shares of a core."""
+    width, alone = Width(), []
+    for step in range(seconds * 20):
+        alone.append(width.alone)
+        for _ in range(1 if alone[-1] else 4):
+            width.ran(50, step / 20, (step + 1) / 20, (alone_share if alone[-1] else together_share / 4) / 20)
+    return sum(alone) / len(alone)
+
+
+def test_threads_that_wait_only_for_each_other_give_way_to_one():
+    assert share_alone(0.7, 0.6) > 0.99
+
+
+def test_handlers_that_wait_for_a_server_keep_all_threads_but_for_short_tries():
+    assert 0 < share_alone(0.25, 0.6) < 0.06
+
+
+def test_handlers_that_hardly_compute_are_never_tried_alone():
+    assert share_alone(0.05, 0.2) == 0
+
+
+@pytest.mark.needs("postgresql")
+@pytest.mark.parametrize("keyed", [True, False])
+@fast_time
+def test_a_backlog_passes_a_handler_that_waits_although_one_thread_worked_alone(pg_store, monkeypatch, keyed):
+    monkeypatch.setattr(Width, "ran", lambda self, *_: setattr(self, "alone", True))
+    go_on, ids = threading.Event(), [str(n) for n in range(40)]
+    with closing(Desk(pg_store)) as desk, closing(open_broker(f"memory://{uuid.uuid4().hex}")) as broker:
+        def handler(event, ctx):
+            assert ctx.message.id != "10" or go_on.wait(HANG_S)
+            desk.note(ctx)
+
+        desk.declare(handler, batch_max=1, concurrency=2, timeout_s=HANG_S)
+        broker.create_topic(TOPIC, 1)
+        publish(broker, desk, [(id, f"key {id}" if keyed else None) for id in ids])
+        with working(desk, broker):
+            until(lambda: len(desk.effects()) == len(ids) - 1)
+            go_on.set()
+            until(lambda: len(desk.effects()) == len(ids))
+        assert desk.effects()[-1] == "10"

@@ -82,11 +82,11 @@ def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed()
     flight = InFlight(1, 1)
     old, new = (Lease(OrderingKey("t", True, b"k"), "retrying", 1) for _ in range(2))
     flight.checked(0)
-    flight.take_in_key(old, 0.0)
+    flight.take_in_key(old)
     work = flight.hand_out(0, 1, 0.0)
     assert work.lease is old
-    flight.take_in_key(new, 0.0)
-    flight.settle(work, [], [], 0.0)
+    flight.take_in_key(new)
+    flight.settle(work, [], 0.0)
     assert flight.duties().leases == (new,)
 
 
@@ -117,22 +117,22 @@ def flight_with(*partitions: Partition) -> InFlight:
     flight.assign(set(partitions))
     flight.checked(1)
     flight.take_in([Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in enumerate(partitions)],
-                   [None] * len(partitions), 0.0)
+                   [None] * len(partitions))
     return flight
 
 
 def run_next(flight: InFlight, now_s: float) -> int:
     """Runs one of three records and hands the others back, as a thread with a slow handler does."""
     work = flight.hand_out(0, 3, now_s)
-    flight.settle(work, work.items[:1], work.items[1:], now_s)
+    flight.settle(work, work.items[:1], now_s)
     return work.items[0].record.origin.offset
 
 
-def test_a_key_stays_on_its_thread_if_its_partition_goes_while_its_records_run() -> None:
+def test_a_key_waits_for_its_thread_if_its_partition_goes_while_its_records_run() -> None:
     flight = InFlight(2, 100)
 
     def take_in(partition: Partition, offset: int, key: bytes) -> None:
-        flight.take_in([Record(RecordPosition(*partition, offset), key, b"", (), 0)], [("t", key)], 0.0)
+        flight.take_in([Record(RecordPosition(*partition, offset), key, b"", (), 0)], [("t", key)])
 
     flight.assign([A, B])
     flight.checked(1)
@@ -145,7 +145,8 @@ def test_a_key_stays_on_its_thread_if_its_partition_goes_while_its_records_run()
     flight.assign([B])
     flight.checked(2)
     take_in(B, 0, b"key")
-    flight.settle(running, [], running.items, 0.0)
+    assert flight.hand_out(1, 3, 0.0) is None
+    flight.settle(running, [], 0.1)
     take_in(B, 1, b"other")
     take_in(B, 2, b"key")
     assert [[item.record.origin.offset for item in flight.hand_out(thread, 3, 0.0).items] for thread in (0, 1)] == [[0, 2], [1]]
@@ -161,7 +162,7 @@ def test_partitions_with_a_backlog_take_turns(each_s: float, order: list[int]) -
 def test_time_without_work_does_not_use_up_a_turn() -> None:
     flight = flight_with(B, A)
     assert [run_next(flight, 0.0), run_next(flight, 0.0)] == [0, 1]
-    flight.take_in([Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in ((2, A), (3, B))], [None, None], 60.0)
+    flight.take_in([Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in ((2, A), (3, B))], [None, None])
     assert [run_next(flight, 60.0), run_next(flight, 60.0)] == [2, 3]
 
 

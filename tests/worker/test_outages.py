@@ -216,14 +216,14 @@ def test_a_handler_that_has_come_to_its_end_is_not_abandoned_any_more(desk: Desk
     desk.declare(lambda event, ctx: desk.note(ctx))
     in_flight = InFlight(1, 10)
     in_flight.checked(0)
-    in_flight.take_in_key(Lease(OrderingKey(TOPIC, True, b"a"), "retrying", 1), 0.0)
+    in_flight.take_in_key(Lease(OrderingKey(TOPIC, True, b"a"), "retrying", 1))
     work = in_flight.hand_out(0, 10, 0.0)
     assert in_flight.enter(work, desk.read(desk.record("1", "a")), 1.0)
     assert in_flight.leave(work)
     assert in_flight.time_out(math.inf) == []
     assert in_flight.may_commit(work)
-    in_flight.settle(work, [], [], 2.0)
-    assert (in_flight._dispatcher._loads, len(in_flight._dispatcher._keys)) == ([0], 0)
+    in_flight.settle(work, [], 2.0)
+    assert (in_flight.duties().leases, in_flight._dispatcher._held) == ((), set())
 
 
 @only_sqlite

@@ -1,77 +1,116 @@
-"""Chooses the handler thread for each message."""
+"""Chooses the records that a handler thread runs next."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, islice
 
-__all__ = ["SOON_S", "DispatchKey", "Dispatcher"]
+from bothends.brokers.contract import Partition
+from bothends.stores.inbox_types import Lease
+from bothends.worker.work import DispatchKey, Item, Work
 
-DispatchKey = tuple[str, bytes]
-"""(topic, key). Messages of a partition that have the same value must run in order."""
-SOON_S = 0.02
-_FIRST_S = SOON_S
-"""Seconds that a message is expected to take before any was handled. With so many, each thread gets one message."""
-_WEIGHT = 0.2
-"""Weight of the newest batch in the average time of a message."""
+__all__ = ["Dispatcher"]
+
+_TURN_S = 0.1
+"""Seconds for which one partition's records run while those of other partitions wait."""
 
 
 class Dispatcher:
-    """Keeps the messages of one key that are in flight on one thread, and so in
-    order. Any other message goes to the first thread that will soon be done with its work. So quick handlers fill the batches
-    of one thread, which saves transactions, and slow handlers use all threads.
+    """Has one queue for all threads. A record keeps its place in it until it is done, and no other thread gets records of its
+    key while it runs. So a key runs in order, and goes to another thread as a whole as soon as none of it runs.
 
     ``now_s`` must always be the time of the same monotonic clock."""
 
-    def __init__(self, threads: int) -> None:
-        self._keys: dict[DispatchKey, list[int]] = {}  # thread, messages on it
-        self._loads = [0] * threads
-        self._since: list[float | None] = [None] * threads
-        self._cost_s = _FIRST_S
+    def __init__(self) -> None:
+        self.leases: deque[Lease] = deque()
+        """The keys whose retry is due. They go before all records."""
+        self._queue: OrderedDict[Item, DispatchKey | Item] = OrderedDict()
+        """Each record with its key. One without a key is its own."""
+        self._running: set[Item] = set()
+        self._held: set[DispatchKey | Item] = set()
+        self._turn: tuple[Partition, float] | None = None
+        """The partition whose records run first, and since when."""
 
-    def dispatch(self, keys: Sequence[DispatchKey | None], now_s: float) -> list[int]:
-        """Chooses the threads for more messages, given by their keys (None if one has none). A message counts for its thread
-        until ``leave``."""
-        threads, several = [], len(self._loads) > 1
-        for key in keys:
-            found = self._keys.get(key) if key is not None else None
-            if found is None:
-                thread = self._choose(now_s) if several else 0
-                if key is not None:
-                    self._keys[key] = [thread, 1]
-            else:
-                thread = found[0]
-                found[1] += 1
-            self._loads[thread] += 1
-            threads.append(thread)
-        return threads
+    def __iter__(self) -> Iterator[Item]:
+        """Yields the records that run or wait."""
+        return iter(self._queue)
 
-    def leave(self, thread: int, keys: Sequence[DispatchKey | None]) -> None:
-        """Removes one message per key from the thread's load. Call it when a message is done, postponed or dropped."""
-        self._loads[thread] -= len(keys)
-        for key in keys:
-            if key is not None and (found := self._keys.get(key)) is not None:
-                found[1] -= 1
-                if not found[1]:
-                    del self._keys[key]
+    @property
+    def waiting(self) -> int:
+        """The number of records that no thread has."""
+        return len(self._queue) - len(self._running)
 
-    def begin(self, thread: int, now_s: float) -> None:
-        """Notes that the thread begins a batch."""
-        self._since[thread] = now_s
+    def add(self, items: Iterable[Item]) -> None:
+        if not self.waiting:
+            self._turn = None
+        self._queue.update((item, item.key or item) for item in items)
 
-    def end(self, thread: int, now_s: float, messages: int) -> None:
-        """Notes that the thread's batch has ended, committed or not."""
-        began_s, self._since[thread] = self._since[thread], None
-        if began_s is not None and messages:
-            self._cost_s += _WEIGHT * ((now_s - began_s) / messages - self._cost_s)
+    def drop(self, gone: Callable[[Item], bool]) -> None:
+        """Drops these records, except those that a thread has."""
+        for item in [item for item in self._queue if gone(item) and item not in self._running]:
+            del self._queue[item]
 
-    def _choose(self, now_s: float) -> int:
-        best, best_rank = 0, (True, 1 << 62)
-        for thread, load in enumerate(self._loads):
-            since = self._since[thread]
-            late = since is not None and now_s - since > SOON_S
-            if not load or (not late and (load + 1) * self._cost_s <= SOON_S):
-                return thread
-            rank = (late, load)
-            if rank < best_rank:
-                best, best_rank = thread, rank
-        return best
+    def next_lease(self) -> Lease | None:
+        """Takes the first lease of whose key nothing runs. Call ``hold`` for it."""
+        lease = next((lease for lease in self.leases if _key_of(lease) not in self._held), None)
+        if lease is not None:
+            self.leases.remove(lease)
+        return lease
+
+    def next_records(self, most: int, now_s: float, free: int, soon_done: Callable[[int], bool]) -> list[Item]:
+        """Returns at most ``most`` records for one of ``free`` threads. Call ``hold`` for them.
+
+        The thread gets its share of the keys, and leaves the others to the other threads, unless all is ``soon_done``."""
+        self._take_turns(now_s)
+        found = list(islice(self._ready(), most * free))
+        if free > 1 and not soon_done(len(found)):
+            keys = list(dict.fromkeys(item.key or item for item in found))
+            share = set(keys[:-(-len(keys) // free)])
+            found = [item for item in found if (item.key or item) in share]
+        return found[:most]
+
+    def likely_next(self, count: int) -> list[Item]:
+        """Returns the first records that no thread has."""
+        return list(islice((item for item in self._queue if item not in self._running), count))
+
+    def hold(self, work: Work) -> None:
+        """Keeps the keys of this work from other threads."""
+        self._running.update(work.items)
+        self._held.update(_keys_of(work))
+
+    def release(self, work: Work, done: Sequence[Item] = ()) -> None:
+        """Ends ``hold``. The records that are not ``done`` wait in their old places."""
+        self._running.difference_update(work.items)
+        self._held.difference_update(_keys_of(work))
+        for item in done:
+            del self._queue[item]
+
+    def _ready(self) -> Iterator[Item]:
+        held = self._held
+        return (item for item, key in self._queue.items() if key not in held)
+
+    def _take_turns(self, now_s: float) -> None:
+        """A poll may bring hundreds of records of one partition. So a partition that has had its time goes behind the others.
+        The order within a partition never changes."""
+        head = next(self._ready(), None)
+        if head is None:
+            return
+        if self._turn is None or self._turn[0] != head.partition:
+            self._turn = head.partition, now_s
+        elif now_s - self._turn[1] > _TURN_S:
+            by_partition: defaultdict[Partition, list[Item]] = defaultdict(list)
+            for item in self._queue:
+                by_partition[item.partition].append(item)
+            first = by_partition.pop(head.partition)
+            for item in chain(*by_partition.values(), first):
+                self._queue.move_to_end(item)
+            self._turn = next(self._ready()).partition, now_s
+
+
+def _key_of(lease: Lease) -> DispatchKey:
+    return lease.key.topic, lease.key.key
+
+
+def _keys_of(work: Work) -> list[DispatchKey | Item]:
+    return [item.key or item for item in work.items] if work.lease is None else [_key_of(work.lease)]

@@ -1,5 +1,5 @@
-"""Runs messages on a thread that owns one database connection. Messages of one key that are in flight are on one thread, so
-they run in order while other keys run beside them.
+"""Runs messages on a thread that owns one database connection. No other thread runs messages of their keys meanwhile, so
+a key runs in order while other keys run beside it.
 
 The thread opens its connection, and closes it when it ends, also if it was abandoned. For coroutine handlers it lets the event
 loop do both.
@@ -65,6 +65,8 @@ class HandlerThread:
         self._former = None if timed_out is None else timed_out.session
         """The session of the abandoned thread, until it is ended."""
         self._size = float(config.consumer.batch_max)
+        self._cpu_s = 0.0
+        """The thread's processor time when it got its work."""
         self._ahead: dict[Item, Delivery] = {}
         self._unread: list[Item] = []
         """The records that will probably come next: those whose envelope is decoded, and the others."""
@@ -90,7 +92,7 @@ class HandlerThread:
             elif self._index == 0 and self._config.consumer.topics and self._config.store.dialect.has_server:
                 self._prepare(_only_connect())  # while the worker joins its group; else the first message would wait for it
             while isinstance(work := self._monitor.wait_for(self._next), Work):
-                self.permit.work = work
+                self.permit.work, self._cpu_s = work, time.thread_time()
                 work.transaction = self._batch(work) if work.lease is None else KeyRetry(self._config, work.lease)
                 self._carry_out(work, work.transaction)
         except Abandoned:
@@ -207,15 +209,14 @@ class HandlerThread:
         outcomes = [delivery.outcome for delivery in deliveries]
         counts = Counter({outcome.value: count for outcome in Outcome if (count := outcomes.count(outcome))})
         done = [item for item, outcome in zip(work.items, outcomes, strict=False) if outcome is not None]
-        again = [item for item, outcome in zip(work.items, outcomes, strict=False) if outcome is None]
-        now_s = time.monotonic()
+        now_s, cpu_s = time.monotonic(), time.thread_time()
         with self._monitor as in_flight:
             if counts:
                 in_flight.counts.add(counts)
                 in_flight.counts.add_types(deliveries)
             if done:
                 in_flight.counts.add_duplicates(done, [one is Outcome.DUPLICATE for one in outcomes if one is not None])
-            in_flight.settle(work, done, again, now_s)
+            in_flight.settle(work, done, now_s, cpu_s - self._cpu_s)
         if work.lease is None:
             self._replaying = "duplicate" in counts and not any(delivery.begun for delivery in deliveries)
         if "parked" in counts or work.lease is not None:

@@ -14,9 +14,8 @@ from __future__ import annotations
 
 import enum
 import math
-from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence
-from itertools import chain, groupby, islice
+from itertools import groupby
 from operator import attrgetter
 from typing import Literal
 
@@ -27,14 +26,13 @@ from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import EffectKey, OrderingKey
 from bothends.worker.counts import OutcomeCounts
-from bothends.worker.dispatcher import Dispatcher, DispatchKey
+from bothends.worker.dispatcher import Dispatcher
 from bothends.worker.fetched import FetchedRecords, size_of
-from bothends.worker.work import Duties, Item, Stall, TimedOut, Work
+from bothends.worker.width import SOON_S, Width
+from bothends.worker.work import DispatchKey, Duties, Item, Stall, TimedOut, Work
 
 __all__ = ["InFlight", "Phase"]
 
-_TURN_S = 0.1
-"""Seconds for which a thread runs one partition's records while those of other partitions wait."""
 _LEASES_MAX = 64
 _PLACE = attrgetter("origin.topic", "origin.partition")
 _ASSIGNMENT, _SIZE = attrgetter("partition", "assignment"), attrgetter("size")
@@ -57,33 +55,17 @@ class Phase(enum.IntEnum):
 class _Thread:
     """The place of one handler thread. After a timeout a new thread has it."""
 
-    __slots__ = ("behind", "keys", "queue", "session", "turn", "work")
+    __slots__ = ("began_s", "seen", "session", "slow", "work")
 
     def __init__(self) -> None:
-        self.queue: deque[Item] = deque()
-        self.keys: deque[Lease] = deque()
         self.work: Work | None = None
         self.session: Session | None = None
         """Names the thread's connection."""
-        self.turn: tuple[Partition, float] | None = None
-        """The partition at the head of the queue, and since when it is there. None after the queue was empty."""
-        self.behind = False
-        """Whether records waited at the last ``stays_behind``, and no new ones have found the queue empty since."""
-
-    def take(self, most: int, now_s: float) -> list[Item]:
-        """Takes the next records. A poll may bring hundreds of records of one partition, so partitions take turns: one that
-        has had its time goes behind the others. The order within a partition never changes."""
-        head = self.queue[0].partition
-        if self.turn is None or self.turn[0] != head:
-            self.turn = head, now_s
-        elif now_s - self.turn[1] > _TURN_S:
-            waiting: defaultdict[Partition, list[Item]] = defaultdict(list)
-            for item in self.queue:
-                waiting[item.partition].append(item)
-            first, *others = waiting.values()
-            self.queue = deque(chain(*others, first))
-            self.turn = self.queue[0].partition, now_s
-        return [self.queue.popleft() for _ in range(min(most, len(self.queue)))]
+        self.began_s = 0.0
+        self.seen = (math.inf, 0.0)
+        """The deadline of its work, which changes with each message, and when that value was first seen."""
+        self.slow = False
+        """Whether its work has not got on for ``SOON_S``. Another thread may then work in its stead."""
 
 
 class InFlight:
@@ -96,7 +78,10 @@ class InFlight:
         """Whether a waiting thread may have something to do. The monitor resets it."""
         self.counts = OutcomeCounts()
         self._acknowledged_first = acknowledged_first
-        self._dispatcher = Dispatcher(threads)
+        self._dispatcher = Dispatcher()
+        self._width = Width()
+        self._behind = False
+        """Whether records waited at the last ``stays_behind``, and no new ones have found the queue empty since."""
         self._fetched = FetchedRecords(4 * batch_max * threads, 2 * batch_max)
         self._threads = [_Thread() for _ in range(threads)]
         self._assignment = 0
@@ -132,6 +117,7 @@ class InFlight:
         for partition in partitions:
             self._owned[partition] = self._assignment
             self._paused.discard(partition)
+        self._drop_foreign()
 
     def expire(self, partitions: Iterable[Partition] | None = None) -> None:
         """Notes that these partitions (None: all) belong to another member. Their messages in flight are never
@@ -141,21 +127,17 @@ class InFlight:
         for partition in partitions:
             self._owned.pop(partition, None)
             self._paused.discard(partition)
+        self._drop_foreign()
 
     def give_up(self, partitions: set[Partition] | None = None) -> None:
         """Drops records of these partitions (None: of all) that no thread has begun."""
         if partitions is not None and self._acknowledged_first:
             return
-        for index, thread in enumerate(self._threads):
-            gone = [one.key for one in thread.queue if partitions is None or one.partition in partitions]
-            self._dispatcher.leave(index, gone)
-            thread.queue = deque(one for one in thread.queue if partitions is not None and one.partition not in partitions)
+        self._dispatcher.drop(lambda item: partitions is None or item.partition in partitions)
 
     def busy(self, partitions: set[Partition] | None = None) -> bool:
         """Returns whether records of these partitions (None: of any) run or wait."""
-        there = {item.partition for thread in self._threads
-                 for item in chain(thread.queue, () if thread.work is None else thread.work.items)}
-        return bool(there if partitions is None else there & partitions)
+        return any(partitions is None or item.partition in partitions for item in self._dispatcher)
 
     def pause(self, why: Pause, on: bool) -> None:
         """Stops taking in new records for this reason, or ends that reason."""
@@ -167,10 +149,8 @@ class InFlight:
     def jam(self, why: Stall | None) -> None:
         """Stops handing out work, because too many abandoned threads are stuck. None ends that."""
         self._jam, self.news = why, True
-        for index, thread in enumerate(self._threads if why else ()):  # their leases run out, so other workers can retry them
-            self._dispatcher.leave(index, [(lease.key.topic, lease.key.key) for lease in thread.keys])
-            while thread.keys:
-                self._end_lease(thread.keys.pop())
+        while why and self._dispatcher.leases:  # they run out, so other workers can retry the keys
+            self._end_lease(self._dispatcher.leases.pop())
 
     def balance(self) -> tuple[list[Partition], list[Partition]]:
         """Returns the partitions to pause, because their records pile up or none are taken in, and those to resume."""
@@ -192,9 +172,9 @@ class InFlight:
         """Returns how many records the next poll may fetch."""
         return self._fetched.poll_max()
 
-    def take_in(self, records: Sequence[Record], keys: Iterable[DispatchKey | None], now_s: float) -> None:
-        """Gives each record to a thread, the same one for all records that have the same of ``keys``. Drops records of
-        partitions that belong to other members."""
+    def take_in(self, records: Sequence[Record], keys: Iterable[DispatchKey | None]) -> None:
+        """Queues records. Those that have the same of ``keys`` run in order. Drops records of partitions that belong to other
+        members."""
         items: list[Item] = []
         keys = iter(keys)
         for (topic, number), run in groupby(records, _PLACE):
@@ -204,12 +184,9 @@ class InFlight:
             if assignment >= 0:
                 self._fetched.add(partition, *map(_SIZE, taken))
                 items += taken
-        for thread in self._threads:
-            if not thread.queue:
-                thread.turn, thread.behind = None, False
-        for index, item in zip(self._dispatcher.dispatch([item.key for item in items], now_s), items, strict=True):
-            self._threads[index].queue.append(item)
-        self.news = True
+        self._behind = self._behind and self._dispatcher.waiting > 0
+        self._dispatcher.add(items)
+        self._offer()
 
     def acknowledge(self) -> list[RecordPosition]:
         """Returns the positions of settled records that still belong to this worker, each once."""
@@ -224,10 +201,16 @@ class InFlight:
 
     def time_out(self, now_s: float) -> list[TimedOut]:
         """Takes the work from each thread whose user code has run past its deadline. The caller must start a new thread
-        for each."""
+        for each. Also notes which threads are slow, so it must be called often."""
         found = []
         for thread in self._threads:
             old = thread.work
+            if old is not None and not thread.slow:
+                if thread.seen[0] != old.deadline_s:
+                    thread.seen = old.deadline_s, now_s
+                elif now_s - thread.seen[1] >= SOON_S:
+                    thread.slow = True
+                    self._offer()
             if old is not None and old.culprits and old.deadline_s <= now_s:
                 old.taken = True
                 thread.work = Work(old.thread, old.items, old.lease, old.assignments, old.transaction)
@@ -258,24 +241,30 @@ class InFlight:
         assert thread.work is None
         if self.phase is not Phase.RUNNING or self._checked != self._assignment or self._jam is not None:
             return None
-        if thread.keys:
-            thread.work = Work(index, lease=thread.keys.popleft())
-        while thread.work is None and thread.queue:
-            if items := self._still_owned(index, thread.take(most, now_s)):
-                thread.work = Work(index, items, assignments=frozenset(map(_ASSIGNMENT, items)))
-        if thread.work is not None:
-            self._dispatcher.begin(index, now_s)
+        free = self._free()
+        if free[:1] != [index]:
+            return None
+        if lease := self._dispatcher.next_lease():
+            thread.work = Work(index, lease=lease)
+        elif items := self._dispatcher.next_records(most, now_s, len(free), self._width.soon_done):
+            thread.work = Work(index, items, assignments=frozenset(map(_ASSIGNMENT, items)))
+        else:
+            return None
+        thread.began_s, thread.seen, thread.slow = now_s, (math.inf, now_s), False
+        self._dispatcher.hold(thread.work)
+        self._offer()
         return thread.work
 
     def shorten(self, work: Work, count: int) -> list[Item]:
-        """Takes back all but the first ``count`` records, as the thread's next work. Returns the records that it is likely
-        to get next; they stay in its queue."""
-        queue = self._threads[work.thread].queue
+        """Takes back all but the first ``count`` records. Returns the records that the thread is likely to get next; they stay
+        in the queue."""
         if count < len(work.items):
-            queue.extendleft(reversed(work.items[count:]))
+            self._dispatcher.release(work)
             work.items = work.items[:count]
             work.assignments = frozenset(map(_ASSIGNMENT, work.items))
-        return list(islice(queue, count))
+            self._dispatcher.hold(work)
+            self._offer()
+        return self._dispatcher.likely_next(count) if len(self.unsettled()) == 1 else []
 
     def enter(self, work: Work, culprits: Sequence[Delivery], deadline_s: float) -> bool:
         """Notes that user code begins to run for these messages. Returns False if it must not: no timeout would follow, or
@@ -292,24 +281,24 @@ class InFlight:
 
     def may_commit(self, work: Work) -> bool:
         """The one fence. Returns False after a timeout, when the time to stop is over, and if a partition was taken away."""
-        if work.taken or self.phase is Phase.HALTED:
-            return False
-        owned = self._owned
-        return self._acknowledged_first or all(owned.get(partition) == number for partition, number in work.assignments)
+        return not work.taken and self.phase is not Phase.HALTED and self._owns(work)
 
-    def settle(self, work: Work, done: Sequence[Item], again: Sequence[Item], now_s: float) -> None:
-        """Ends the work. ``done`` is committed and may be acknowledged; ``again`` is the thread's next work."""
-        index, lease = work.thread, work.lease
-        thread = self._threads[index]
+    def settle(self, work: Work, done: Sequence[Item], now_s: float, cpu_s: float = 0.0) -> None:
+        """Ends the work, for which its thread has used the processor for ``cpu_s``. ``done`` is committed and may be
+        acknowledged; the other records run again."""
+        thread = self._threads[work.thread]
         assert thread.work is work
         thread.work = None
-        self._dispatcher.end(index, now_s, len(done) + len(again))
-        self._dispatcher.leave(index, [item.key for item in done] if lease is None else [(lease.key.topic, lease.key.key)])
+        self._width.ran(len(work.items), thread.began_s, now_s, cpu_s)
+        self._dispatcher.release(work, done)
         self._settled += done
         self._markers += _markers_of([work])
-        thread.queue.extendleft(reversed(self._still_owned(index, again)))
-        if lease is not None:
-            self._end_lease(lease)
+        if not self._owns(work):
+            self._drop_foreign()
+        if work.lease is not None:
+            self._end_lease(work.lease)
+        if self._free()[:1] != [work.thread]:  # else it is about to ask
+            self._offer()
 
     def connected(self, index: int, session: Session | None) -> None:
         """Notes the session of a thread's new connection, or None if it has none."""
@@ -329,15 +318,25 @@ class InFlight:
         if self._leases.get(lease.key) is lease:  # else the key was leased again since the thread's COMMIT
             del self._leases[lease.key]
 
-    def _still_owned(self, index: int, items: Sequence[Item]) -> list[Item]:
-        """Returns the records that may run. Drops those whose partition was taken away."""
-        if self._acknowledged_first:
-            return list(items)
+    def _owns(self, work: Work) -> bool:
         owned = self._owned
-        kept = [item for item in items if owned.get(item.partition) == item.assignment]
-        if len(kept) < len(items):
-            self._dispatcher.leave(index, [item.key for item in items if owned.get(item.partition) != item.assignment])
-        return kept
+        return self._acknowledged_first or all(owned.get(partition) == number for partition, number in work.assignments)
+
+    def _drop_foreign(self) -> None:
+        """Drops the waiting records whose partition was taken away."""
+        if not self._acknowledged_first:
+            self._dispatcher.drop(lambda item: self._owned.get(item.partition) != item.assignment)
+
+    def _free(self) -> list[int]:
+        """Returns the threads that may begin work. Only the first of them gets any, so that a light load needs one
+        connection."""
+        wanted = [index for index, thread in enumerate(self._threads) if thread.work is None or not thread.slow]
+        return [index for index in (wanted[:1] if self._width.alone else wanted) if self._threads[index].work is None]
+
+    def _offer(self) -> None:
+        """Wakes the threads if one of them may have something to do."""
+        if (self._dispatcher.waiting or self._dispatcher.leases) and self._free():
+            self.news = True
 
     # The maintenance thread
 
@@ -352,25 +351,22 @@ class InFlight:
         self._checked, self.news = assignment, True
 
     def stays_behind(self) -> bool:
-        """Returns whether records have waited for some thread all the time since the last call."""
-        found = any(thread.behind and thread.queue for thread in self._threads)
-        for thread in self._threads:
-            thread.behind = bool(thread.queue)
-        return found
+        """Returns whether records have waited for a thread all the time since the last call."""
+        was, self._behind = self._behind, self._dispatcher.waiting > 0
+        return was and self._behind
 
     def room_for_keys(self) -> int:
         """Returns how many more keys may be leased now."""
         closed = self.phase is not Phase.RUNNING or self._jam is not None or "operator" in self._pauses
         return 0 if closed else _LEASES_MAX - len(self._leases)
 
-    def take_in_key(self, lease: Lease, now_s: float) -> None:
-        """Gives a leased key whose retry is due to the thread that has its messages in flight, or to any."""
+    def take_in_key(self, lease: Lease) -> None:
+        """Queues a leased key whose retry is due."""
         if self._jam is not None:  # it began after ``room_for_keys``; the lease runs out, like those that ``jam`` ends
             return
         self._leases[lease.key] = lease
-        [index] = self._dispatcher.dispatch([(lease.key.topic, lease.key.key)], now_s)
-        self._threads[index].keys.append(lease)
-        self.news = True
+        self._dispatcher.leases.append(lease)
+        self._offer()
 
     def take_abandoned(self) -> list[Session]:
         """Returns the sessions of threads whose work was taken, each once."""

@@ -286,7 +286,7 @@ class Maintenance:
         self._busy = self._busy or bool(due)
         with self._monitor as in_flight:
             for lease in due:
-                in_flight.take_in_key(lease, time.monotonic())
+                in_flight.take_in_key(lease)
 
     def _measure(self) -> None:
         """Pauses the consumer while its parked messages reach the limit. They are still retried, which makes room again."""

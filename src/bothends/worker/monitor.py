@@ -30,11 +30,14 @@ class Monitor:
 
     def __exit__(self, *_: object) -> None:
         try:
-            if self._in_flight.news:
-                self._in_flight.news = False
-                self._changed.notify_all()
+            self._pass_on_news()
         finally:
             self._lock.release()
+
+    def _pass_on_news(self) -> None:
+        if self._in_flight.news:
+            self._in_flight.news = False
+            self._changed.notify_all()
 
     # These two are called for each message, and a block costs twice as much.
 
@@ -56,4 +59,5 @@ class Monitor:
                 if left_s is not None and left_s <= 0:
                     break
                 self._changed.wait(left_s)
+            self._pass_on_news()
             return answer

@@ -17,9 +17,11 @@ from bothends.message import Record
 from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import EffectKey
-from bothends.worker.dispatcher import DispatchKey
 
-__all__ = ["Duties", "Item", "Stall", "TimedOut", "Work"]
+__all__ = ["DispatchKey", "Duties", "Item", "Stall", "TimedOut", "Work"]
+
+DispatchKey = tuple[str, bytes]
+"""(topic, key). Messages of a partition that have the same value must run in order."""
 
 
 class Item(Struct, frozen=True, eq=False):

@@ -41,13 +41,13 @@ from bothends.telemetry import logs, outages
 from bothends.versions import chain
 from bothends.worker.crew import Crew
 from bothends.worker.database_clock import DatabaseClock
-from bothends.worker.dispatcher import DispatchKey
 from bothends.worker.in_flight import InFlight, Phase
 from bothends.worker.isolation import PROCESS, Isolation
 from bothends.worker.maintenance import Maintenance
 from bothends.worker.monitor import Monitor
 from bothends.worker.registration import Registration, check, claim, register
 from bothends.worker.shared_state import SharedState
+from bothends.worker.work import DispatchKey
 
 __all__ = ["Worker"]
 
@@ -261,7 +261,7 @@ class Worker:
         # Not under the lock, since a format's key is user code. One thread keeps the order of each partition without keys.
         keys = list(map(self._key_of, records)) if self._thread_count > 1 else [None] * len(records)
         with self.monitor as in_flight:
-            in_flight.take_in(records, keys, time.monotonic())
+            in_flight.take_in(records, keys)
 
     def _key_of(self, record: Record) -> DispatchKey | None:
         consumer, key = self._shared.config.consumer, record.key
