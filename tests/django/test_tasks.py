@@ -128,6 +128,36 @@ def test_tasks_commit_with_their_caller_and_take_effect_once(project):
     assert (project.folder / "finished").read_text().splitlines() == ["FAILED builtins.ValueError"] * 2 + ["SUCCESSFUL at last"]
 
 
+def test_ordinary_arguments_arrive_a_moved_task_is_found_and_code_that_has_not_run_is_no_success(on_sqlite):
+    on_sqlite.settings(f"TASKS = {{'default': {{'BACKEND': {BACKEND!r}}}}}")
+    note = "@task\ndef note(*args, **kwargs): Effect.objects.create(name=repr((args, kwargs)))\n"
+    others = """
+@task
+def forgets(): return note.aenqueue()
+@task
+def yields(): yield
+async def hidden(): ...
+@task
+def decorated(): return hidden()
+"""
+    write_tasks(on_sqlite, note + others)
+    on_sqlite.python("""
+        from django.core.management import call_command
+        from django.utils.safestring import mark_safe
+        from shop.tasks import *
+        call_command("migrate", run_syncdb=True)
+        Size, Rank = models.TextChoices("Size", "BIG"), models.IntegerChoices("Rank", "FIRST")
+        note.enqueue(mark_safe("<p>"), True, more={Size.BIG: [Rank.FIRST, type("Ratio", (float,), {})(0.5), None]})
+        for one in (forgets, yields, decorated):
+            one.enqueue()""")
+    write_tasks(on_sqlite, note, "shop/moved.py")
+    write_tasks(on_sqlite, "from shop.moved import note" + others)
+    on_sqlite.start("bothends", "run")
+    on_sqlite.until(lambda: effects(on_sqlite) and len(dead(on_sqlite)) == 3)
+    assert effects(on_sqlite) == ["(('<p>', True), {'more': {'BIG': [1, 0.5, None]}})"]
+    assert on_sqlite.sql("select count(*) from bothends_dead_letters where error like '%whose code has not run%'") == [(3,)]
+
+
 def test_what_it_cannot_do_is_refused(on_sqlite):
     on_sqlite.settings(f"TASKS = {{'default': {{'BACKEND': {BACKEND!r}}}}}")
     write_tasks(on_sqlite, """

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
+from functools import partial
 from typing import Any
 
 from django.db import connections, transaction
@@ -30,21 +31,29 @@ def orm_for(consumer: Consumer, alias: str) -> Orm:
     return _Refusing() if consumer.is_async else DjangoOrm(consumer.name, alias)
 
 
-def call_after_commit(consumer: str, callbacks: list[Callable[[], object]], recover: Callable[[], None] = lambda: None) -> None:
-    """Calls what handlers have given to ``on_commit``. An error is logged, since their messages can no longer fail, and
-    ``recover`` is called before the next callback."""
+def call_after_commit(consumer: str, callbacks: list[Callable[[], object]]) -> None:
+    for callback in callbacks:
+        _call(consumer, callback)
+
+
+def _call(consumer: str, callback: Callable[[], object]) -> bool:
+    """Calls what a handler has given to ``on_commit``, and returns whether that worked. An error is logged, since the message
+    can no longer fail."""
     allowing = JUDGE.set(lambda alias, sql: None)
     try:
-        for callback in callbacks:
-            try:
-                callback()
-            except Exception as error:
-                _log.error("on_commit_failed", consumer=consumer, callback=name_of(callback), exc_info=error,
-                           effect="the message stays handled, and the callback is not called again",
-                           do="emit an event for work that must happen")
-                recover()
+        callback()
+        for one in connections.all(initialized_only=True):
+            if one.connection is not None and one.settings_dict["AUTOCOMMIT"] and not (one.autocommit or one.in_atomic_block):
+                raise transaction.TransactionManagementError(
+                    f"the callback has left autocommit off for {one.alias!r}; its uncommitted writes are lost: use atomic()")
+    except (Exception, SystemExit) as error:
+        _log.error("on_commit_failed", consumer=consumer, callback=name_of(callback), exc_info=error,
+                   effect="the message stays handled, and the callback is not called again",
+                   do="emit an event for work that must happen")
+        return False
     finally:
         JUDGE.reset(allowing)
+    return True
 
 
 class DjangoOrm(Orm):
@@ -57,6 +66,8 @@ class DjangoOrm(Orm):
         self._block = transaction.Atomic(alias, savepoint=False, durable=False)
         self._callbacks: list[Callable[[], object]] = []
         """What the handlers of the open transaction have given to ``on_commit``."""
+        self._aging = False
+        """Whether one of Django's own connections has stayed open since the last transaction."""
 
     def connection_class(self, guarded: type[Guard]) -> type[Guard]:
         return typed(guarded)
@@ -68,6 +79,9 @@ class DjangoOrm(Orm):
         def run() -> None:
             HANDLER.set(ctx)  # each run has context variables of its own
             JUDGE.set(self._judge)
+            if self._aging:
+                self._close_old()
+                self._aging = False
             with self._lending() as connection:
                 connection.in_atomic_block, connection.autocommit, connection.commit_on_exit = True, False, True
                 connection.atomic_blocks, connection.savepoint_ids, connection.run_on_commit = [self._block], [], []
@@ -78,9 +92,17 @@ class DjangoOrm(Orm):
                     raise transaction.TransactionManagementError(
                         "the handler has caught a database error, or called set_rollback(True), and nothing of its run can be "
                         "committed; put the statement that may fail into an atomic() of its own") from connection.rollback_exc
-                self._callbacks += [callback for _, callback, _ in connection.run_on_commit]
+                if connection.run_on_commit:
+                    self._keep(connection.run_on_commit)
 
         return run
+
+    def _keep(self, registered: list[tuple[object, Callable[[], object], bool]]) -> None:
+        """Keeps a handler's callbacks with its context variables, which hold its language, time zone and redaction."""
+        context = copy_context()
+        context.run(HANDLER.set, None)
+        context.run(RUNNING.set, None)
+        self._callbacks += [partial(context.run, _call, self._consumer, callback) for _, callback, _ in registered]
 
     def restore(self) -> None:
         """Sets time zone and role again, and lets the project's receivers set the rest, as on a new connection."""
@@ -93,14 +115,20 @@ class DjangoOrm(Orm):
         callbacks, self._callbacks = self._callbacks, []
         if committed and callbacks:
             self._close_old()  # the last transaction may have been hours ago
-            call_after_commit(self._consumer, callbacks, self._close_old)
-        self._close_old()
+            for callback in callbacks:
+                if not callback():
+                    self._close_old()
+        self._aging = self._close_old()
 
-    def _close_old(self) -> None:
-        """Closes Django's own connections if they are broken or too old, as before and after a request."""
+    def _close_old(self) -> bool:
+        """Closes Django's own connections if they are broken or too old, as before and after a request. Returns whether one
+        stays open."""
+        stays = False
         for connection in connections.all(initialized_only=True):
             if connection is not self._lent and not connection.in_atomic_block:
                 connection.close_if_unusable_or_obsolete()
+                stays = stays or connection.connection is not None
+        return stays
 
     @contextmanager
     def _lending(self) -> Iterator[Any]:

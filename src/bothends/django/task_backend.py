@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import socket
 import sys
@@ -25,7 +26,7 @@ from bothends.contexts import Context
 from bothends.core.retry import Retry
 from bothends.django.boxes import outbox
 from bothends.django.conf import configured, project_service
-from bothends.errors import ConfigError, InvalidEvent, Transient
+from bothends.errors import ConfigError, InvalidEvent, Permanent, Transient
 from bothends.events import event
 from bothends.outbox import AddOptions
 from bothends.stores.django_connections import in_transaction
@@ -100,7 +101,7 @@ class Backend(BaseTaskBackend):
             options["deliver_at"] = timezone.make_aware(due, timezone.get_default_timezone()) if timezone.is_naive(due) else due
         alias = configured().alias
         with nullcontext() if in_transaction(connections[alias]) else transaction.atomic(alias):
-            id = outbox.add(TaskCall(task.module_path, result.args, result.kwargs), using=alias, **options)
+            id = outbox.add(TaskCall(task.module_path, _plain(result.args), _plain(result.kwargs)), using=alias, **options)
         result = replace(result, id=id, enqueued_at=timezone.now())
         signals.task_enqueued.send(type(self), task_result=result)
         return result
@@ -124,6 +125,7 @@ class Backend(BaseTaskBackend):
         context = [TaskContext(task_result=running)] if task.takes_context else []
         try:
             value = task.call(*context, *running.args, **running.kwargs)
+            _refuse_unfinished(value)
         except Exception as error:
             failure = TaskError(exception_class_path=f"{type(error).__module__}.{type(error).__qualname__}",
                                 traceback="".join(format_exception(error)))
@@ -143,6 +145,32 @@ def _topic(queue: str) -> str:
     return f"{project_service().name}.tasks.{queue}"
 
 
+def _plain(value: Any) -> Any:
+    """Replaces subclasses of text and numbers, such as a rendered template or a member of ``TextChoices``, by their value."""
+    match value:
+        case list():
+            return [_plain(one) for one in value]
+        case dict():
+            return {_plain(key): _plain(one) for key, one in value.items()}
+        case str():
+            return str.__str__(value)
+        case int() if not isinstance(value, bool):
+            return int.__int__(value)
+        case float():
+            return float.__float__(value)
+    return value
+
+
+def _refuse_unfinished(value: object) -> None:
+    """Raises Permanent if a task has returned its work undone. A decorator can hide an ``async def`` until the call."""
+    if inspect.isawaitable(value) or inspect.isgenerator(value) or inspect.isasyncgen(value):
+        if inspect.iscoroutine(value):
+            value.close()
+        raise Permanent(
+            f"the task has returned a {type(value).__name__}, whose code has not run; "
+            "remove async or yield, and call enqueue, not aenqueue")
+
+
 def _time(text: str | None) -> datetime | None:
     if text is None:
         return None
@@ -151,10 +179,10 @@ def _time(text: str | None) -> datetime | None:
 
 
 def _loaded(path: str) -> Task[..., Any] | None:
-    """Returns the task that a loaded module declares under this name. Imports nothing, and runs no ``__getattr__``."""
+    """Returns the task that a loaded module has under this name. Imports nothing, and runs no ``__getattr__``."""
     module, _, name = path.rpartition(".")
     found: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name)
-    return found if issubclass(type(found), Task) and found.module_path == path else None
+    return found if issubclass(type(found), Task) else None
 
 
 def _declared(path: str) -> Task[..., Any]:

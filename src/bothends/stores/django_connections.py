@@ -129,6 +129,22 @@ class _Lent:
             cursor._withhold = False
         return cursor
 
+    def check_constraints(self: Any, table_names: list[str] | None = None) -> None:
+        """PostgreSQL also fires the trigger that refuses a handler's COMMIT. So this check is allowed for the length of a
+        savepoint, whose rollback makes that trigger due again."""
+        check = super().check_constraints  # type: ignore[misc]
+        if self.vendor == "sqlite":
+            check(table_names)
+            return
+        savepoint = self.savepoint()
+        try:
+            with self.cursor() as cursor:
+                cursor.execute("select set_config('bothends.commit', pg_current_xact_id()::text, true)")
+            check(table_names)
+        finally:
+            self.savepoint_rollback(savepoint)
+            self.savepoint_commit(savepoint)
+
     def _set_autocommit(self, autocommit: bool) -> None:
         """Does nothing: the worker begins and ends transactions."""
 
