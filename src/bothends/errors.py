@@ -32,6 +32,7 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Callable
 
 from bothends.deprecated.blame import WithOldBlames
 
@@ -42,6 +43,21 @@ __all__ = [
     "UnsafeSavepoint", "InProgress", "NoResult", "PayloadConflict", "ReplyTimeout", "RequestFailed", "InvalidWebhook",
     "RegistryError",
 ]
+
+
+_reword: Callable[[str], str] = str
+"""Written once, by a framework's app at its start. It belongs to the process, since an error knows no service."""
+
+
+def reword_hints(reword: Callable[[str], str]) -> None:
+    """Lets a framework with a command line of its own change each hint. A second ``reword`` of a text must change nothing."""
+    global _reword
+    _reword = reword
+
+
+def hint(text: str) -> str:
+    """Returns a text for people, with its commands as this project types them. Never pass it a message's data."""
+    return _reword(text)
 
 
 class Blame(enum.Enum, metaclass=WithOldBlames):
@@ -61,6 +77,9 @@ class BothendsError(Exception):
     """Base class of the errors of this package. The tree is at the top of this module."""
 
     blame: Blame = Blame.CALLER
+
+    def __str__(self) -> str:
+        return hint(super().__str__())
 
 
 class ConfigError(BothendsError):

@@ -62,6 +62,7 @@ def shop(project):
 
 def test_djangos_runner_passes_the_cases_and_the_guide(project):
     shop(project)
+    project.settings('BOTHENDS["OPTIONS"] = {"replies": "shop.replies"}')
     project.write("shop/test_cases.py", CASES)
     said = project.manage("test", "--noinput", "shop.test_cases", "shop.test_orders")
     both_kinds, one_kind = (part.count("def test_") for part in CASES.split("class InTestCase"))
@@ -78,6 +79,7 @@ def test_pytest_django_has_the_tables_without_migrations(project):
 def test_only_a_confirmed_flush_takes_events_from_a_real_database(project):
     shop(project)
     project.python("""
+        from pathlib import PurePath
         from unittest import TestCase, mock
         from django.core.management import call_command
         from django.core.management.sql import emit_post_migrate_signal
@@ -97,8 +99,10 @@ def test_only_a_confirmed_flush_takes_events_from_a_real_database(project):
         with transaction.atomic():
             outbox.add(OrderPlaced("1"), id="given")
             inbox.add("hooks", id="1")
-        with TestCase().assertRaisesRegex(ConfigError, "not a database for tests"), Harness() as h:
-            h.settle()
+        for chosen in (None, f"{PurePath(connection.settings_dict['NAME']).stem}.test"):
+            connection.settings_dict["TEST"]["NAME"] = chosen
+            with TestCase().assertRaisesRegex(ConfigError, "not a database for tests"), Harness() as h:
+                h.settle()
         emit_post_migrate_signal(0, False, "default")
         with mock.patch("builtins.input", return_value="no"):
             call_command("flush")

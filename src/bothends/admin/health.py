@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 from bothends.admin.text import amount, size
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.schedule import LATE_S
 from bothends.core.sources import ON_THE_WAY
+from bothends.errors import hint
 
 __all__ = ["HealthFinding", "findings", "of_consumer", "of_outbox", "unreachable"]
 
@@ -44,7 +45,7 @@ _DUPLICATES = (
 )
 
 
-class HealthFinding(NamedTuple):
+class _Finding(NamedTuple):
     where: str
     what: str
     fix: str
@@ -54,6 +55,13 @@ class HealthFinding(NamedTuple):
     """How many seconds ago it began, if that is known."""
     owner: str = ""
     runbook: str = ""
+
+
+class HealthFinding(_Finding):
+    """A problem, whose ``fix`` names commands as this project types them, also in JSON and in alerts."""
+
+    def __new__(cls, where: str, what: str, fix: str, *rest: Any, **named: Any) -> Self:
+        return super().__new__(cls, where, what, hint(fix), *rest, **named)
 
 
 def findings(numbers: Mapping[str, Any]) -> list[HealthFinding]:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from bothends.asking.request import Request
 from bothends.config.resolving import need_database, resolve
-from bothends.errors import ConfigError, PayloadConflict, StoreUnavailable
+from bothends.errors import ConfigError, PayloadConflict, StoreUnavailable, hint
 from bothends.stores import Store, open_store
 from bothends.stores.common.requests import ended_requests
 from bothends.stores.connection import Connection
@@ -161,7 +161,7 @@ class _Poller:
             if _passes(error):
                 raise
             if not isinstance(error, PayloadConflict):
-                error.add_note("the request was not sent; if a table is missing, run `bothends schema apply`")
+                error.add_note(hint("the request was not sent; if a table is missing, run `bothends schema apply`"))
             request.ended.set_exception(error)
             return
         if stored is None:

@@ -14,7 +14,7 @@ from typing import Any
 import typer
 
 from bothends.cli.output import complain, copyable, only_json
-from bothends.errors import Blame, BothendsError, PublishError
+from bothends.errors import Blame, BothendsError, PublishError, hint
 from bothends.runtime.spawning import SpareProcess
 
 __all__ = ["build", "execute"]
@@ -81,7 +81,7 @@ def execute(arguments: list[str], early: list[SpareProcess]) -> int:
     debug = "--debug" in arguments or bool(os.environ.get("BOTHENDS_DEBUG"))
     try:
         with only_json() if _prints_a_document(arguments) else nullcontext():
-            status_ = build(arguments)(arguments, obj=early, standalone_mode=False)
+            status_ = build(arguments)(arguments, prog_name=_program(), obj=early, standalone_mode=False)
         return status_ if isinstance(status_, int) else 0
     except typer.Exit as error:
         return error.exit_code
@@ -97,6 +97,12 @@ def execute(arguments: list[str], early: list[SpareProcess]) -> int:
             raise
         migrates = ("schema", "apply") in pairwise(arguments)
         return _told(error, _app_in(arguments), migrates=migrates) if said is None else said
+
+
+def _program() -> str | None:
+    """Returns the name for the usage line, or None if typer can tell it from the process."""
+    typed = hint("bothends --help").removesuffix(" --help")
+    return None if typed == "bothends" else typed
 
 
 def _prints_a_document(arguments: Sequence[str]) -> bool:

@@ -22,7 +22,7 @@ from bothends.admin.text import amount, letters_of
 from bothends.cli.bodies import in_editor, read_body, warn_unreadable
 from bothends.cli.dead_screen import print_groups, print_letter, print_letters
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes, duration_option
-from bothends.cli.output import WrongUse, app_options, as_json, ask, complain, copyable, duration, progress, say, table
+from bothends.cli.output import WrongUse, app_options, as_json, ask, complain, copyable, duration, echo, progress, say, table
 from bothends.deprecated import json_fields
 from bothends.errors import ConfigError
 from bothends.stores.steps import Steps
@@ -257,7 +257,7 @@ def edit_(
         new = database.redactor.restored(old, typed)
         changed = diff(editable, typed) if new != old else []
         if not json:
-            say("\n".join(changed) or "no difference")
+            echo("\n".join(changed) or "no difference")
         problem = warn_unreadable(found.declared(consumer_name), record, new)
         if problem is not None and then_redrive:
             raise WrongUse(

@@ -9,6 +9,7 @@ from typing import Any
 
 from bothends.admin.text import FRAME, LIBRARY, amount, indented, users_line
 from bothends.cli.output import duration, paint, width
+from bothends.errors import hint
 
 __all__ = ["print_groups", "print_letter", "print_letters"]
 
@@ -104,7 +105,7 @@ def print_letter(
     unknown = [e["name"] for e in letter["effects"] if e["state"] in ("unknown", "in_progress")]
     if letter["state"] == "open" and letter["reason"] == "outcome_unknown" and unknown:
         redrive = f"bothends dead redrive {letter['id']}{options} --effect {unknown[0]}"
-        _print_section("What to do", [
+        _print_steps([
             f"Find out whether {unknown[0]} happened, then say so.",
             f"it did not:          {redrive}=not-done",
             f"it did:              {redrive}=done:JSON",
@@ -112,7 +113,7 @@ def print_letter(
             f"copies do no harm:   {redrive}=repeat"])
     elif letter["state"] == "open":
         killed = letter["reason"] == "worker_lost"  # the cause is its own handler, or a process that was killed from outside
-        _print_section("What to do", [
+        _print_steps([
             f"{'it was killed from outside (deployment, memory), or ' if killed else ''}the code is fixed:  "
             f"bothends dead redrive {letter['id']}{options}",
             f"the data is wrong:   bothends dead edit {letter['id']} --redrive{options}",
@@ -163,6 +164,10 @@ def _indented(body: str | None) -> list[str]:
         return ["(none: a tombstone)"]
     text = indented(body.encode(errors="backslashreplace")) or body
     return (text if len(text) <= _BODY_MAX else f"{text[:_BODY_MAX]}\n[... `--json` has all of it]").splitlines()
+
+
+def _print_steps(lines: Sequence[str]) -> None:
+    _print_section("What to do", [hint(line) for line in lines])
 
 
 def _print_section(title: str, lines: Sequence[str]) -> None:

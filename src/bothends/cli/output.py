@@ -16,20 +16,20 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TextIO
 
 from bothends.core.terminal import inert
-from bothends.errors import ConfigError
+from bothends.errors import ConfigError, hint
 
 if TYPE_CHECKING:
     from rich.console import Console
 
 __all__ = [
-    "WrongUse", "app_options", "as_json", "ask", "complain", "copyable", "duration", "fields", "note", "only_json", "paint",
-    "progress", "say", "table", "width",
+    "WrongUse", "app_options", "as_json", "ask", "complain", "copyable", "duration", "echo", "fields", "note", "only_json",
+    "paint", "progress", "say", "table", "width",
 ]
 
 _WHOLE = ("consumer", "fingerprint")
 _FOLDED_MIN = 6
 _GAP = 2
-_COMMAND = re.compile(r"`(bothends (?!init|demo|plan)(?:(?! --app )[^`])+)`")
+_COMMAND = re.compile(r"`((?:python manage\.py )?bothends (?!init|demo|plan)(?:(?! --app )[^`])+)`")
 """A command in a text. Only `init`, `demo` and `plan` need no application."""
 _json_stream: ContextVar[TextIO | None] = ContextVar("bothends_json_stream", default=None)
 
@@ -62,7 +62,12 @@ def only_json() -> Iterator[None]:
 
 
 def say(text: str = "") -> None:
-    """Prints text on stdout, without reading markup in it."""
+    """Prints a sentence on stdout, without reading markup in it. Its commands are written as this project types them."""
+    echo(hint(text))
+
+
+def echo(text: str) -> None:
+    """Prints data on stdout, without reading markup or commands in it."""
     _console().print(inert(text), markup=False)
 
 
@@ -70,7 +75,7 @@ def paint(text: str, *values: object, error: bool = False) -> None:
     """Prints one line with rich's markup. Each ``{}`` is replaced by a value, whose own text is not read as markup."""
     from rich.markup import escape
 
-    _console(error).print(inert(text.format(*[escape(value) if isinstance(value, str) else value for value in values])))
+    _console(error).print(inert(hint(text).format(*[escape(one) if isinstance(one, str) else one for one in values])))
 
 
 def width() -> int:
@@ -80,24 +85,24 @@ def width() -> int:
 
 def complain(what: str, fix: str | None = None) -> None:
     """Prints an error on stderr, and below it the fix."""
-    paint("[bold red]error:[/] {}", what, error=True)
+    paint("[bold red]error:[/] {}", hint(what), error=True)
     if fix:
-        paint("  [bold]do:[/] {}", fix, error=True)
+        paint("  [bold]do:[/] {}", hint(fix), error=True)
 
 
 def app_options(app: str | None) -> str:
     """Returns the end of a command that is printed for copying: `` --app APP``, or nothing if the user gave none."""
-    return "" if app is None else f" --app {shlex.quote(app)}"
+    return "" if app is None else hint(f" --app {shlex.quote(app)}")
 
 
 def copyable(text: str, app: str | None) -> str:
     """Adds ``--app`` to the commands in a text, so that they work as printed. ``app`` is None if the user gave none."""
-    return _COMMAND.sub(lambda found: f"`{found[1]}{app_options(app)}`", text)
+    return hint(_COMMAND.sub(lambda found: f"`{found[1]}{app_options(app)}`", text))
 
 
 def note(text: str) -> None:
     """Prints a hint on stderr. The command goes on."""
-    _console(error=True).print(f"note: {inert(text)}", markup=False)
+    _console(error=True).print(f"note: {inert(hint(text))}", markup=False)
 
 
 def table(
@@ -149,7 +154,7 @@ def fields(values: Mapping[str, Any]) -> None:
     width = max((len(name) for name in values), default=0)
     for name, value in values.items():
         if value not in (None, "", [], {}):
-            say(f"{name.replace('_', ' ').ljust(width)}  {value}")
+            echo(f"{name.replace('_', ' ').ljust(width)}  {value}")
 
 
 def duration(seconds: float | None) -> str | None:

@@ -10,7 +10,7 @@ from bothends.admin.console import console
 from bothends.admin.text import parse
 from bothends.admin.trace import of_event, of_key
 from bothends.cli.options import AppOption, Json, ServiceOption
-from bothends.cli.output import WrongUse, as_json, copyable, note, progress, say
+from bothends.cli.output import WrongUse, as_json, copyable, echo, note, progress, say
 from bothends.deprecated import json_fields
 
 __all__ = ["trace"]
@@ -58,6 +58,6 @@ def trace(
 
 def _say(rows: list[dict[str, Any]], indent: str = "") -> None:
     for row in rows:
-        say(f"{indent}{row.get('at') or '':27}  {row['service']}: {row['where']}  " + "  ".join(
+        echo(f"{indent}{row.get('at') or '':27}  {row['service']}: {row['where']}  " + "  ".join(
             f"{name}={value}" for name, value in row.items()
             if name not in ("service", "where", "at") and value not in (None, "")))

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from django.apps import AppConfig
 from django.core.checks import Tags, register
 from django.db.models.signals import post_migrate
 from django.utils.module_loading import autodiscover_modules
+
+from bothends.errors import reword_hints
 
 __all__ = ["BothendsConfig"]
 
@@ -17,8 +21,10 @@ class BothendsConfig(AppConfig):
 
     def ready(self) -> None:
         from bothends.django import checks, resetting, tasks
-        from bothends.django.conf import project_service
+        from bothends.django.conf import configured, project_service
+        from bothends.django.hints import for_manage_py
 
+        reword_hints(partial(for_manage_py, configured().service, configured().alias))
         project_service()
         register(checks.of_settings, "bothends")
         register(checks.of_servers, "bothends", Tags.database, deploy=True)

@@ -14,6 +14,7 @@ from django.db import transaction
 
 from bothends.contexts import RUNNING
 from bothends.django.orm import DjangoOrm, call_after_commit
+from bothends.django.threads import other_threads_watched
 from bothends.errors import EffectNotAllowed
 from bothends.handling.running.django_writes import is_write
 from bothends.stores.django_tests import InnerTransaction, borrowed, kept_open
@@ -51,7 +52,7 @@ class BorrowingOrm(DjangoOrm):
             scope: Any = RUNNING.get()
             checked = scope.connection
             scope.connection = lambda: self.given(checked())
-            with kept_open(self._own.connection, self._guard.refuse):
+            with kept_open(self._own.connection, self._guard.refuse), other_threads_watched():
                 handle()
 
         return run

@@ -52,7 +52,8 @@ class DjangoStage(Stage):
     def refuse_open_writers(self) -> None:
         if in_transaction(self._own):
             raise AssertionError(
-                "an atomic() of the test is open, whose events no relay would see yet: leave it before settle() and advance()")
+                "an atomic() of the test is open, whose events no relay would see yet: leave it before settle(), advance() "
+                "and ask(); to test code that asks within atomic(), replace service.ask with a mock")
         self._own.check_constraints()  # else the next handler would fail for a row of the test
 
     def forward(self, seconds: float) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
 from bothends.brokers import open_broker
+from bothends.errors import hint
 from bothends.stores import Store, schema
 from bothends.stores.connection import Connection
 from bothends.telemetry import logs
@@ -57,8 +58,8 @@ class Probes:
                 drop()
                 raise
             if found.refusal():
-                return "has tables that do not fit; see `bothends schema status`"
-            return "needs `bothends schema apply`" if found.problem() else None
+                return hint("has tables that do not fit; see `bothends schema status`")
+            return hint("needs `bothends schema apply`") if found.problem() else None
 
         self.servers[f"the database of {service}"] = ask
         self._closing.callback(drop)

@@ -6,6 +6,7 @@ It imports nothing of Django. A ``wrapper`` is an element of ``django.db.connect
 from __future__ import annotations
 
 import copy
+import re
 import sqlite3
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
@@ -26,7 +27,11 @@ def is_test_database(wrapper: Any) -> bool:
     if wrapper.vendor == "sqlite" and wrapper.is_in_memory_db():
         return True
     name, chosen = wrapper.settings_dict["NAME"], wrapper.settings_dict["TEST"]["NAME"]
-    return PurePath(name or "").name.startswith(PurePath(chosen).stem if chosen else "test_")
+    name = PurePath(name or "").name
+    if not chosen:
+        return name.startswith("test_")
+    stem, suffix = map(re.escape, (PurePath(chosen).stem, PurePath(chosen).suffix))
+    return re.fullmatch(rf"{stem}(_\d+)?{suffix}(_.+)?", name) is not None
 
 
 def urls_of(wrappers: Iterable[Any]) -> list[str]:

@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 
 from bothends.core.error_texts import attribute_of
-from bothends.errors import ConfigError, InvalidEvent, NoTransaction, UnsafeSavepoint
+from bothends.errors import ConfigError, InvalidEvent, NoTransaction, UnsafeSavepoint, hint
 from bothends.stores import django_connections, executors
 from bothends.stores.faults import sqlstate_of, unwrapped
 from bothends.stores.steps import Sql, Steps, run, run_async
@@ -197,8 +197,8 @@ class _Explaining:
                 "roll back, and leave the character out or use the encoding UTF8") from error
         unknown_in_sqlite = attribute_of(lite, "sqlite_errorcode") == sqlite3.SQLITE_ERROR
         if unknown_in_sqlite or sqlstate_of(error) in _NO_SUCH_THING:
-            error.add_note(
-                "The tables of bothends may be missing: see `bothends schema status`; `bothends schema apply` creates them")
+            error.add_note(hint(
+                "The tables of bothends may be missing: see `bothends schema status`; `bothends schema apply` creates them"))
 
 
 _EXPLAINING = _Explaining()

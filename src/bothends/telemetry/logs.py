@@ -21,6 +21,7 @@ from typing import Any, TextIO
 
 from bothends.core.error_texts import describe_error, is_small, text_of, traceback_of
 from bothends.core.terminal import inert
+from bothends.errors import hint
 
 __all__ = ["EventLogger", "JsonFormatter", "MessageFields", "TextFormatter", "about", "get", "mute", "setup"]
 
@@ -49,6 +50,8 @@ class EventLogger:
             return
         hide = getattr(_about.get(), "hide", None) or str
         given = {name: _plain(value, hide) for name, value in fields.items() if value is not None}
+        if isinstance(do := given.get("do"), str):
+            given["do"] = hint(do)
         # The template must be the same each time, since log collectors such as Sentry group lines by it.
         template = " ".join([event, *(f"{name}=%({name})s" for name in given)])
         self.logger.log(

@@ -18,8 +18,8 @@ from starlette.types import Receive, Scope, Send
 from bothends.admin.audit import NotThere, Refused, TooSlow
 from bothends.admin.console import Console
 from bothends.admin.metrics import CONTENT_TYPE
-from bothends.errors import Blame, BothendsError, MissingExtra
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.errors import Blame, BothendsError, MissingExtra, hint
+from bothends.stores.faults import StoreFault, fault_of, sqlstate_of
 from bothends.telemetry import logs
 from bothends.web import inputs, showing
 from bothends.web.access import SESSION_S, Access, User, cookie_name, is_own
@@ -129,7 +129,7 @@ class Dashboard:
 
     def _error(self, request: Request, error: Exception) -> Response:
         code, text = _explained(error)
-        what, _, fix = text.partition("; ")
+        what, _, fix = hint(text).partition("; ")
         if _path(request).startswith(("/api/", "/metrics")):
             response = _json({"error": what, "fix": fix}, code)
         elif code == 401:
@@ -193,6 +193,8 @@ def _explained(error: Exception) -> tuple[int, str]:
         away = error.blame in (Blame.DATABASE, Blame.BROKER, Blame.TOPIC)
         return {NotThere: 404, Refused: 409, TooSlow: 503, MissingExtra: 501}.get(type(error), 503 if away else 400), str(error)
     _log.error("request_failed", exc_info=error)
+    if sqlstate_of(error) == "42501":  # insufficient privilege
+        return 500, "the dashboard's role lacks a right in the database; `bothends schema sql --grants relay=ROLE` prints them"
     if fault_of(error) not in (None, StoreFault.OTHER):
         return 503, "the database does not answer; try again in a moment"
     return 500, "the dashboard has failed; its log has the details"

@@ -22,6 +22,7 @@ import jinja2
 
 from bothends.admin.text import size
 from bothends.config.settings import DECLARED
+from bothends.errors import hint
 
 __all__ = ["as_csv", "frames", "render", "static_files"]
 
@@ -53,10 +54,14 @@ def render(template: str, root: str, values: Mapping[str, Any]) -> str:
         values, url=url, now=datetime.now(UTC), static=lambda name: url(f"/static/{name}", v=static_files()[name].version))
 
 
+def _source(name: str) -> str:
+    return hint((files("bothends.web") / "templates" / name).read_text("utf-8"))
+
+
 @cache
 def _templates() -> jinja2.Environment:
     found = jinja2.Environment(
-        loader=jinja2.PackageLoader("bothends.web"), autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True,
+        loader=jinja2.FunctionLoader(_source), autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True,
         lstrip_blocks=True, auto_reload=False)
     found.filters.update(
         number=number, amount=amount, duration=duration, age_s=age_s, moment=moment, sentence=sentence, size=size,
@@ -103,7 +108,7 @@ def moment(text: str | None) -> str:
 
 def sentence(text: str) -> list[str]:
     """Splits a text of the command line at its backticks: every second part is code. Many seconds become hours."""
-    text = re.sub(r"\b(\d{3,12}) s\b", lambda found: duration(int(found[1])), text)
+    text = re.sub(r"\b(\d{3,12}) s\b", lambda found: duration(int(found[1])), hint(text))
     return re.sub(r"^[a-z]+ ", lambda found: found[0].capitalize(), text).split("`")
 
 

@@ -1,0 +1,42 @@
+"""Warns of writes from a thread that a handler has started, which carries no sign of that handler."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from django.db.backends.signals import connection_created
+
+from bothends.handling.running.django_writes import JUDGE, is_write, warn, watch
+
+__all__ = ["other_threads_watched", "watch_thread"]
+
+
+def _from_a_thread(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
+    if JUDGE.get(None) is None and threading.current_thread() is not threading.main_thread() and is_write(sql):
+        warn("a thread writes through Django's ORM, outside the worker's transaction: if a handler has started it, these rows "
+             "are written again at each retry; write in the handler's own thread")
+    return execute(sql, *rest)
+
+
+def watch_thread(connection: Any, **_: object) -> None:
+    """Receives ``connection_created`` in a process that serves no requests."""
+    watch(connection, _from_a_thread)
+
+
+@contextmanager
+def other_threads_watched() -> Iterator[None]:
+    """Watches the connections that other threads open during the block."""
+    own = threading.current_thread()
+
+    def created(connection: Any, **_: object) -> None:
+        if threading.current_thread() is not own:
+            watch_thread(connection)
+
+    connection_created.connect(created)
+    try:
+        yield
+    finally:
+        connection_created.disconnect(created)
