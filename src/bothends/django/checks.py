@@ -7,11 +7,11 @@ from contextlib import closing
 from typing import Any
 
 from django.core import checks
-from django.db import connections
+from django.db import connections, router
 
 from bothends.config.resolving import resolve
 from bothends.django.conf import configured, project_service
-from bothends.errors import ConfigError
+from bothends.errors import ConfigError, hint
 from bothends.stores.django_connections import may_fail_on_locks
 
 __all__ = ["of_servers", "of_settings"]
@@ -33,6 +33,11 @@ def of_settings(**_: Any) -> list[checks.CheckMessage]:
         found.append(checks.Warning(
             f"Handlers run in READ COMMITTED, not in the isolation_level of {alias!r}.",
             hint="Lock the rows that a handler reads and then changes, with select_for_update().", id="bothends.W001"))
+    if not router.allow_migrate(alias, "bothends"):
+        found.append(checks.Warning(
+            f"A database router keeps `migrate` from creating and upgrading the tables of bothends in {alias!r}.",
+            hint="Let allow_migrate accept the app 'bothends', and run `manage.py bothends schema apply` once.",
+            id="bothends.W003"))
     try:
         origin = resolve(project_service()).origins["database_url"]
     except ConfigError as error:
@@ -54,5 +59,5 @@ def of_servers(databases: Sequence[str] | None = None, **_: Any) -> list[checks.
 
     with closing(Console(observed(project_service()))) as console:
         examined = examine(console, None, _OUTAGE_S)
-    return [checks.CheckMessage(_LEVELS[risk.level], risk.what, risk.fix, where, f"bothends.{risk.rule}")
+    return [checks.CheckMessage(_LEVELS[risk.level], risk.what, hint(risk.fix), where, f"bothends.{risk.rule}")
             for where, risks in examined.items() for risk in risks]
