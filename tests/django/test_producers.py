@@ -83,10 +83,15 @@ def test_the_newest_tables_have_a_migration_of_django():
 
 def test_wrong_settings_name_the_next_act(tmp_path):
     project = Project(tmp_path)
-    project.settings("DATABASES['default']['OPTIONS'] = {}")
+    project.settings("""
+        DATABASES["default"]["OPTIONS"] = {}
+        class Router:
+            def allow_migrate(self, db, app_label): return app_label == "shop"
+        DATABASE_ROUTERS = [Router()]""")
     said = project.manage("bothends", "status", status=2, BOTHENDS_DATABASE_URL="sqlite:///other.db")
     assert "bothends.E001" in said
     assert "bothends.W002" in said
+    assert "bothends.W003" in said
     project.python("""
         import pytest
         from django.test import override_settings
