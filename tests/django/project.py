@@ -121,7 +121,8 @@ class Project:
 
     def sql(self, text):
         """Returns the rows of one statement, which is committed."""
-        with closing(psycopg.connect(self.url) if self.url else sqlite3.connect(self.folder / "db.sqlite3", HANG_S)) as own:
+        own = psycopg.connect(self.url) if self.url else sqlite3.connect(self.folder / "db.sqlite3", timeout=HANG_S)
+        with closing(own):
             cursor = own.execute(text)
             rows = cursor.fetchall() if cursor.description else []
             own.commit()
