@@ -93,6 +93,12 @@ def _savepoint_at_once(session: Session, transaction: SessionTransaction) -> Non
         session.connection()
 
 
+def _before_commit(session: Session) -> None:
+    """Listens to all sessions, since a listener for each would cost a twentieth of a small handler's time."""
+    if (on_commit := vars(session).get("_bothends_on_commit")) is not None:
+        on_commit(session)
+
+
 def _warn_own_commit(_connection: Connection) -> None:
     """Warns, once per line of code, if a handler commits beside the worker's transaction. ``ctx.session`` never commits."""
     run = RUNNING.get()
@@ -116,6 +122,7 @@ def _listen() -> None:
     from sqlalchemy.orm import Session
 
     event.listen(Session, "after_transaction_create", _savepoint_at_once)
+    event.listen(Session, "before_commit", _before_commit)
     event.listen(Engine, "commit", _warn_own_commit)
     event.listen(Session, "after_begin", _refuse_other_connections)
 
@@ -187,10 +194,7 @@ class _Sessions(Orm):
         session.info["bothends_handler"] = connection
         session.join_transaction_mode = "rollback_only"  # in the other modes, closing the session rolls its writes back
         vars(session)["close"] = lambda: None  # `with session:` must not drop the changes that are not flushed yet
-        if not self._warned:
-            from sqlalchemy import event
-
-            event.listen(session, "before_commit", self._on_commit)
+        vars(session)["_bothends_on_commit"] = self._on_commit
 
     def _end(self, session: Session) -> None:
         """Makes a session that was closed unusable. It would else join the transaction again, in another message's run."""

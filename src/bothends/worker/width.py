@@ -1,0 +1,53 @@
+"""Decides whether one handler thread works, or all.
+
+Python runs one thread at a time. Further threads gain only the time in which the first one waits, and each change between
+threads costs time. Threads that wait for each other look like threads that wait for a server, so whether handlers really wait
+can be seen only while one thread works alone.
+"""
+
+from __future__ import annotations
+
+__all__ = ["SOON_S", "Width"]
+
+SOON_S = 0.02
+"""Seconds for which a message may wait behind others while a thread is free."""
+_COMPUTING = 0.4
+"""Share of one core. A thread that uses less gets help. All threads that use more are tried against one."""
+_WINDOW_S, _WINDOW_MAX_S = 0.2, 6.4
+"""Seconds between decisions. The time with all threads doubles whenever one alone has waited again."""
+_WEIGHT = 0.2
+"""Weight of the newest batch in the average time of a message."""
+
+
+class Width:
+    """Learns from finished batches. Before the first, handlers are taken to be slow and to wait."""
+
+    def __init__(self) -> None:
+        self.alone = False
+        """Whether one thread should do all the work."""
+        self._message_s = SOON_S
+        self._together_s = _WINDOW_S
+        self._since_s: float | None = None
+        """When the last decision was made. The next two count from then."""
+        self._busy_s = self._cpu_s = 0.0
+
+    def ran(self, messages: int, began_s: float, now_s: float, cpu_s: float) -> None:
+        """Notes a batch for which its thread has used the processor for ``cpu_s``."""
+        if messages:
+            self._message_s += _WEIGHT * ((now_s - began_s) / messages - self._message_s)
+        if self._since_s is None:
+            self._since_s = began_s
+        if began_s < self._since_s:
+            return
+        self._busy_s, self._cpu_s = self._busy_s + now_s - began_s, self._cpu_s + cpu_s
+        seconds = self._busy_s if self.alone else now_s - self._since_s
+        if seconds < (_WINDOW_S if self.alone else self._together_s):
+            return
+        computes = self._cpu_s >= _COMPUTING * seconds
+        if self.alone:
+            self._together_s = _WINDOW_S / 2 if computes else min(2 * self._together_s, _WINDOW_MAX_S)
+        self.alone, self._since_s, self._busy_s, self._cpu_s = computes, now_s, 0.0, 0.0
+
+    def soon_done(self, messages: int) -> bool:
+        """Returns whether so many messages are better run in one transaction than on several threads."""
+        return messages * self._message_s <= SOON_S
