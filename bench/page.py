@@ -107,7 +107,7 @@ def _filled(words: str, result: dict[str, Any], shown: Callable[[float], str] = 
         if divisor:
             return shown(round(figures[name]["median"] / figures[divisor]["median"], 2))
         if name not in figures:
-            return _number(setting[name])
+            return setting[name] if isinstance(setting[name], str) else _number(setting[name])
         return _figure(figures[name]) if spread else shown(figures[name]["median"])
 
     lines = []

@@ -15,6 +15,8 @@ HEADLINE = """\
 write-ahead log; {latency.poll_p50_ms} ms when it polls |
 | one worker process handles | {worker.worker_1_per_s} events/s, an UPDATE each; {worker.worker_pipeline_1_per_s} with \
 `pipeline=True`; {worker.worker_batch_1_per_s} with a batch handler |
+| the same with an ORM, default settings and PostgreSQL as the broker | {consumers.sqlalchemy_bothends_per_s} events/s with \
+SQLAlchemy, {consumers.django_bothends_per_s} with Django |
 """
 """Here a figure's name begins with that of its bench."""
 
@@ -58,6 +60,31 @@ SETTINGS
 """
 
 SECTIONS = {
+    "consumers": """\
+## Consumers, beside task queues
+
+Events/s of one worker process with a backlog, in {rounds} rounds. Each message adds 1 to one of 1,000 rows: by one UPDATE, or
+by loading the row with a lock and saving it through an ORM. bothends has PostgreSQL as the broker.
+The bare loop runs the same handler, 100 to a transaction, without broker or inbox. The task queues have no inbox: they run a
+redelivered message again.
+
+| | Driver | SQLAlchemy | SQLAlchemy, async | Django |
+|---|---|---|---|---|
+""" + "".join(
+        f"| {name} | " + " | ".join(
+            "–" if (handler, row) == ("sqlalchemy_async", "celery") else f"{{{handler}_{row}_per_s:spread}}"
+            for handler in ("driver", "sqlalchemy", "sqlalchemy_async", "django")) + " |\n"
+        for row, name in {
+            "bare_loop": "bare loop", "bothends": "bothends, defaults", "one_thread": "bothends, `concurrency=1`",
+            "pgqueuer": "pgqueuer {pgqueuer}", "celery": "Celery {celery} on Redis",
+            "procrastinate": "procrastinate {procrastinate}"}.items()
+    ) + """
+With a handler that also waits 20 ms, the defaults reach {waiting_bothends_per_s:spread} of the 200 that four threads allow.
+
+pgqueuer takes batches of 100, or 500 without an ORM; procrastinate runs eight jobs at once and deletes finished ones. Both
+have uvloop, asyncpg as the driver, and eight threads for a synchronous ORM. Celery has the solo pool, late acknowledgements and
+no results.
+""",
     "latency": """\
 ## Latency
 

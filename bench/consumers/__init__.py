@@ -25,16 +25,16 @@ __all__ = ["measure"]
 
 HERE = Path(__file__).parent
 MESSAGES = {
-    "driver": {"bare_loop": 20_000, "bothends": 14_000, "one_thread": 14_000, "pgqueuer": 10_000, "celery": 2_000,
-               "procrastinate": 1_200},
-    "sqlalchemy": {"bare_loop": 3_000, "bothends": 3_000, "one_thread": 3_000, "pgqueuer": 1_500, "celery": 1_000,
-                   "procrastinate": 700},
-    "sqlalchemy-async": {"bare_loop": 2_000, "bothends": 2_000, "one_thread": 2_000, "pgqueuer": 1_500, "procrastinate": 700},
-    "django": {"bare_loop": 3_000, "bothends": 3_000, "one_thread": 3_000, "pgqueuer": 1_500, "celery": 1_000,
-               "procrastinate": 700},
-    "waiting": {"bothends": 400},
+    "driver": {"bare_loop": 20_000, "bothends": 14_000, "one_thread": 14_000, "pgqueuer": 8_000, "celery": 1_200,
+               "procrastinate": 800},
+    "sqlalchemy": {"bare_loop": 3_000, "bothends": 3_000, "one_thread": 3_000, "pgqueuer": 1_200, "celery": 500,
+                   "procrastinate": 400},
+    "sqlalchemy-async": {"bare_loop": 2_000, "bothends": 2_000, "one_thread": 2_000, "pgqueuer": 1_200, "procrastinate": 400},
+    "django": {"bare_loop": 3_000, "bothends": 3_000, "one_thread": 3_000, "pgqueuer": 1_200, "celery": 500,
+               "procrastinate": 400},
+    "waiting": {"bothends": 300},
 }
-"""The backlog, by handler and contender: work for two or three seconds. Celery runs no coroutines."""
+"""The backlog, by handler and contender: work for two to four seconds. Celery runs no coroutines."""
 PEERS = {"pgqueuer": 1.5, "celery": 2.5, "procrastinate": 2.5}
 """How many times as fast as each bothends aims to be."""
 _FROM, _TO = 0.2, 0.95
@@ -43,7 +43,7 @@ _LOOK_S, _RUN_S = 0.02, 90.0
 
 
 def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
-    rounds = rounds or (1 if quick else 3)
+    rounds = rounds or (1 if quick else 5)
     rates: defaultdict[str, list[float]] = defaultdict(list)
     for _ in range(rounds):
         for handler, contenders in MESSAGES.items():
@@ -82,6 +82,8 @@ def rate(handler: str, contender: str, messages: int) -> float:
                 before, [(done,)] = done, database.execute("select sum(balance) from account").fetchall()
                 if done > before and (changes or done >= _FROM * messages):
                     changes.append((time.monotonic(), done))
+    if len(changes) < 2:
+        raise RuntimeError(f"{contender} with {handler} was done between two looks; give it more than {messages} messages")
     (began_s, first), (ended_s, last) = changes[0], changes[-1]
     return (last - first) / (ended_s - began_s)
 

@@ -99,5 +99,5 @@ async def coroutine_for_peer() -> Callable[[int], Awaitable[object]]:
         else:
             await asyncio.get_running_loop().run_in_executor(threads, in_own_transaction, key)
 
-    threads = ThreadPoolExecutor(int(os.environ.get("TRY_T", 2)))
+    threads = ThreadPoolExecutor(CONNECTIONS)
     return work

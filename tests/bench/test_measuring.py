@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 from bench import __main__ as command
-from bench import brokers, children, enqueue, growth, page, places
+from bench import brokers, children, consumers, enqueue, growth, page, places
 from bench.__main__ import NAMES
 from bench.backlog import growth as memory_growth
 from bench.backlog import rates
@@ -95,8 +95,15 @@ SMALLER: dict[str, dict[str, Any]] = {
 }
 
 
+@pytest.mark.needs("postgresql")
+@pytest.mark.parametrize("handler", consumers.MESSAGES)
+def test_each_handler_of_consumers_gets_a_rate_without_the_peers(handler: str) -> None:
+    for contender in consumers.MESSAGES[handler].keys() & {"bare_loop", "bothends"}:
+        assert consumers.rate(handler, contender, consumers.MESSAGES[handler][contender] // 2) > 0
+
+
 @pytest.mark.needs("postgresql", "kafka", "amqp", "redis", "mqtt", "sqs", "pubsub", "servicebus")
-@pytest.mark.parametrize("name", [name for name in NAMES if name != "consumers"])  # that one fetches its peers
+@pytest.mark.parametrize("name", [name for name in NAMES if name != "consumers"])  # tested above
 def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bench = importlib.import_module(f"bench.{name}")
     for constant, value in SMALLER[name].items():

@@ -70,6 +70,15 @@ def test_a_slow_message_delays_only_its_own_key(keys, others):
     assert offsets(flight.hand_out(1, 100, SOON_S)) == others
 
 
+def test_only_a_backlog_that_gets_on_lets_the_worker_poll_less_often():
+    assert flight_with("abcd").computes_for_s() == 0
+    flight = flight_with("abcd", alone=True)
+    flight.hand_out(0, 1, 0.0)
+    assert flight.computes_for_s() == flight._width.seconds_for(3) > 0
+    flight.time_out(SOON_S)
+    assert flight.computes_for_s() == 0
+
+
 def test_a_key_goes_to_another_thread_whole_and_only_when_none_of_it_runs():
     flight = flight_with("abab" "ab", 2)
     first, second = flight.hand_out(0, 1, 0.0), flight.hand_out(1, 1, 0.0)

@@ -172,6 +172,12 @@ class InFlight:
         """Returns how many records the next poll may fetch."""
         return self._fetched.poll_max()
 
+    def computes_for_s(self) -> float:
+        """Returns for how long the waiting records will keep the interpreter busy. 0 if handlers wait."""
+        if not self._width.alone or any(thread.slow for thread in self._threads if thread.work is not None):
+            return 0.0
+        return self._width.seconds_for(self._dispatcher.waiting)
+
     def take_in(self, records: Sequence[Record], keys: Iterable[DispatchKey | None]) -> None:
         """Queues records. Those that have the same of ``keys`` run in order. Drops records of partitions that belong to other
         members."""

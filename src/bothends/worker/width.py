@@ -48,6 +48,10 @@ class Width:
             self._together_s = _WINDOW_S / 2 if computes else min(2 * self._together_s, _WINDOW_MAX_S)
         self.alone, self._since_s, self._busy_s, self._cpu_s = computes, now_s, 0.0, 0.0
 
+    def seconds_for(self, messages: int) -> float:
+        """Returns how long one thread is expected to take for so many messages."""
+        return messages * self._message_s
+
     def soon_done(self, messages: int) -> bool:
         """Returns whether so many messages are better run in one transaction than on several threads."""
-        return messages * self._message_s <= SOON_S
+        return self.seconds_for(messages) <= SOON_S

@@ -61,6 +61,8 @@ _PARTITION_AWAY = frozenset({"no_leader", "unknown_partition"})
 REVOKE_S = 2.0
 """Seconds for which batches of a revoked partition may still finish."""
 _IDLE_POLL_S, _BUSY_POLL_S = 0.1, 0.01
+_BACKLOG_S, _BACKLOG_POLL_S = 0.25, 0.05
+"""Polls are rarer while handlers have so much to compute: each takes the interpreter from them."""
 _START_AGAIN_S = 0.5
 _log = logs.get("worker")
 
@@ -229,6 +231,8 @@ class Worker:
         self._balance(subscription)
         with self.monitor as in_flight:
             room, wait_s = in_flight.room(), _BUSY_POLL_S if len(in_flight) else _IDLE_POLL_S
+            if in_flight.computes_for_s() > _BACKLOG_S:
+                wait_s = _BACKLOG_POLL_S
         try:
             records = subscription.poll(room, wait_s)
         except PublishError as error:
