@@ -30,6 +30,7 @@ from bothends.runtime.probes import Probes
 from bothends.runtime.purger import Purger
 from bothends.runtime.spawning import Report
 from bothends.runtime.threads import Component, ComponentThreads
+from bothends.runtime.topic_maker import TopicMaker
 from bothends.service import Consumer, Service
 from bothends.stores import Store, open_store
 from bothends.system.runtime_dir import MemberNumber, directory
@@ -61,6 +62,9 @@ class Assembly:
         counts_s = [settings.log_counts_s for settings in app.settings.values() if settings.log_counts_s]
         self._counts_s = min(counts_s, default=0.0)
         self._counters = Counters(self._counts_s)
+        steps = [(url, partial(self._create_declared, service)) for service in app.services
+                 if app.settings[service.name].create_topics and (url := app.settings[service.name].broker_url)]
+        self._topics = TopicMaker(steps) if steps else None
 
     @contextlib.asynccontextmanager
     async def threads(self, task: Mapping[str, Any]) -> AsyncIterator[ComponentThreads]:
@@ -100,7 +104,8 @@ class Assembly:
             if self._counts_s:
                 components.append(Component("counters", self._counters.run, helps=True))
             stack.callback(self._counters.flush)
-            await asyncio.to_thread(self._check_topics)
+            if self._topics is not None:
+                components.append(Component("topics", self._topics.run, helps=True))
             threads = ComponentThreads(components, self._tell, describes)
             if self._probes is not None:
                 self._probes.event_loop(self._loop)
@@ -122,8 +127,11 @@ class Assembly:
 
     def _component(self, name: str, loop: Relay | Worker, task: Mapping[str, Any], broker_of: Settings | None) -> Component:
         component = Component(name, partial(loop.run, stop_timeout_s=float(task["stop_timeout_s"])))
+        topics = self._topics if broker_of is not None else None  # jobs need no topic
+        if topics is not None:
+            component.run = topics.before(component.run)
         if self._probes is not None:
-            self._probes.loops[name] = lambda: None if component.ended else loop.turns
+            self._probes.loops[name] = lambda: None if component.ended or (topics and not topics.made.is_set()) else loop.turns
             if broker_of is not None:
                 self._probes.broker(broker_of.service, need_broker(broker_of))
         return component
@@ -258,15 +266,12 @@ class Assembly:
             if problem := found.problem():
                 raise ConfigError(f"{mask(store.url)} {problem}")
 
-    def _check_topics(self) -> None:
-        for service in self._app.services:
-            settings = self._app.settings[service.name]
-            if settings.create_topics and settings.broker_url:
-                for topic in declared(service):
-                    _create_topic(self.broker(settings), topic, settings)
-                for consumer in service.consumers.values():
-                    if not consumer.aliases:  # else it may have a queue under its first name
-                        _create_queues(self.broker(settings), self._group(consumer), consumer.topics)
+    def _create_declared(self, service: Service, broker: Broker) -> None:
+        for topic in declared(service):
+            _create_topic(broker, topic, self._app.settings[service.name])
+        for consumer in service.consumers.values():
+            if not consumer.aliases:  # else it may have a queue under its first name
+                _create_queues(broker, self._group(consumer), consumer.topics)
 
 
 def _rest(stop: threading.Event, ready: threading.Event) -> None:

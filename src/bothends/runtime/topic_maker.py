@@ -1,0 +1,73 @@
+"""Creates topics and queues before relays and workers begin, and waits for a broker that is away."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from contextlib import closing
+
+from bothends.brokers import open_broker
+from bothends.brokers.contract import Broker
+from bothends.errors import Blame, PublishError, StoreUnavailable
+from bothends.telemetry import outages
+
+__all__ = ["TopicMaker"]
+
+_AGAIN_S, _LOOK_S = 1.0, 0.02
+_USER = "create_topics"
+_Run = Callable[[threading.Event, threading.Event], None]
+
+
+class TopicMaker:
+    """Each of ``steps`` is the URL of a broker, and a function that creates something there and may be repeated."""
+
+    def __init__(self, steps: Sequence[tuple[str, Callable[[Broker], object]]]) -> None:
+        self._steps = steps
+        self.made = threading.Event()
+
+    def run(self, stop: threading.Event, ready: threading.Event) -> None:
+        """Raises any error but an outage. Another thread asks the brokers, so that a silent one does not delay a stop."""
+        outcome: Future[None] = Future()
+
+        def make() -> None:
+            try:
+                for url, create in self._steps:
+                    _patiently(url, create, stop)
+            except BaseException as error:
+                outcome.set_exception(error)
+            else:
+                outcome.set_result(None)
+
+        threading.Thread(target=make, name="bothends-topic", daemon=True).start()
+        while not stop.wait(_LOOK_S):
+            if outcome.done() and not stop.is_set():
+                outcome.result()
+                self.made.set()
+                ready.set()
+                stop.wait()
+
+    def before(self, run: _Run) -> _Run:
+        """Returns ``run``, delayed until all is created."""
+        def delayed(stop: threading.Event, ready: threading.Event) -> None:
+            while not self.made.wait(_LOOK_S):
+                if stop.is_set():
+                    return
+            run(stop, ready)
+
+        return delayed
+
+
+def _patiently(url: str, create: Callable[[Broker], object], stop: threading.Event) -> None:
+    with closing(open_broker(url)) as broker:
+        while not stop.is_set():
+            try:
+                create(broker)
+            except (PublishError, StoreUnavailable) as error:
+                if error.blame not in (Blame.BROKER, Blame.DATABASE):
+                    raise
+                outages.lost(broker.url, _USER, error)
+                stop.wait(_AGAIN_S)
+            else:
+                outages.back(broker.url, _USER)
+                return
