@@ -42,5 +42,17 @@ class Command(BaseCommand):
 
     def handle(self, *_: Any, arguments: list[str], **options: Any) -> None:
         """Serves ``call_command``. The command writes to the process's own output."""
-        if status := cli.run([*arguments, "--app", "bothends.django.app"]):
+        app = ["--app", "bothends.django.app"] if _takes_app(arguments) else []
+        if status := cli.run([*arguments, *app]):
             raise CommandError(f"bothends {' '.join(arguments[:2])} has ended with status {status}", returncode=status)
+
+
+def _takes_app(arguments: list[str]) -> bool:
+    from typer.main import get_command
+
+    from bothends.cli.commands import build
+
+    command: Any = get_command(build(arguments))
+    for word in arguments:
+        command = getattr(command, "commands", {}).get(word, command)
+    return any("--app" in parameter.opts for parameter in command.params)
