@@ -51,6 +51,16 @@ def test_a_few_quick_messages_share_one_transaction_of_the_first_thread():
     assert offsets(flight.hand_out(0, 100, 0.0)) == [0, 1, 2, 3]
 
 
+def test_quick_messages_wait_for_the_next_transaction_of_a_thread_unless_it_is_slow():
+    flight = flight_with("abcd")
+    for _ in range(50):
+        flight._width.ran(100, 0.0, 0.001, 0.0)
+    flight.hand_out(0, 1, 0.0)
+    assert flight.hand_out(1, 100, 0.0) is None
+    flight.time_out(SOON_S)
+    assert offsets(flight.hand_out(1, 100, SOON_S)) == [1, 2, 3]
+
+
 def test_handlers_that_compute_keep_one_thread_as_long_as_it_gets_on():
     flight = flight_with("abcdefgh", alone=True)
     work = flight.hand_out(0, 4, 0.0)

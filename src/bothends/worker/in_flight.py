@@ -335,8 +335,13 @@ class InFlight:
 
     def _free(self) -> list[int]:
         """Returns the threads that may begin work. Only the first of them gets any, so that a light load needs one
-        connection."""
+        connection. None may if an earlier one will soon have done all, since fewer transactions cost less."""
         wanted = [index for index, thread in enumerate(self._threads) if thread.work is None or not thread.slow]
+        for index in wanted:
+            if (work := self._threads[index].work) is None:
+                break
+            if not self._dispatcher.leases and self._width.soon_done(len(work.items) + self._dispatcher.waiting):
+                return []
         return [index for index in (wanted[:1] if self._width.alone else wanted) if self._threads[index].work is None]
 
     def _offer(self) -> None:
