@@ -9,6 +9,8 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition
 from bothends.message import Record, RecordPosition
+from bothends.stores.inbox_types import Lease
+from bothends.stores.rows import OrderingKey
 from bothends.worker.in_flight import InFlight
 from bothends.worker.width import SOON_S, Width
 from tests.waiting import HANG_S, until
@@ -64,10 +66,30 @@ def test_quick_messages_wait_for_the_next_transaction_of_a_thread_unless_it_is_s
 def test_handlers_that_compute_keep_one_thread_as_long_as_it_gets_on():
     flight = flight_with("abcdefgh", alone=True)
     work = flight.hand_out(0, 4, 0.0)
-    for step in range(1, 10):
+    for step in range(1, 4):
         flight.enter(work, ["a delivery"], 100.0 + step)
         flight.time_out(step * 2 * SOON_S)
         assert flight.hand_out(1, 4, step * 2 * SOON_S) is None
+
+
+@pytest.mark.parametrize("alone", [False, True])
+@pytest.mark.parametrize("retry", [False, True])
+def test_work_that_gets_on_but_does_not_end_delays_no_other_key(retry, alone):
+    """A retry runs all that is parked behind it, and a batch may take many transactions."""
+    flight = flight_with("ab")
+    for _ in range(50):
+        flight._width.ran(100, 0.0, 0.001, 0.0)
+    flight._width.alone = alone
+    if retry:
+        flight.take_in_key(Lease(OrderingKey("t", True, b"a"), "retrying", 1))
+    work = flight.hand_out(0, 1, 0.0)
+    assert flight.hand_out(1, 100, 0.0) is None
+    flight.news = False
+    for step in range(1, 5):
+        flight.enter(work, ["a delivery"], 100.0 + step)
+        flight.time_out(step * SOON_S / 2)
+    assert flight.news
+    assert offsets(flight.hand_out(1, 100, 2 * SOON_S)) == [1]
 
 
 @pytest.mark.parametrize(("keys", "others"), [("abab", [1, 3]), ("....", [1, 2, 3])])

@@ -80,7 +80,8 @@ class DatabaseRecords:
         return Topic(*found) if (found := self._tables.topic(name)) else None
 
     def create(self, topic: str, partitions: int) -> bool:
-        return self._tables.create(topic, partitions, self._keep_s)
+        """Writes nothing if the topic exists, so that workers also start on a server that takes no writes."""
+        return self._tables.topic(topic) is None and self._tables.create(topic, partitions, self._keep_s)
 
     def delete(self, topic: str) -> None:
         self._tables.delete(topic)

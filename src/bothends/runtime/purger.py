@@ -10,7 +10,7 @@ from bothends.admin.purge import Purged, keep_of, purge
 from bothends.admin.retentions import Retention
 from bothends.brokers.contract import Broker
 from bothends.config.settings import Settings
-from bothends.errors import ConfigError, PublishError, StoreUnavailable
+from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.service import Consumer
 from bothends.stores import Store, warnings
 from bothends.stores.faults import fault_of
@@ -41,10 +41,13 @@ class Purger:
 
         If the broker does not answer, the check is repeated before each purge.
         """
+        broker = self._broker
         for consumer in self._mine:
             try:
-                keep_of(consumer, self._broker)
+                keep_of(consumer, broker)
             except PublishError as error:
+                if error.blame is Blame.BROKER and error.reason != "denied":
+                    broker = None  # each further question would delay the start by another timeout
                 _log.debug("retention_not_checked", error=error, consumer=self._settings.group_prefix + consumer.name)
 
     def run(self, stop: threading.Event, ready: threading.Event) -> None:

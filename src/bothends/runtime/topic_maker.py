@@ -16,6 +16,8 @@ __all__ = ["TopicMaker"]
 
 _AGAIN_S, _LOOK_S = 1.0, 0.02
 _USER = "create_topics"
+_TOPIC_AWAY = frozenset({"no_leader", "slow_metadata", "unknown_partition"})
+"""Reasons that blame a topic while a node of the broker starts."""
 _Run = Callable[[threading.Event, threading.Event], None]
 
 
@@ -64,9 +66,11 @@ def _patiently(url: str, create: Callable[[Broker], object], stop: threading.Eve
             try:
                 create(broker)
             except (PublishError, StoreUnavailable) as error:
-                if error.blame not in (Blame.BROKER, Blame.DATABASE):
+                away = isinstance(error, PublishError) and error.reason in _TOPIC_AWAY
+                if not away and error.blame not in (Blame.BROKER, Blame.DATABASE):
                     raise
-                outages.lost(broker.url, _USER, error)
+                if not stop.is_set():  # else the end of the process may have closed the client
+                    outages.lost(broker.url, _USER, error)
                 stop.wait(_AGAIN_S)
             else:
                 outages.back(broker.url, _USER)

@@ -34,6 +34,8 @@ from bothends.worker.work import DispatchKey, Duties, Item, Stall, TimedOut, Wor
 __all__ = ["InFlight", "Phase"]
 
 _LEASES_MAX = 64
+_OVERDUE = 2
+"""Work is overdue after this many times its expected time. A retry is at once: it is unknown how much is parked behind it."""
 _PLACE = attrgetter("origin.topic", "origin.partition")
 _ASSIGNMENT, _SIZE = attrgetter("partition", "assignment"), attrgetter("size")
 
@@ -65,7 +67,7 @@ class _Thread:
         self.seen = (math.inf, 0.0)
         """The deadline of its work, which changes with each message, and when that value was first seen."""
         self.slow = False
-        """Whether its work has not got on for ``SOON_S``. Another thread may then work in its stead."""
+        """Whether its work has not got on, or has been overdue, for ``SOON_S``. Another thread may then work in its stead."""
 
 
 class InFlight:
@@ -214,7 +216,8 @@ class InFlight:
             if old is not None and not thread.slow:
                 if thread.seen[0] != old.deadline_s:
                     thread.seen = old.deadline_s, now_s
-                elif now_s - thread.seen[1] >= SOON_S:
+                due_s = thread.began_s + _OVERDUE * self._width.seconds_for(len(old.items))
+                if now_s - min(thread.seen[1], due_s) >= SOON_S:
                     thread.slow = True
                     self._offer()
             if old is not None and old.culprits and old.deadline_s <= now_s:

@@ -123,6 +123,7 @@ class NeighbourConformance(LogSuite):
         with self.full(broker):
             broker.ping(WITHIN_S)
             assert broker.cluster_id() == identity
+            assert not broker.create_topic(topic, 1)  # with ``create_topics``, workers wait for this
             with closing(Reader(broker, group, topic)) as reader:
                 assert values(reader.read(5)) == _numbers(0, 5)
                 reader.ack()
