@@ -43,7 +43,7 @@ _LOOK_S, _RUN_S = 0.02, 90.0
 
 
 def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
-    rounds = rounds or (1 if quick else 5)
+    rounds = rounds or (1 if quick else 9)  # on a shared host, single rounds differ by a third
     rates: defaultdict[str, list[float]] = defaultdict(list)
     for _ in range(rounds):
         for handler, contenders in MESSAGES.items():

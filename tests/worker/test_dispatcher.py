@@ -1,13 +1,17 @@
 """Which thread gets a message: one while handlers compute, all while they wait, and never two for one key."""
 
+import asyncio
 import threading
 import uuid
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition
+from bothends.handling.running import async_runner
+from bothends.handling.transactions.batch import Batch
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
@@ -122,9 +126,9 @@ def test_a_key_goes_to_another_thread_whole_and_only_when_none_of_it_runs():
     assert [offsets(flight.hand_out(index, 100, 0.15)) for index in (0, 1)] == [[2, 4], [3, 5]]
 
 
-def share_alone(alone_share, together_share, seconds=60):
+def share_alone(alone_share, together_share, seconds=60, **options):
     """Returns the share of the time in which one thread works alone, if the threads use these shares of a core."""
-    width, alone = Width(), []
+    width, alone = Width(**options), []
     for step in range(seconds * 20):
         alone.append(width.alone)
         for _ in range(1 if alone[-1] else 4):
@@ -163,3 +167,26 @@ def test_a_backlog_passes_a_handler_that_waits_although_one_thread_worked_alone(
             go_on.set()
             until(lambda: len(desk.effects()) == len(ids))
         assert desk.effects()[-1] == "10"
+
+
+@pytest.mark.parametrize("own", [True, False])
+async def test_a_coroutine_counts_its_own_processor_time_and_not_that_of_other_tasks(desk, monkeypatch, own):
+    used_s = [0.0]
+
+    async def compute():
+        used_s[0] += 1
+
+    async def handler(event, ctx):
+        await (compute() if own else asyncio.create_task(compute()))
+
+    monkeypatch.setattr(async_runner, "time", SimpleNamespace(thread_time=lambda: used_s[0]))
+    runner = async_runner.AsyncRunner(desk.declare(handler).config)
+    await runner.drive(Batch(desk.config, desk.read(desk.record("1"))).commands())
+    await runner.close()
+    assert (used_s[0], runner.cpu_s) == (1, int(own))
+
+
+def test_coroutines_get_help_sooner_than_threads():
+    assert share_alone(0.5, 0.8) > 0.99
+    assert share_alone(0.5, 0.8, coroutines=True) < 0.06
+    assert share_alone(0.8, 0.8, coroutines=True) > 0.99

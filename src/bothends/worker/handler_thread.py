@@ -92,7 +92,7 @@ class HandlerThread:
             elif self._index == 0 and self._config.consumer.topics and self._config.store.dialect.has_server:
                 self._prepare(_only_connect())  # while the worker joins its group; else the first message would wait for it
             while isinstance(work := self._monitor.wait_for(self._next), Work):
-                self.permit.work, self._cpu_s = work, time.thread_time()
+                self.permit.work, self._cpu_s = work, self._cpu_used_s()
                 work.transaction = self._batch(work) if work.lease is None else KeyRetry(self._config, work.lease)
                 self._carry_out(work, work.transaction)
         except Abandoned:
@@ -209,7 +209,7 @@ class HandlerThread:
         outcomes = [delivery.outcome for delivery in deliveries]
         counts = Counter({outcome.value: count for outcome in Outcome if (count := outcomes.count(outcome))})
         done = [item for item, outcome in zip(work.items, outcomes, strict=False) if outcome is not None]
-        now_s, cpu_s = time.monotonic(), time.thread_time()
+        now_s, cpu_s = time.monotonic(), self._cpu_used_s()
         with self._monitor as in_flight:
             if counts:
                 in_flight.counts.add(counts)
@@ -225,6 +225,10 @@ class HandlerThread:
         size = self._size * (_SHRINK if transaction.contended else _GROW)
         self._size = min(max(1.0, size), float(self._config.consumer.batch_max))
         self.permit.work = Work(self._index)
+
+    def _cpu_used_s(self) -> float:
+        """Returns the processor time of this thread, with that of its work on the event loop."""
+        return time.thread_time() + (self._runner.cpu_s if isinstance(self._runner, AsyncRunner) else 0.0)
 
     def _drive(self, commands: Commands[None]) -> None:
         runner, loop = self._runner, self._shared.loop

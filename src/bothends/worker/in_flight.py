@@ -74,14 +74,14 @@ class InFlight:
     """With ``acknowledged_first`` (``at_most_once``) records are acknowledged before they run. No other member gets them
     then, so they stay with this worker even if their partition is taken away. Times are seconds of one monotonic clock."""
 
-    def __init__(self, threads: int, batch_max: int, *, acknowledged_first: bool = False) -> None:
+    def __init__(self, threads: int, batch_max: int, *, acknowledged_first: bool = False, coroutines: bool = False) -> None:
         self.phase = Phase.RUNNING
         self.news = False
         """Whether a waiting thread may have something to do. The monitor resets it."""
         self.counts = OutcomeCounts()
         self._acknowledged_first = acknowledged_first
         self._dispatcher = Dispatcher()
-        self._width = Width()
+        self._width = Width(coroutines=coroutines)
         self._behind = False
         """Whether records waited at the last ``stays_behind``, and no new ones have found the queue empty since."""
         self._fetched = FetchedRecords(4 * batch_max * threads, 2 * batch_max)

@@ -11,8 +11,9 @@ __all__ = ["SOON_S", "Width"]
 
 SOON_S = 0.02
 """Seconds for which a message may wait behind others while a thread is free."""
-_COMPUTING = 0.4
-"""Share of one core. A thread that uses less gets help. All threads that use more are tried against one."""
+_COMPUTING, _COMPUTING_ON_A_LOOP = 0.4, 0.6
+"""Share of one core. A thread that uses less gets help. All threads that use more are tried against one. Coroutines get help
+sooner, since a change between them costs less."""
 _WINDOW_S, _WINDOW_MAX_S = 0.2, 6.4
 """Seconds between decisions. The time with all threads doubles whenever one alone has waited again."""
 _WEIGHT = 0.2
@@ -22,9 +23,10 @@ _WEIGHT = 0.2
 class Width:
     """Learns from finished batches. Before the first, handlers are taken to be slow and to wait."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, coroutines: bool = False) -> None:
         self.alone = False
         """Whether one thread should do all the work."""
+        self._computing = _COMPUTING_ON_A_LOOP if coroutines else _COMPUTING
         self._message_s = SOON_S
         self._together_s = _WINDOW_S
         self._since_s: float | None = None
@@ -43,7 +45,7 @@ class Width:
         seconds = self._busy_s if self.alone else now_s - self._since_s
         if seconds < (_WINDOW_S if self.alone else self._together_s):
             return
-        computes = self._cpu_s >= _COMPUTING * seconds
+        computes = self._cpu_s >= self._computing * seconds
         if self.alone:
             self._together_s = _WINDOW_S / 2 if computes else min(2 * self._together_s, _WINDOW_MAX_S)
         self.alone, self._since_s, self._busy_s, self._cpu_s = computes, now_s, 0.0, 0.0

@@ -99,7 +99,8 @@ class Worker:
         self._loop, self._resources, self._isolation, self._observe = loop, resources, isolation, observe or (lambda _: None)
         self._room = room
         self._thread_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
-        self.monitor = Monitor(InFlight(self._thread_count, consumer.batch_max, acknowledged_first=consumer.at_most_once))
+        self.monitor = Monitor(InFlight(
+            self._thread_count, consumer.batch_max, acknowledged_first=consumer.at_most_once, coroutines=consumer.is_async))
         self._registration: Registration  # set in ``_start``, like the next three
         self._shared: SharedState
         self._maintenance: Maintenance

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import time
 import types
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from contextvars import copy_context
@@ -29,10 +30,8 @@ async def _make(call: Callable[[], Any]) -> Any:
 
 
 @types.coroutine
-def _apart(coroutine: Coroutine[Any, Any, None]) -> Generator[Any, Any, None]:
-    """Awaits a coroutine with a copy of the context variables, so that the next message does not see what it sets. A task
-    would do the same, at the cost of two turns of the event loop."""
-    run = copy_context().run
+def _stepping(coroutine: Coroutine[Any, Any, None], run: Callable[..., Any]) -> Generator[Any, Any, None]:
+    """Awaits a coroutine, and lets ``run(step, given)`` make each of its steps."""
     step: Callable[[Any], Any] = coroutine.send
     given: Any = None
     while True:
@@ -55,6 +54,8 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
 
     cancelled = False
     """Whether ``cancel`` has ended the current work, so that the handler is not taken for the cause."""
+    cpu_s = 0.0
+    """The processor time of all its commands and handlers, without that of the loop's other tasks."""
     _task: asyncio.Task[Any] | None = None
 
     async def drive(self, commands: Commands[None]) -> None:
@@ -62,7 +63,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         self._task, self.cancelled = asyncio.current_task(), False
         try:
             await self.connect()
-            await drive_async(commands, self.perform)
+            await _stepping(drive_async(commands, self.perform), self._timed)
         except Released:
             raise
         except BaseException:
@@ -71,6 +72,14 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             raise
         finally:
             self._task = None
+
+    def _timed(self, step: Callable[[Any], Any], given: Any) -> Any:
+        began_s = time.thread_time()
+        try:
+            return step(given)
+        finally:
+            self.cpu_s += time.thread_time() - began_s
+            del given  # as in ``_stepping``
 
     def cancel(self) -> None:
         """Ends the current work with Released, if there is any. Only the first call has an effect."""
@@ -100,12 +109,16 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         return Released("the process is stopping, or the partition was given up")
 
     async def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
-        """A coroutine is cancelled at its timeout, so its work never goes to another thread."""
+        """A coroutine is cancelled at its timeout, so it names no culprits, and its work never goes to another thread."""
+        if not self.permit.enter(()):
+            raise Released("the process is stopping")
         timeout_s = self.config.consumer.timeout_s
         limit = asyncio.timeout(timeout_s)
         try:
             async with limit:
-                await _apart(self._call_and_finish(call, orm))
+                # The next message must not see the context variables that this one sets. A task would see to that too, at
+                # the cost of two turns of the event loop.
+                await _stepping(self._call_and_finish(call, orm), copy_context().run)
         except TimeoutError as error:
             return HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}") if limit.expired() else error
         except asyncio.CancelledError as error:
