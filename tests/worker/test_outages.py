@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import math
+import sqlite3
 import threading
 import time
 import uuid
 from collections.abc import Iterator
+from contextlib import closing, nullcontext
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -122,25 +124,38 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
     assert desk.rows("id", "dead_letters") == desk.rows("id", "parked") == []
 
 
-def full_disk(desk: Desk, ctx: Any) -> None:
-    """What a statement of the handler meets on a full disk: PostgreSQL's error, and SQLite's own, by a limit of pages."""
+def full_disk(desk: Desk, ctx: Any, stays_open: bool = False) -> None:
+    """What a statement of the handler meets on a full disk: PostgreSQL's error, and SQLite's own, by a limit of pages. The
+    transaction stays open after a savepoint's rollback, and on SQLite after a statement with a journal of its own."""
     if desk.store.dialect.name == "postgresql":
-        ctx.connection.execute("do $$ begin raise exception using errcode = '53100'; end $$")
+        with ctx.connection.transaction() if stays_open else nullcontext():
+            ctx.connection.execute("do $$ begin raise exception using errcode = '53100'; end $$")
     try:
         ctx.connection.execute("pragma max_page_count = 1")  # as few as there are
-        ctx.connection.execute("insert into log (consumer, id, attempt) values ('', ?, 0)", ("x" * 100_000,))
+        ctx.connection.execute("insert into stock values (?, 0)" + ", ('another', 0)" * stays_open, ("x" * 100_000,))
     finally:
         ctx.connection.execute("pragma max_page_count = 1000000")
 
 
-def test_a_full_disk_under_a_handler_pauses_consumption_and_charges_nobody(desk: Desk, broker: Broker) -> None:
+def test_another_database_that_is_full_is_the_handlers_affair(desk, tmp_path):
+    def handler(event, ctx):
+        with closing(sqlite3.connect(tmp_path / "other.db")) as other:
+            other.execute("pragma max_page_count = 1")
+            other.execute("create table t (a)")
+
+    desk.declare(handler, retry=Retry(attempts=1))
+    assert desk.deliver(desk.record("1", "a")) == ["dead"]
+
+
+@pytest.mark.parametrize("stays_open", [False, True])
+def test_a_full_disk_under_a_handler_pauses_consumption_and_charges_nobody(desk, broker, stays_open):
     left = [5]
 
     def handler(event: Placed, ctx: Any) -> None:
         desk.note(ctx)
         if left[0]:
             left[0] -= 1
-            full_disk(desk, ctx)
+            full_disk(desk, ctx, stays_open)
 
     desk.declare(handler, retry=Retry(attempts=1))
     with working(desk, broker):

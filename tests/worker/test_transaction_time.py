@@ -299,3 +299,18 @@ def test_a_crash_does_not_make_suspects_of_known_duplicates(desk: Desk, monkeypa
     monkeypatch.setattr(type(desk.store.inbox), "mark_start", noting)
     replay(desk)
     assert marked[-5:] == [["0"], ["1"], ["121"], ["122"], ["123"]]
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_effects_that_turn_slow_give_their_batch_back_with_each_failure_stored(desk, fails):
+    """Each has a transaction of its own, and other threads can run the rest."""
+    clock = Clock()
+
+    def handler(event, ctx):
+        clock.now_s += 0.06
+        assert not (fails and event.order == "k1")
+
+    desk.declare(handler, effects=True)
+    desk._config = replace(desk.config, pace=Pace(0.05, clock))
+    assert desk.deliver(*(desk.record(str(n), f"k{n}") for n in range(4))) == [
+        "processed", "parked" if fails else "processed", "open", "open"]

@@ -113,6 +113,8 @@ class Guard:
     """Events that the handlers of this transaction have emitted and that are not written yet."""
     contended: BaseException | None = None
     """The latest error with which a statement of the running handler lost against another transaction."""
+    raised: BaseException | None = None
+    """The latest other error of the database in this transaction."""
     unwritten: BaseException | None = None
     """Why emitted events or pipelined writes have failed. The run has failed then, even if the handler caught the error."""
 

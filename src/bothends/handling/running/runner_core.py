@@ -229,7 +229,7 @@ class RunnerCore(ABC, Generic[K]):
         """Ends the transaction."""
         guard = link.guard
         guard.move(Phase.FREE)
-        guard.emitted, guard.unwritten, guard.contended = [], None, None
+        guard.emitted, guard.unwritten, guard.contended, guard.raised = [], None, None, None
         yield end
         if not committed:
             yield link.orm.release  # of a run that was cancelled
@@ -308,4 +308,5 @@ def _facts(link: Link[Connection | AsyncConnection], error: BaseException | None
     guard = link.guard
     transaction = guard.state()
     usable = transaction is TransactionIs.OPEN or link.connection.usable()
-    return HandlerResult(error, guard.emitted, transaction, usable, begun, guard.tripped, guard.rolled_back, guard.contended)
+    return HandlerResult(
+        error, guard.emitted, transaction, usable, begun, guard.tripped, guard.rolled_back, guard.contended, guard.raised)

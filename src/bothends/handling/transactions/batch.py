@@ -47,8 +47,11 @@ class Batch(HandlerTransaction):
     def commands(self) -> Commands[None]:
         try:
             yield from fetch_schemas(self.config.registry, self.deliveries)
+            until_s = self._patient_until_s()
             while not self._over and (part := self._next_part([d for d in self.deliveries if d.outcome is None])):
                 yield from self._part(part)
+                if part[0].effects and self.config.pace.clock() > until_s:  # each has a transaction of its own
+                    self._over = not any(d.outcome is None and (d.begun or d.failure) for d in self.deliveries)
             yield from self._own_sql(self._unmark_start())
         except Released:
             yield Control.ROLLBACK

@@ -116,6 +116,8 @@ class HandlerResult(Struct):
     """Whether the handler has rolled back, or SQLAlchemy has after a failed flush."""
     contended: BaseException | None = None
     """The error of a handler's statement that lost against another transaction. It is set even if the handler caught it."""
+    raised: BaseException | None = None
+    """The latest other error of a statement on the worker's connection."""
     stopped: bool = False
     """Whether ``error`` is the worker's own, which a call of ``ctx`` has met."""
 

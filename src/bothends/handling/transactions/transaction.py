@@ -240,10 +240,14 @@ class HandlerTransaction(ABC):
         if found is not None:
             raise found
 
+    def _patient_until_s(self) -> float:
+        """Returns when messages that begin now have taken too long, and the rest must be given back."""
+        return self.config.pace.clock() + _PATIENCE * self.config.pace.transaction_s
+
     def _run(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
         """Calls the handlers of these messages. Returns those for which the transaction had no time left."""
         pace, groups = self.config.pace, self._groups(runs)
-        until_s = pace.clock() + _PATIENCE * pace.transaction_s
+        until_s = self._patient_until_s()
         may_pipeline = self.config.pipeline and len(groups) > 1
         for number, group in enumerate(groups):
             if number and pace.clock() > until_s:

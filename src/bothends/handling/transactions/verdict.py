@@ -100,8 +100,9 @@ def verdict(
             return Contended(error)
         if fault is StoreFault.TIMED_OUT and run.transaction is TransactionIs.FAILED:
             return _timed_out(error, silence, failed)
-        if cannot_work(error) and run.begun and run.transaction is not TransactionIs.OPEN:
-            # Its disk is full, for example. A fault of another database would leave the transaction open.
+        own = run.transaction is not TransactionIs.OPEN or any(one is run.raised for one in within(error))
+        if cannot_work(error) and run.begun and own:
+            # Its disk is full, for example. The fault of another database is the handler's affair.
             return caused(StoreUnavailable(f"the database cannot do its work: {_said(error)}"), error)
         return failed(error)
     if run.begun and run.transaction is TransactionIs.FAILED:

@@ -245,6 +245,9 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
         except _CONTENTION as error:
             self.contended = error
             raise
+        except psycopg.Error as error:
+            self.raised = error
+            raise
         except NoAnswer as silence:
             raise self._hang_up(silence) from silence
 
@@ -291,6 +294,9 @@ class GuardedAsyncPsycopg(_Psycopg, psycopg.AsyncConnection[Any]):
             return await super().wait(gen if self.may_wait is None else _limited(gen, self.may_wait), *arguments, **options)
         except _CONTENTION as error:
             self.contended = error
+            raise
+        except psycopg.Error as error:
+            self.raised = error
             raise
         except NoAnswer as silence:
             raise self._hang_up(silence) from silence

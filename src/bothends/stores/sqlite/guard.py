@@ -171,10 +171,17 @@ def _watched(base: Any) -> type[sqlite3.Cursor]:
     """Returns a class of cursors whose statements the connection checks first."""
 
     class Watched(base):  # type: ignore[misc]
+        def _checked(self, send: Any, sql: str, *arguments: Any) -> Any:
+            self.connection.before(sql)
+            try:
+                return send(sql, *arguments)
+            except sqlite3.Error as error:
+                self.connection.raised = error
+                raise
+
         def execute(self, sql: str, *parameters: Any) -> Any:
             with self.connection.turn:
-                self.connection.before(sql)
-                done = super().execute(sql, *parameters)
+                done = self._checked(super().execute, sql, *parameters)
                 if self.description:
                     self.connection.results.add(self)
             return done
@@ -182,13 +189,11 @@ def _watched(base: Any) -> type[sqlite3.Cursor]:
         def executemany(self, sql: str, rows: Any) -> Any:
             rows = list(rows)  # a generator that hangs inside the statement would keep the file locked
             with self.connection.turn:
-                self.connection.before(sql)
-                return super().executemany(sql, rows)
+                return self._checked(super().executemany, sql, rows)
 
         def executescript(self, sql: str) -> Any:
             with self.connection.turn:
-                self.connection.before(sql)
-                return super().executescript(sql)
+                return self._checked(super().executescript, sql)
 
         def __next__(self) -> Any:
             with self.connection.turn:
