@@ -3,10 +3,10 @@ the broker has lost events. One record is enough, since a server loses only the 
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, Protocol, runtime_checkable
 
+from bothends.stores import dated_rows
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
@@ -54,23 +54,13 @@ class GivesReceipts(Protocol):
 
 def store(texts: SqlTexts, relay: str, receipt: Receipt, *, final: bool) -> Steps[None]:
     """Stores a receipt with the database's time, in place of the relay's last one of the same history."""
-    yield texts.change(
-        "insert into {s}.meta (name, value) values (:name, cast({unix} as text) || ' ' || cast(:value as text)) "
-        "on conflict (name) do update set value = excluded.value",
-        name=f"receipt:{relay}:{receipt.history}", value=json.dumps([receipt, final]))
+    yield from dated_rows.write(texts, f"receipt:{relay}:{receipt.history}", [receipt, final])
 
 
 def stored(texts: SqlTexts) -> Steps[list[StoredReceipt]]:
     """Returns the receipts, the latest first."""
-    found = yield texts.sql(
-        "select name, value, {unix} from {s}.meta where name like :rows order by value desc limit :most",
-        rows="receipt:%", most=_ROWS_MAX)
-    receipts = []
-    for row, value, now_s in found.rows:
-        at_s, _, fields = value.partition(" ")
-        receipt, final, *_ = json.loads(fields)
-        receipts.append(StoredReceipt(row, Receipt(*receipt), final, float(at_s), max(0.0, now_s - float(at_s))))
-    return receipts
+    found = yield from dated_rows.read(texts, "receipt:", _ROWS_MAX)
+    return [StoredReceipt(row, Receipt(*receipt), final, at_s, age_s) for row, (receipt, final, *_), at_s, age_s in found]
 
 
 def remove(texts: SqlTexts, receipts: Sequence[StoredReceipt]) -> Steps[None]:

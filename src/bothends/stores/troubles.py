@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from bothends.core.error_texts import describe_error
 from bothends.errors import ConfigError, PositionLost, PublishError
-from bothends.stores import Store, schema
+from bothends.stores import Store, dated_rows, schema
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
@@ -49,23 +49,14 @@ def told(error: object) -> str:
 
 def note(texts: SqlTexts, place: str, reporter: str, trouble: Trouble) -> Steps[None]:
     """Stores a trouble with the database's time, in place of the reporter's last one."""
-    yield texts.change(
-        "insert into {s}.meta (name, value) values (:name, cast({unix} as text) || ' ' || cast(:value as text)) "
-        "on conflict (name) do update set value = excluded.value",
-        name=_row(place, reporter), value=json.dumps([place, reporter, *trouble]))
+    yield from dated_rows.write(texts, _row(place, reporter), [place, reporter, *trouble])
 
 
 def noted(texts: SqlTexts) -> Steps[list[Noted]]:
     """Returns the stored troubles, the latest first."""
-    found = yield texts.sql(
-        "select name, value, {unix} from {s}.meta where name like :rows order by value desc limit :most",
-        rows="trouble:%", most=_ROWS_MAX)
-    troubles = []
-    for row, value, now_s in found.rows:
-        at_s, _, fields = value.partition(" ")
-        place, reporter, kind, what, fix, *_ = json.loads(fields)
-        troubles.append(Noted(row, place, reporter, Trouble(kind, what, fix), max(0.0, now_s - float(at_s))))
-    return troubles
+    found = yield from dated_rows.read(texts, "trouble:", _ROWS_MAX)
+    return [Noted(row, place, reporter, Trouble(kind, what, fix), age_s)
+            for row, (place, reporter, kind, what, fix, *_), _, age_s in found]
 
 
 def clear(texts: SqlTexts, place: str, reporter: str) -> Steps[None]:
