@@ -68,7 +68,8 @@ def test_the_module_of_a_supervisor_command_brings_nothing_that_it_does_not_need
     code = "import json, sys; from bothends.cli.commands import build; build(['work']); print(json.dumps(list(sys.modules)))"
     loaded = modules_after(code, cwd=tmp_path)
     for heavy in ("rich", "asyncio", "psycopg", "sqlalchemy", "confluent_kafka", "pydantic", "ssl", "importlib.metadata",
-                  "bothends.admin", "bothends.cli.dead", "bothends.demo", "bothends.relay", "bothends.worker"):
+                  "bothends.admin", "bothends.cli.dead", "bothends.demo", "bothends.relay", "bothends.worker",
+                  "bothends.app", "bothends.service", "bothends.stores"):
         assert heavy not in loaded, heavy
 
 
@@ -77,6 +78,11 @@ def test_the_first_child_is_on_its_way_before_the_command_line_is_read(tmp_path:
     loaded = modules_after(code, cwd=tmp_path)
     assert {name for name in loaded if name.startswith(("typer", "click", "msgspec", "bothends."))} == {
         "bothends.cli", "bothends.runtime", "bothends.runtime.spawning"}
+
+
+def test_a_child_imports_relay_and_worker_before_it_waits_for_its_task(tmp_path: Path) -> None:
+    code = "import json, sys; import bothends.runtime.child; print(json.dumps(list(sys.modules)))"
+    assert {"bothends.app", "bothends.relay", "bothends.worker"} <= modules_after(code, cwd=tmp_path)
 
 
 @pytest.mark.parametrize(("check", "answer"), [

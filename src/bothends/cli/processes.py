@@ -4,21 +4,22 @@ from __future__ import annotations
 
 import contextlib
 import os
+from types import SimpleNamespace
 from typing import Annotated, Any, Literal
 
 import typer
 
-from bothends.app import warn_without_handlers
 from bothends.cli.options import AppArgument, AppOption, ServiceOption, duration_option
 from bothends.config.resolving import app_name, resolve
 from bothends.runtime.spawning import CANNOT, WORKS, SpareProcess, spawn
 from bothends.runtime.supervisor import Supervisor, Task
-from bothends.service import Service
 from bothends.telemetry import logs
 
 __all__ = ["relay", "run", "work"]
 
 PROCESSES_MAX = 64
+_ITSELF = SimpleNamespace(name="supervisor", database=None, broker=None, relay_source=None)
+"""Stands for a service without settings in code. Importing ``Service`` would delay the children."""
 
 Consumers = Annotated[str, typer.Option("--consumers", help="Only these, with commas: stock,inventory.audit.")]
 Processes = Annotated[int, typer.Option("--processes", min=1, max=PROCESSES_MAX, help="Worker processes.")]
@@ -91,7 +92,7 @@ def _supervise(
     consumers: str = "", member: int | None = None, adopt: bool = False,
 ) -> None:
     name = app_name(given)
-    settings = resolve(Service("supervisor"), {**flags, "database_url": None, "broker_url": None})
+    settings = resolve(_ITSELF, {**flags, "database_url": None, "broker_url": None})
     first = member if member is not None else settings.member
     chosen = [c for c in consumers.split(",") if c]
     common = {
@@ -108,6 +109,8 @@ def _supervise(
     handles = _prepare(early, tasks, name, flags, check)
     logs.setup(settings.log_format, settings.log_level, role="supervisor", pid=os.getpid())
     if workers and not handles:
+        from bothends.app import warn_without_handlers
+
         tasks = tasks[:1]  # `run` for an application that only produces events
         warn_without_handlers(name)
     supervisor = Supervisor(tasks, stop_timeout_s=settings.stop_timeout_s, early=early, spares=settings.spares)

@@ -3,6 +3,8 @@
 ``python -m bothends.runtime.child FD`` receives its task over the socket FD. A spare process imports the application first,
 and then waits for its task. Exit 0: stopped as told. Exit 1: an unexpected error; a restart may help. Exit 2: the
 configuration is wrong; a restart would not help.
+
+All imports are at the top, so that they run while the parent still reads its command line.
 """
 
 from __future__ import annotations
@@ -18,6 +20,11 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from bothends.app import load
+from bothends.errors import BothendsError, ConfigError
+from bothends.runtime.assembly import Assembly, prepare
+from bothends.runtime.meter import Meter
+from bothends.runtime.probes import Probes
 from bothends.runtime.spawning import CANNOT, IDLE, WORKS, Link
 from bothends.runtime.supervisor import BEAT_S
 from bothends.telemetry import logs
@@ -40,8 +47,6 @@ def main(arguments: list[str]) -> int:
         task = link.task(wait=True)
     logs.setup(task["log_format"], task["log_level"], role=task["role"], pid=os.getpid())
     checks: list[Callable[[], bool]] = []  # whether the threads are alive; none while the application is imported
-    from bothends.errors import BothendsError, ConfigError
-
     try:
         _need_real_threads()  # a spare has imported the application already
         link.beat(BEAT_S, lambda: all(is_alive() for is_alive in checks))
@@ -57,9 +62,6 @@ def main(arguments: list[str]) -> int:
 def _prepare(task: Mapping[str, Any]) -> bytes:
     """Imports the application and all modules that its task will need. Returns the answer to the parent's ``check``."""
     logs.setup(task["log_format"], task["log_level"], role="spare", pid=os.getpid())
-    from bothends.app import load
-    from bothends.runtime.assembly import prepare
-
     try:
         app = load(task["app"], task["flags"])
         prepare(app)
@@ -72,8 +74,6 @@ def _prepare(task: Mapping[str, Any]) -> bytes:
 
 def _need_real_threads() -> None:
     """Raises ConfigError if threads were replaced by greenlets, of which the first that blocks would stop all others."""
-    from bothends.errors import ConfigError
-
     green_queues = queue.SimpleQueue.__module__.startswith("gevent")  # also after patch_all(thread=False)
     if (gevent := sys.modules.get("gevent.monkey")) and (gevent.is_module_patched("threading") or green_queues):
         library = "gevent (patch_all)"
@@ -104,12 +104,6 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
 
     # Set before the application is imported, so that a SIGTERM during the import also stops the process.
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop)
-    from bothends.app import load
-    from bothends.errors import ConfigError
-    from bothends.runtime.assembly import Assembly
-    from bothends.runtime.meter import Meter
-    from bothends.runtime.probes import Probes
-
     app = load(task["app"], task["flags"])
     _need_real_threads()
     settle_memory()
