@@ -82,8 +82,8 @@ redelivered message again.
 With a handler that also waits 20 ms, the defaults reach {waiting_bothends_per_s:spread} of the 200 that four threads allow.
 
 pgqueuer takes batches of 100, or 500 without an ORM; procrastinate runs eight jobs at once and deletes finished ones. Both
-have uvloop, asyncpg as the driver, and eight threads for a synchronous ORM. Celery has the solo pool, late acknowledgements and
-no results.
+have uvloop, asyncpg in the handler without an ORM, and eight threads for a synchronous ORM. pgqueuer's own queue uses asyncpg,
+procrastinate's psycopg. Celery has the solo pool, late acknowledgements and no results.
 """,
     "latency": """\
 ## Latency
