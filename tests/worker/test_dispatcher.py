@@ -28,6 +28,7 @@ def flight_with(keys, threads=4, *, alone=False):
     flight.assign([Partition("t", 0)])
     flight.checked(1)
     if alone:
+        flight._width.ran(1000, -2.0, -1.0, 1.0)
         flight._width.ran(1000, -1.0, 0.0, 1.0)
     flight.take_in([Record(RecordPosition("t", 0, n), None, b"", (), 0) for n in range(len(keys))],
                    [None if key == "." else ("t", key.encode()) for key in keys])
@@ -190,3 +191,13 @@ def test_coroutines_get_help_sooner_than_threads():
     assert share_alone(0.5, 0.8) > 0.99
     assert share_alone(0.5, 0.8, coroutines=True) < 0.06
     assert share_alone(0.8, 0.8, coroutines=True) > 0.99
+
+
+def test_batches_that_outlast_a_decision_give_way_to_one_thread_too():
+    width = Width()
+    for second in range(3):
+        for thread in range(4):
+            width.ran(100, second + thread / 100, second + 1 + thread / 100, 0.2)
+        if width.alone:
+            break
+    assert width.alone

@@ -39,11 +39,12 @@ class Width:
             self._message_s += _WEIGHT * ((now_s - began_s) / messages - self._message_s)
         if self._since_s is None:
             self._since_s = began_s
-        if began_s < self._since_s:
+        if self.alone and began_s < self._since_s:
             return
         self._busy_s, self._cpu_s = self._busy_s + now_s - began_s, self._cpu_s + cpu_s
         seconds = self._busy_s if self.alone else now_s - self._since_s
-        if seconds < (_WINDOW_S if self.alone else self._together_s):
+        # Together, the window must outlast a batch: those of the other threads are not counted before they end.
+        if seconds < (_WINDOW_S if self.alone else max(self._together_s, 2 * (now_s - began_s))):
             return
         computes = self._cpu_s >= self._computing * seconds
         if self.alone:
