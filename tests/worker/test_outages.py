@@ -147,6 +147,26 @@ def test_another_database_that_is_full_is_the_handlers_affair(desk, tmp_path):
     assert desk.deliver(desk.record("1", "a")) == ["dead"]
 
 
+@pytest.mark.parametrize("caught", [False, True])
+def test_a_statement_that_can_never_work_is_no_outage(desk, tmp_path, caught):
+    """Drivers report these with the errors of an outage, and the transaction stays open."""
+    missing = str(tmp_path / "missing" / "other.db")
+
+    def handler(event, ctx):
+        try:
+            if desk.store.dialect.name == "postgresql":
+                ctx.connection.execute(f"select 1 in ({', '.join(['%s'] * 66_000)})", [1] * 66_000)
+            else:
+                ctx.connection.execute("attach ? as other", [missing])
+        except Exception:
+            if caught:
+                sqlite3.connect(missing)
+            raise
+
+    desk.declare(handler, retry=Retry(attempts=1))
+    assert desk.deliver(desk.record("1", "a")) == ["dead"]
+
+
 @pytest.mark.parametrize("stays_open", [False, True])
 def test_a_full_disk_under_a_handler_pauses_consumption_and_charges_nobody(desk, broker, stays_open):
     left = [5]

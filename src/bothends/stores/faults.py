@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from bothends.core.error_texts import attribute_of
 
-__all__ = ["StoreFault", "cannot_work", "fault_of", "fault_within", "sqlstate_of", "unwrapped", "within"]
+__all__ = ["StoreFault", "cannot_work", "fault_of", "fault_within", "is_full", "sqlstate_of", "unwrapped", "within"]
 
 
 class StoreFault(enum.Enum):
@@ -86,6 +86,11 @@ def cannot_work(error: BaseException) -> bool:
     server, and a limit such as ``temp_file_limit`` about one statement."""
     return fault_within(error) is StoreFault.UNAVAILABLE and not any(
         (sqlstate_of(one) or "").startswith(("08", "53400")) for one in within(error))
+
+
+def is_full(error: BaseException) -> bool:
+    """Returns whether a driver's error says that the disk is full."""
+    return sqlstate_of(error) == "53100" or attribute_of(error, "sqlite_errorcode") == sqlite3.SQLITE_FULL
 
 
 def _sqlite_fault(error: sqlite3.Error) -> StoreFault:

@@ -50,8 +50,8 @@ class Batch(HandlerTransaction):
             until_s = self._patient_until_s()
             while not self._over and (part := self._next_part([d for d in self.deliveries if d.outcome is None])):
                 yield from self._part(part)
-                if part[0].effects and self.config.pace.clock() > until_s:  # each has a transaction of its own
-                    self._over = not any(d.outcome is None and (d.begun or d.failure) for d in self.deliveries)
+                if part[0].effects and part[0].outcome is not None and self.config.pace.clock() > until_s:
+                    break  # each has a transaction of its own, and the rest is untried
             yield from self._own_sql(self._unmark_start())
         except Released:
             yield Control.ROLLBACK

@@ -18,7 +18,7 @@ from bothends.errors import HandlerEndedTransaction, StoreUnavailable
 from bothends.handling.transactions.commands import HandlerResult, Released, Superseded
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import NoAnswer, PipelineGivenUp, TransactionIs
-from bothends.stores.faults import StoreFault, cannot_work, fault_of, fault_within, sqlstate_of, within
+from bothends.stores.faults import StoreFault, cannot_work, fault_of, fault_within, is_full, sqlstate_of, within
 
 __all__ = [
     "TRANSACTION_ENDED", "Contended", "HandlerFailed", "PipelineFailed", "Silence", "Unattributed", "caused", "may_be_excused",
@@ -100,9 +100,9 @@ def verdict(
             return Contended(error)
         if fault is StoreFault.TIMED_OUT and run.transaction is TransactionIs.FAILED:
             return _timed_out(error, silence, failed)
-        own = run.transaction is not TransactionIs.OPEN or any(one is run.raised for one in within(error))
-        if cannot_work(error) and run.begun and own:
-            # Its disk is full, for example. The fault of another database is the handler's affair.
+        full = any(one is run.raised and is_full(one) for one in within(error))  # a savepoint keeps the transaction open
+        if run.begun and (full or (cannot_work(error) and run.transaction is not TransactionIs.OPEN)):
+            # A fault of another database would leave the transaction open.
             return caused(StoreUnavailable(f"the database cannot do its work: {_said(error)}"), error)
         return failed(error)
     if run.begun and run.transaction is TransactionIs.FAILED:
