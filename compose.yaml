@@ -1,8 +1,8 @@
 # The services of scripts/services for people who have Docker, on the same ports:
 #
 #     docker compose up -d --wait
-#     export BOTHENDS_TEST_POSTGRESQL_URL=postgresql://postgres@127.0.0.1:54315/postgres
-#     export BOTHENDS_TEST_POSTGRESQL18_URL=postgresql://postgres@127.0.0.1:54318/postgres
+#     export BOTHENDS_TEST_POSTGRESQL_URL=postgresql://postgres@127.0.0.1:24315/postgres
+#     export BOTHENDS_TEST_POSTGRESQL18_URL=postgresql://postgres@127.0.0.1:24318/postgres
 #     export BOTHENDS_TEST_KAFKA_URL=kafka://127.0.0.1:19092
 #     export BOTHENDS_TEST_KAFKA_PROXIED_URL=kafka://127.0.0.1:19094
 #     export BOTHENDS_TEST_AMQP_URL=amqp://guest:guest@127.0.0.1:25672
@@ -38,12 +38,12 @@ services:
   postgresql:
     <<: *postgresql
     image: postgres:15
-    ports: ["127.0.0.1:54315:5432"]
+    ports: ["127.0.0.1:24315:5432"]
 
   postgresql18:
     <<: *postgresql
     image: postgres:18
-    ports: ["127.0.0.1:54318:5432"]
+    ports: ["127.0.0.1:24318:5432"]
 
   kafka:
     image: apache/kafka:4.4.0

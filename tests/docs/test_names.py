@@ -100,6 +100,8 @@ def test_every_import_that_is_named_exists(page: Path) -> None:
                 continue
             if path in ("bothends.view_dashboard", "bothends.operate_dashboard"):  # permissions of Django
                 continue
+            if path == "bothends.django.tasks.Backend":  # it needs a project's settings, so tests/django imports it
+                continue
             try:
                 importlib.import_module(path)
             except ModuleNotFoundError:

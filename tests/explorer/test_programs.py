@@ -10,8 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.waiting import HANG_S
-
 PROGRAMS = Path(__file__).parents[1] / "programs"
 CASES = '''
 import json
@@ -67,9 +65,10 @@ def project(tmp_path: Path) -> Path:
 
 
 def check(project: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    """An exploration computes for ten seconds, and on a busy machine for longer than HANG_S. Only pytest's timeout ends it."""
     return subprocess.run(
         [sys.executable, "-m", "bothends", "check", "cases", *arguments], cwd=project, capture_output=True, text=True,
-        timeout=HANG_S, check=False,
+        check=False,
     )
 
 

@@ -22,8 +22,8 @@ sys.path.append(str(ROOT / "scripts"))
 from serving.postgresql import PostgreSQL, PostgreSQL18
 
 _SHARED = {
-    "postgresql": PostgreSQL("postgresql", 54315, "BOTHENDS_TEST_POSTGRESQL_URL"),
-    "postgresql18": PostgreSQL18("postgresql18", 54318, "BOTHENDS_TEST_POSTGRESQL18_URL"),
+    "postgresql": PostgreSQL("postgresql", 24315, "BOTHENDS_TEST_POSTGRESQL_URL"),
+    "postgresql18": PostgreSQL18("postgresql18", 24318, "BOTHENDS_TEST_POSTGRESQL18_URL"),
 }
 PROVIDED = {name for name, server in _SHARED.items() if server.provided()}
 # Waits for the end of its input, which also comes if this process is killed. The first shell ends at once.
