@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 
 import psycopg
 
 from bench.consumers import work
 
-BATCHES = [work.KEYS[first:first + 100] for first in range(0, len(work.KEYS), 100)]
+BATCHES = (work.KEYS[first:first + 100] for _ in sys.stdin for first in range(0, len(work.KEYS), 100))
 
 
 def driver() -> None:

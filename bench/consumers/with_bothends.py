@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import subprocess
 import sys
 import time
 from dataclasses import dataclass
@@ -49,7 +50,8 @@ accounts = service.consumer("accounts", concurrency=int(os.environ.get("BENCH_CO
 accounts.handle(Paid)(globals()[work.HANDLER.replace("-", "_")])
 
 if __name__ == "__main__":
-    with psycopg.connect(work.DATABASE) as connection:
-        service.outbox.add_many(connection, [Paid(key) for key in work.KEYS])
-    os.environ["BOTHENDS_CREATE_TOPICS"] = "true"
-    os.execv(sys.executable, [sys.executable, "-m", "bothends", "run", "--app", "bench.consumers.with_bothends:service"])
+    command = [sys.executable, "-m", "bothends", "run", "--app", "bench.consumers.with_bothends:service"]
+    subprocess.Popen(command, env=os.environ | {"BOTHENDS_CREATE_TOPICS": "true"}, stdin=subprocess.DEVNULL)
+    for _ in sys.stdin:
+        with psycopg.connect(work.DATABASE) as connection:
+            service.outbox.add_many(connection, [Paid(key) for key in work.KEYS])

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import os
+import signal
+import subprocess
+import sys
 
 import celery
 import psycopg
@@ -25,7 +28,12 @@ def pay(key: int) -> None:
 
 
 if __name__ == "__main__":
-    with app.producer_or_acquire() as producer:
-        for key in work.KEYS:
-            pay.apply_async([key], producer=producer)
-    app.worker_main(["worker", "-P", "solo", "-l", "error", "--without-gossip", "--without-mingle", "--without-heartbeat"])
+    worker = subprocess.Popen([
+        sys.executable, "-m", "celery", "-A", "bench.consumers.with_celery", "worker", "-P", "solo", "-l", "error",
+        "--without-gossip", "--without-mingle", "--without-heartbeat"], stdin=subprocess.DEVNULL)
+    for _ in sys.stdin:
+        worker.send_signal(signal.SIGSTOP)  # so that it finds its whole backlog at once, like the others
+        with app.producer_or_acquire() as producer:
+            for key in work.KEYS:
+                pay.apply_async([key], producer=producer)
+        worker.send_signal(signal.SIGCONT)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import asyncpg
@@ -12,17 +13,18 @@ from bench.consumers import work
 
 
 async def main() -> None:
-    queries, count = Queries(AsyncpgDriver(await asyncpg.connect(work.DATABASE))), len(work.KEYS)
+    queries, producer = [Queries(AsyncpgDriver(await asyncpg.connect(work.DATABASE))) for _ in range(2)]
     await queries.install()
-    await queries.enqueue(["pay"] * count, [b"%d" % key for key in work.KEYS], [0] * count)
     manager, run = QueueManager(queries), await work.coroutine_for_peer()
 
     @manager.entrypoint("pay")
     async def pay(job: Any) -> None:
         await run(int(job.payload))
 
-    batch = 500 if work.HANDLER == "driver" else 100
-    await manager.run(batch_size=batch, max_concurrent_tasks=4 * batch)
+    batch, count = 500 if work.HANDLER == "driver" else 100, len(work.KEYS)
+    await asyncio.gather(
+        manager.run(batch_size=batch, max_concurrent_tasks=4 * batch),
+        work.feed(lambda: producer.enqueue(["pay"] * count, [b"%d" % key for key in work.KEYS], [0] * count)))
 
 
 if __name__ == "__main__":

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import procrastinate
 import uvloop
 
@@ -18,8 +20,9 @@ async def main() -> None:
 
     async with app.open_async():
         await app.schema_manager.apply_schema_async()
-        await pay.batch_defer_async(*({"key": key} for key in work.KEYS))
-        await app.run_worker_async(concurrency=work.CONNECTIONS, delete_jobs="always")
+        await asyncio.gather(
+            app.run_worker_async(concurrency=work.CONNECTIONS, delete_jobs="always"),
+            work.feed(lambda: pay.batch_defer_async(*({"key": key} for key in work.KEYS))))
 
 
 if __name__ == "__main__":

@@ -1,12 +1,14 @@
 """Work: what each contender does for a message, in each of the ways that people write it. It adds 1 to one of 1,000 rows.
 
 The environment names database, handler and backlog, since the contenders are processes with command lines of their own.
+Each line of a contender's input asks for one backlog.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import sys
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
@@ -17,7 +19,7 @@ UPDATE = "update account set balance = balance + 1 where id = %s"
 WAIT_S = 0.02
 DATABASE, HANDLER = os.environ["BENCH_DATABASE"], os.environ["BENCH_HANDLER"]
 KEYS = [number % ROWS for number in range(int(os.environ["BENCH_MESSAGES"]))]
-"""The row of each message of the backlog."""
+"""The row of each message of a backlog."""
 CONNECTIONS = 8
 """Of a peer that runs several messages at once."""
 
@@ -82,6 +84,11 @@ def in_own_transaction(key: int) -> None:
     else:
         with sessions.begin() as session:
             with_sqlalchemy(session, key)
+
+
+async def feed(add_backlog: Callable[[], Awaitable[object]]) -> None:
+    while await asyncio.to_thread(sys.stdin.readline):
+        await add_backlog()
 
 
 async def coroutine_for_peer() -> Callable[[int], Awaitable[object]]:

@@ -98,8 +98,9 @@ SMALLER: dict[str, dict[str, Any]] = {
 @pytest.mark.needs("postgresql")
 @pytest.mark.parametrize("handler", consumers.MESSAGES)
 def test_each_handler_of_consumers_gets_a_rate_without_the_peers(handler: str) -> None:
-    for contender in consumers.MESSAGES[handler].keys() & {"bare_loop", "bothends"}:
-        assert consumers.rate(handler, contender, consumers.MESSAGES[handler][contender] // 2) > 0
+    for name in consumers.MESSAGES[handler].keys() & {"bare_loop", "bothends"}:
+        with consumers.contender(handler, name, consumers.MESSAGES[handler][name]) as turn:
+            assert turn() > 0
 
 
 @pytest.mark.needs("postgresql", "kafka", "amqp", "redis", "mqtt", "sqs", "pubsub", "servicebus")

@@ -55,7 +55,7 @@ def forgotten(expected: list[tuple[str, Any]]) -> NotAwaited | None:
     """Forgets the coroutines at the end of a run. Returns an error if one was not awaited."""
     names = set()
     for what, one in expected:
-        if getattr(one, "cr_frame", one) is not None and (state := _state(one)) != inspect.CORO_CLOSED:
+        if (state := _state(one)) != inspect.CORO_CLOSED:
             names.add(what)
             if state == inspect.CORO_CREATED:
                 one.close()
