@@ -11,6 +11,7 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition
 from bothends.handling.running import async_runner
+from bothends.handling.running.permit import Permit
 from bothends.handling.transactions.batch import Batch
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import Lease
@@ -127,13 +128,15 @@ def test_a_key_goes_to_another_thread_whole_and_only_when_none_of_it_runs():
     assert [offsets(flight.hand_out(index, 100, 0.15)) for index in (0, 1)] == [[2, 4], [3, 5]]
 
 
-def share_alone(alone_share, together_share, seconds=60, **options):
-    """Returns the share of the time in which one thread works alone, if the threads use these shares of a core."""
+def share_alone(alone_share, together_share, seconds=60, gain=4.0, **options):
+    """Returns the share of the time in which one thread works alone, if the threads use these shares of a core, and all of
+    them are ``gain`` times as fast as one."""
     width, alone = Width(**options), []
     for step in range(seconds * 20):
         alone.append(width.alone)
         for _ in range(1 if alone[-1] else 4):
-            width.ran(50, step / 20, (step + 1) / 20, (alone_share if alone[-1] else together_share / 4) / 20)
+            messages, share = (80, alone_share) if alone[-1] else (round(20 * gain), together_share / 4)
+            width.ran(messages, step / 20, (step + 1) / 20, share / 20)
     return sum(alone) / len(alone)
 
 
@@ -143,6 +146,15 @@ def test_threads_that_wait_only_for_each_other_give_way_to_one():
 
 def test_handlers_that_wait_for_a_server_keep_all_threads_but_for_short_tries():
     assert 0 < share_alone(0.25, 0.6) < 0.06
+
+
+def test_threads_that_were_no_faster_than_one_are_tried_only_now_and_then():
+    assert 0.9 < share_alone(0.35, 0.6, gain=0.8) < 0.99
+    assert share_alone(0.35, 0.6, gain=1.5) < 0.06
+
+
+def test_a_thread_that_hardly_computes_gets_help_although_that_was_in_vain_before():
+    assert share_alone(0.15, 0.6, gain=0.8) < 0.06
 
 
 def test_handlers_that_hardly_compute_are_never_tried_alone():
@@ -185,6 +197,26 @@ async def test_a_coroutine_counts_its_own_processor_time_and_not_that_of_other_t
     await runner.drive(Batch(desk.config, desk.read(desk.record("1"))).commands())
     await runner.close()
     assert (used_s[0], runner.cpu_s) == (1, int(own))
+
+
+async def test_a_coroutine_that_gets_on_keeps_the_others_from_helping(desk):
+    flight, now_s, helped = flight_with("abcdefgh", alone=True), [0.0], []
+    work = flight.hand_out(0, 4, 0.0)
+
+    class Entering(Permit):
+        def enter(self, culprits):
+            flight.enter(work, culprits, 100.0 + now_s[0])
+            return True
+
+    async def handler(event, ctx):
+        now_s[0] += 2 * SOON_S
+        flight.time_out(now_s[0])
+        helped.append(flight.hand_out(1, 4, now_s[0]))
+
+    runner = async_runner.AsyncRunner(desk.declare(handler).config, permit=Entering())
+    await runner.drive(Batch(desk.config, desk.read(*map(desk.record, "123"))).commands())
+    await runner.close()
+    assert helped == [None] * 3
 
 
 def test_coroutines_get_help_sooner_than_threads():

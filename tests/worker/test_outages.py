@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import sqlite3
 import threading
@@ -32,7 +33,7 @@ from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed, go_on
 from tests.worker.looking import assigned
-from tests.worker.working import fast_time, lag, publish, real_time, session_is_over, working
+from tests.worker.working import Run, fast_time, lag, publish, real_time, session_is_over, working
 
 pytestmark = fast_time
 
@@ -185,6 +186,32 @@ def test_a_full_disk_under_a_handler_pauses_consumption_and_charges_nobody(desk,
     assert sorted(map(int, desk.effects())) == list(range(9))
     assert {attempt for _, attempt in desk.attempts()} == {1}
     assert desk.rows("id", "dead_letters") == desk.rows("id", "parked") == []
+
+
+@real_time
+async def test_a_full_disk_under_a_coroutine_uses_no_attempt(desk, broker):
+    left = [3]
+
+    async def handler(event, ctx):
+        if left[0]:
+            left[0] -= 1
+            if desk.store.dialect.name == "postgresql":
+                async with ctx.connection.transaction():
+                    await ctx.connection.execute("do $$ begin raise exception using errcode = '53100'; end $$")
+            try:
+                await ctx.connection.execute("pragma max_page_count = 1")
+                await ctx.connection.execute("insert into stock values (?, 0), ('another', 0)", ("x" * 100_000,))
+            finally:
+                await ctx.connection.execute("pragma max_page_count = 1000000")
+        await ctx.connection.execute(
+            f"insert into log (consumer, id, attempt) values ('{desk.service.name}', '1', {ctx.attempt})")
+
+    desk.declare(handler, retry=Retry(attempts=1))
+    publish(broker, desk, [("1", "a")])
+    run = await asyncio.to_thread(Run, desk, broker, loop=asyncio.get_running_loop())
+    await asyncio.to_thread(until, lambda: run.failed() or lag(desk, broker) == 0)
+    await asyncio.to_thread(run.stop)
+    assert (left, desk.attempts()) == ([0], [("1", 1)])
 
 
 @only_postgresql

@@ -2,10 +2,12 @@
 
 Python runs one thread at a time. Further threads gain only the time in which the first one waits, and each change between
 threads costs time. Threads that wait for each other look like threads that wait for a server, so whether handlers really wait
-can be seen only while one thread works alone.
+can be seen only while one thread works alone. Waits may also be too short to be of use, which shows only when all have tried.
 """
 
 from __future__ import annotations
+
+import math
 
 __all__ = ["SOON_S", "Width"]
 
@@ -29,9 +31,13 @@ class Width:
         self._computing = _COMPUTING_ON_A_LOOP if coroutines else _COMPUTING
         self._message_s = SOON_S
         self._together_s = _WINDOW_S
+        self._alone_per_s = 0.0
+        """Messages a second of one thread, when it last worked alone."""
+        self._in_vain_until_s = -math.inf
+        """All threads were slower than that, so until this time one thread needs only half the share to stay alone."""
         self._since_s: float | None = None
-        """When the last decision was made. The next two count from then."""
-        self._busy_s = self._cpu_s = 0.0
+        """When the last decision was made. The next three count from then."""
+        self._messages, self._busy_s, self._cpu_s = 0, 0.0, 0.0
 
     def ran(self, messages: int, began_s: float, now_s: float, cpu_s: float) -> None:
         """Notes a batch for which its thread has used the processor for ``cpu_s``."""
@@ -41,15 +47,23 @@ class Width:
             self._since_s = began_s
         if self.alone and began_s < self._since_s:
             return
+        self._messages += messages
         self._busy_s, self._cpu_s = self._busy_s + now_s - began_s, self._cpu_s + cpu_s
         seconds = self._busy_s if self.alone else now_s - self._since_s
         # Together, the window must outlast a batch: those of the other threads are not counted before they end.
         if seconds < (_WINDOW_S if self.alone else max(self._together_s, 2 * (now_s - began_s))):
             return
-        computes = self._cpu_s >= self._computing * seconds
+        self._decide(self._messages / seconds, self._cpu_s / seconds, now_s)
+        self._since_s, self._messages, self._busy_s, self._cpu_s = now_s, 0, 0.0, 0.0
+
+    def _decide(self, per_s: float, share: float, now_s: float) -> None:
         if self.alone:
-            self._together_s = _WINDOW_S / 2 if computes else min(2 * self._together_s, _WINDOW_MAX_S)
-        self.alone, self._since_s, self._busy_s, self._cpu_s = computes, now_s, 0.0, 0.0
+            self.alone = share >= self._computing / (2 if now_s < self._in_vain_until_s else 1)
+            self._alone_per_s = per_s
+            self._together_s = _WINDOW_S / 2 if self.alone else min(2 * self._together_s, _WINDOW_MAX_S)
+        elif share >= self._computing:
+            self.alone = True
+            self._in_vain_until_s = now_s + _WINDOW_MAX_S if per_s < self._alone_per_s else -math.inf
 
     def seconds_for(self, messages: int) -> float:
         """Returns how long one thread is expected to take for so many messages."""
