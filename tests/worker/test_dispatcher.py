@@ -153,6 +153,20 @@ def test_threads_that_were_no_faster_than_one_are_tried_only_now_and_then():
     assert share_alone(0.35, 0.6, gain=1.5) < 0.06
 
 
+def test_a_short_dip_keeps_one_thread_however_long_the_worker_was_idle_before():
+    width = Width()
+    width.ran(100, 0.0, 0.25, 0.2)
+    width.ran(100, 0.25, 0.75, 0.4)
+    width.ran(100, 0.75, 1.0, 0.2)
+    assert width.alone
+    width.ran(100, 1.0, 1.25, 0.2)
+    alone = []
+    for step in range(8):
+        width.ran(100, 60 + step / 4, 60.25 + step / 4, 0.3 / 4)
+        alone.append(width.alone)
+    assert alone == [True] * 5 + [False] * 3
+
+
 def test_a_thread_that_hardly_computes_gets_help_although_that_was_in_vain_before():
     assert share_alone(0.15, 0.6, gain=0.8) < 0.06
 

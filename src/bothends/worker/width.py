@@ -7,8 +7,6 @@ can be seen only while one thread works alone. Waits may also be too short to be
 
 from __future__ import annotations
 
-import math
-
 __all__ = ["SOON_S", "Width"]
 
 SOON_S = 0.02
@@ -18,6 +16,9 @@ _COMPUTING, _COMPUTING_ON_A_LOOP = 0.4, 0.6
 sooner, since a change between them costs less."""
 _WINDOW_S, _WINDOW_MAX_S = 0.2, 6.4
 """Seconds between decisions. The time with all threads doubles whenever one alone has waited again."""
+_DIPS, _DIPS_IN_VAIN = 5, 32
+"""Decisions for which half that share is enough: after one thread has computed, since a relay beside it takes the interpreter
+now and then, and after all threads were slower than one. They are counted, so that idle time does not use them up."""
 _WEIGHT = 0.2
 """Weight of the newest batch in the average time of a message."""
 
@@ -33,8 +34,8 @@ class Width:
         self._together_s = _WINDOW_S
         self._alone_per_s = 0.0
         """Messages a second of one thread, when it last worked alone."""
-        self._in_vain_until_s = -math.inf
-        """All threads were slower than that, so until this time one thread needs only half the share to stay alone."""
+        self._dips = 0
+        """Decisions at which one thread may still stay alone with half the share."""
         self._since_s: float | None = None
         """When the last decision was made. The next three count from then."""
         self._messages, self._busy_s, self._cpu_s = 0, 0.0, 0.0
@@ -58,12 +59,13 @@ class Width:
 
     def _decide(self, per_s: float, share: float, now_s: float) -> None:
         if self.alone:
-            self.alone = share >= self._computing / (2 if now_s < self._in_vain_until_s else 1)
+            self.alone = share >= self._computing / (2 if self._dips else 1)
+            self._dips = max(self._dips - 1, _DIPS if share >= self._computing else 0)
             self._alone_per_s = per_s
             self._together_s = _WINDOW_S / 2 if self.alone else min(2 * self._together_s, _WINDOW_MAX_S)
         elif share >= self._computing:
             self.alone = True
-            self._in_vain_until_s = now_s + _WINDOW_MAX_S if per_s < self._alone_per_s else -math.inf
+            self._dips = _DIPS_IN_VAIN if per_s < self._alone_per_s else 0
 
     def seconds_for(self, messages: int) -> float:
         """Returns how long one thread is expected to take for so many messages."""
