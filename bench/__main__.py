@@ -28,7 +28,7 @@ NAMES = (
 RESULTS = Path(__file__).parent / "results"
 PAGE = Path(__file__).parents[1] / "docs" / "benchmarks.md"
 ROUNDS_MAX = 1000
-LIMIT_S, TIDY_S = 1800, 30
+LIMIT_S, TIDY_S = 2400, 30
 """A bench among others is interrupted after so long, and then has so long to remove what it has made."""
 
 

@@ -63,8 +63,9 @@ SECTIONS = {
     "consumers": """\
 ## Consumers, beside task queues
 
-Events/s of one worker process. All stay up, and get a backlog for a second or two in turn, {rounds} times; the clock runs from
-20 to 95 % of it. Each message adds 1 to one of 1,000 rows: by one UPDATE, or
+Events/s of one worker process. The contenders get a backlog for a second or two in turn, in {rounds} rounds; the clock runs
+from 20 to 95 % of it. The task queues take part in every fifth round, and the others are started anew after ten.
+Each message adds 1 to one of 1,000 rows: by one UPDATE, or
 by loading the row with a lock and saving it through an ORM. bothends has PostgreSQL as the broker.
 The bare loop runs the same handler, 100 to a transaction, without broker or inbox. The task queues have no inbox: they run a
 redelivered message again.

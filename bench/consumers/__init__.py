@@ -8,7 +8,6 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -39,37 +38,53 @@ PEERS = {"pgqueuer": 1.5, "celery": 2.5, "procrastinate": 2.5}
 """How many times as fast as each bothends aims to be."""
 _FROM, _TO = 0.2, 0.95
 """The part of the backlog that is timed."""
+_LIFE, _PEERS_EVERY = 10, 5
+"""Rounds after which bothends and the bare loop are started anew, and of which the peers take part in one."""
 _LOOK_S, _RUN_S = 0.02, 90.0
 
 
 def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
-    rounds = rounds or (1 if quick else 25)
-    rates: defaultdict[str, list[float]] = defaultdict(list)
-    for handler, contenders in MESSAGES.items():
-        with ExitStack() as stack:
-            turns = [(name, stack.enter_context(contender(handler, name, messages)))
-                     for name, messages in contenders.items() if not (quick and name in PEERS)]
-            for _, turn in turns:
-                turn()  # warms it up
-            # A shared host's speed changes within seconds, so turns are short, and their order is reversed each round.
-            for _ in range(rounds):
-                for name, turn in turns:
-                    rates[f"{handler.replace('-', '_')}_{name}"].append(turn())
-                turns.reverse()
-    figures, goals = {f"{name}_per_s": figure(seen, "events/s") for name, seen in rates.items()}, []
-    for handler in (name.replace("-", "_") for name in MESSAGES):
+    rounds = rounds or (1 if quick else 50)
+    figures, goals = {}, []
+    for handler in MESSAGES:
+        rates, label = _rounds(handler, rounds, quick), handler.replace("-", "_")
+        figures |= {f"{label}_{name}_per_s": figure(list(seen.values()), "events/s") for name, seen in rates.items()}
         for other, limit in {"one_thread": 0.95, "bare_loop": 0.7, **PEERS}.items():
-            if (name := f"{handler}_{other}") in rates:
-                figures[f"{name}_ratio"] = figure(ratios(rates[f"{handler}_bothends"], rates[name]), "times as fast", 2)
-                if name != "driver_bare_loop":
-                    goals.append(goal(f"{handler}: defaults against {other}", figures[f"{name}_ratio"], "at least", limit))
+            if other in rates:
+                beside = [rates["bothends"][number] for number in rates[other]]
+                ratio = figure(ratios(beside, list(rates[other].values())), "times as fast", 2)
+                figures[f"{label}_{other}_ratio"] = ratio
+                if (handler, other) != ("driver", "bare_loop"):
+                    goals.append(goal(f"{label}: defaults against {other}", ratio, "at least", limit))
     pins = dict(line.split("==") for line in (HERE / "peers.txt").read_text().splitlines())
     return report(
         "Consumers",
-        """One worker process of each contender stays up, and they get a backlog in turn. Each message adds 1 to one of 1,000
+        """Each contender has one worker process, and they get a backlog in turn. Each message adds 1 to one of 1,000
         rows. The rate is read from the table, between 20 and 95 % of the backlog. All use the same interpreter and ORMs.""",
         "A database on another host, where more threads pay. The peers have no inbox: they run a redelivered message again.",
         setting={"rounds": rounds, "messages": MESSAGES, **{name: pins[name] for name in PEERS}}, figures=figures, goals=goals)
+
+
+def _rounds(handler: str, rounds: int, quick: bool) -> dict[str, dict[int, float]]:
+    """Returns each contender's rates, by the number of the round.
+
+    A shared host's speed changes within seconds, so turns are short, and their order is reversed each round. Two processes of
+    the same program also differ by some percent for as long as they live, so close contenders are started several times."""
+    names = [name for name in MESSAGES[handler] if not (quick and name in PEERS)]
+    rates: dict[str, dict[int, float]] = {name: {} for name in names}
+    turns: dict[str, Callable[[], float]] = {}
+    with ExitStack() as peers, ExitStack() as close:
+        for number in range(rounds if len(names) > 1 else min(rounds, _LIFE)):
+            if number % _LIFE == 0:
+                close.close()
+                for name in [name for name in names if number == 0 or name not in PEERS]:
+                    turns[name] = (peers if name in PEERS else close).enter_context(
+                        contender(handler, name, MESSAGES[handler][name]))
+                    turns[name]()  # warms it up
+            for name in reversed(names) if number % 2 else names:
+                if name not in PEERS or number % _PEERS_EVERY == 0:
+                    rates[name][number] = turns[name]()
+    return rates
 
 
 @contextmanager
