@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import sys
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import psycopg
 import pytest
 
+from bothends import Service
+from bothends.admin.console import console
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
@@ -224,6 +228,23 @@ def test_what_is_appended_while_the_connection_is_lost_is_read(
         returned(lambda: records.wait(0, LONG_S))
     records.version()
     assert values(records.read(place, 0, 10, log)) == [b"0"]
+
+
+def test_a_kept_console_notices_nothing_of_connections_that_were_cut_while_idle(
+    pg_database: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    module = ModuleType("kept_console")
+    module.shop = shop = Service("shop", database=prepared(pg_database), broker=pg_database)
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    with console(module.__name__) as kept:
+        kept.broker(shop).create_topic("t", 1)
+        for cut in ("bothends broker", "bothends %"):
+            before = kept.answering_broker(shop).lag("group", ["t"])
+            assert sql(pg_database, "select pg_terminate_backend(pid, 60000) from pg_stat_activity "
+                       "where datname = current_database() and application_name like %s", cut)
+            kept.renew()
+            assert kept.database(shop).connection.usable()
+            assert kept.answering_broker(shop).lag("group", ["t"]) == before
 
 
 @pytest.mark.needs("pgbouncer")

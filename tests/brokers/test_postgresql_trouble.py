@@ -48,10 +48,10 @@ WAITING = ("select pid from pg_stat_activity where datname = current_database() 
            "and query like 'call bothends_broker.append%'")
 
 
-def add(url: str, start: int, stop: int) -> None:
+def add(url: str, start: int, stop: int, body: str | None = None) -> None:
     sql(url, "insert into bothends.outbox (id, source, type, topic, key, body, time) select n::text, 'shop', 'placed', 't', "
-        "convert_to('k' || mod(n, 20), 'UTF8'), convert_to(n::text, 'UTF8'), now() from generate_series(%s::int, %s::int) n",
-        start, stop - 1)
+        "convert_to('k' || mod(n, 20), 'UTF8'), convert_to(coalesce(%s, n::text), 'UTF8'), now() "
+        "from generate_series(%s::int, %s::int) n", body, start, stop - 1)
 
 
 def test_a_relay_that_is_frozen_in_its_append_holds_up_no_other(pg_database: str) -> None:
@@ -127,6 +127,57 @@ def test_a_failover_that_loses_the_tail_is_loud_also_after_the_log_has_grown_aga
         broker.set_position("ahead", RecordPosition("t", 0, 5))
         with closing(Reader(broker, "ahead", "t")) as ahead:
             assert values(ahead.read(20))[:20] == [b"%d" % n for n in range(10, 30)]
+
+
+SHOP = """
+from dataclasses import dataclass
+from bothends import Service, event
+shop = Service("shop")
+
+@event("placed", topic="t")
+@dataclass
+class Placed:
+    pass
+
+@shop.consumer("notes").handle(Placed)
+def note(placed, ctx):
+    ctx.connection.execute("insert into effects values (%s)", [ctx.message.id])
+"""
+
+
+def test_a_service_that_goes_back_together_with_its_broker_needs_no_repair(tmp_path: Path) -> None:
+    (tmp_path / "shop.py").write_text(SHOP)
+    with servers() as folder, ExitStack() as stack:
+        primary = Server(15, folder, "primary")
+        primary.up()
+        sql(primary.url, "select pg_create_physical_replication_slot('standby', true)")
+        sql(prepared(primary.url), "create table effects (id int)")
+        with closing(open_broker(primary.url)) as broker:
+            broker.create_topic("t", 1)
+        add(primary.url, 0, 5, body="{}")
+        standby = primary.copy("standby")
+        hosts = ",".join(f"{server.address.host}:{server.address.port}" for server in (primary, standby))
+        url = f"postgresql://postgres@{hosts}/postgres"
+
+        def start(command: str) -> subprocess.Popen[bytes]:
+            process = stack.enter_context(subprocess.Popen(
+                [sys.executable, "-m", "bothends", command, "shop"], cwd=tmp_path,
+                env=os.environ | {"BOTHENDS_DATABASE_URL": url, "BOTHENDS_BROKER_URL": url}))
+            stack.callback(process.kill)
+            return process
+
+        def effects() -> list[int]:
+            return [number for number, in sql(url, "select id from effects order by id")]
+
+        relay, worker = start("relay"), start("work")
+        add(url, 5, 8, body="{}")  # the standby is not running, and never gets these
+        until(lambda: effects() == [*range(8)])
+        primary.kill()
+        standby.up()
+        standby.promote()
+        add(url, 8, 20, body="{}")
+        until(lambda: worker.poll() is not None or relay.poll() is not None or len(effects()) >= 17)
+        assert (relay.poll(), worker.poll(), effects()) == (None, None, [*range(5), *range(8, 20)])
 
 
 class Killed(BaseException):

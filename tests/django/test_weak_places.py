@@ -47,8 +47,11 @@ def cut():
 def keeping():
     transaction.on_commit(lambda: kept.append(connections["default"]))
 
-def aged():
+def restarted():
     sql(f"select pg_terminate_backend({kept[0].connection.info.backend_pid}, 60000)")
+
+def aged():
+    restarted()
     kept[0].close_at = 0  # as after a quiet night
 
 def reading():
@@ -59,8 +62,7 @@ reading_again = reading
 
 @service.consumer("night", topic="night").handle(OrderPlaced)
 def night(placed):
-    sql(f"select pg_terminate_backend({kept[0].connection.info.backend_pid}, 60000)")
-    kept[0].close_at = 0
+    globals()[placed.order]()
     note("night")
 
 def manual():
@@ -147,23 +149,24 @@ def test_a_deferred_key_a_deadlock_and_a_lost_connection_cost_no_other_message_a
 
 
 @pytest.mark.needs("postgresql")
-def test_a_callback_does_not_get_a_connection_that_is_known_to_be_broken_or_too_old(tmp_path, pg_database):
+def test_a_callback_does_not_get_a_connection_that_is_broken_or_too_old(tmp_path, pg_database):
     with closing(Project(tmp_path, pg_database)) as project:
         project.settings("DATABASES['default']['CONN_MAX_AGE'] = 3600")
         started(project, ["cut"])
         project.until(lambda: "cut" in effects(project))
-        for order, sign in (("keeping", "after keeping"), ("aged", "aged")):
+        for order, sign in (("keeping", "after keeping"), ("aged", "after aged"), ("restarted", "restarted")):
             project.python(f"with transaction.atomic(): outbox.add(OrderPlaced({order!r}))")
             project.until(lambda sign=sign: sign in effects(project))
-    assert effects(project) == with_callbacks(["cut", "keeping", "aged"])
+    assert effects(project) == with_callbacks(["cut", "keeping", "aged", "restarted"])
 
 
 @pytest.mark.needs("postgresql")
-def test_a_handler_does_not_get_a_connection_to_a_replica_that_is_too_old(tmp_path, pg_database):
+@pytest.mark.parametrize("cause", ["aged", "restarted"])
+def test_a_handler_does_not_get_a_connection_to_a_replica_that_is_broken_or_too_old(tmp_path, pg_database, cause):
     with closing(Project(tmp_path, pg_database)) as project:
         project.settings("DATABASES['replica'] = DATABASES['default'] | {'CONN_MAX_AGE': 3600}")
         started(project, ["reading"])
-        for sign, order, topic in (("after reading", "night", "night"), ("night", "reading_again", "shop.events")):
+        for sign, order, topic in (("after reading", cause, "night"), ("night", "reading_again", "shop.events")):
             project.until(lambda sign=sign: sign in effects(project))
             project.python(f"with transaction.atomic(): outbox.add(OrderPlaced({order!r}), topic={topic!r})")
         project.until(lambda: "reading_again" in effects(project) or dead_letters(project))

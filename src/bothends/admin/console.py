@@ -268,6 +268,8 @@ class Console:
                 database.connection.execute(database.store.admin.sql("select 1"))
             except Exception as error:
                 self._databases.pop(key).connection.close()
+                while self._brokers:  # those without groups of their own have a connection to that database too
+                    self._brokers.popitem()[1].close()
                 if fault_of(error) is None:
                     raise
 

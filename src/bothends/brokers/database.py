@@ -58,6 +58,8 @@ class Confirmed:
     ends: dict[Partition, tuple[str, int]] = field(default_factory=dict)
     """The topic's id, and the offset behind the last confirmed record."""
     latest: Receipt | None = None
+    shared_fates: set[bool] = field(default_factory=set)
+    """For the outboxes that this process publishes: whether they are in the broker's database."""
 
 
 class DatabaseRecords:
@@ -118,7 +120,8 @@ class DatabaseRecords:
             yield rows
 
     def _note(self, appended: Appended) -> None:
-        """Raises ConfigError, once, if a failover has lost confirmed records: a consumer that had not read them cannot know."""
+        """Raises ConfigError, once, if a failover has lost confirmed records that no outbox will publish again: a consumer that
+        had not read them cannot know."""
         for topic in appended.leapt:
             _log.warning("broker_failed_over", topic=topic, effect="its latest records are lost if the standby was behind")
         confirmed, lost = self._confirmed, []
@@ -128,7 +131,7 @@ class DatabaseRecords:
             confirmed.history, confirmed.ends = appended.history, {}
         confirmed.ends |= {Partition(topic, number): (log, end) for topic, number, log, end in appended.ends}
         confirmed.latest = Receipt(appended.history, *appended.ends[-1])
-        if lost:
+        if lost and confirmed.shared_fates != {True}:
             raise ConfigError(
                 f"a failover or a restore of the broker has lost confirmed records of {len(lost)} partitions "
                 f"({', '.join(lost[:_NAMED])}). Start this relay again. Unless the outbox is in the broker's database, publish "
@@ -247,8 +250,9 @@ class DatabaseBroker(RecordsBroker):
     def open_records(self) -> DatabaseRecords:
         return DatabaseRecords(self._database.log_tables(time_left), self._keep_s, self._confirmed, writes=self._store is None)
 
-    def shares_fate(self, database_url: str) -> bool:
-        return database_url == self._database.url
+    def add_outbox(self, database_url: str) -> bool:
+        self._confirmed.shared_fates.add(shares_fate := database_url == self._database.url)
+        return not shares_fate
 
     def receipt(self) -> Receipt | None:
         return self._confirmed.latest

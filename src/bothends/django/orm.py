@@ -127,6 +127,8 @@ class DjangoOrm(Orm):
         for connection in connections.all(initialized_only=True):
             if connection is not self._lent and not connection.in_atomic_block:
                 connection.close_if_unusable_or_obsolete()
+                # Tested before its next use, since a callback that fails is not called again.
+                connection.health_check_enabled = True  # type: ignore[attr-defined]
                 stays = stays or connection.connection is not None
         return stays
 

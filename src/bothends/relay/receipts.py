@@ -20,7 +20,7 @@ class Receipts:
     """Outlasts the relay's registrations. Its steps do nothing for a broker that gives no receipts or needs none."""
 
     def __init__(self, store: Store, broker: Broker) -> None:
-        self._broker = broker if isinstance(broker, GivesReceipts) and not broker.shares_fate(store.url) else None
+        self._broker = broker if isinstance(broker, GivesReceipts) and broker.add_outbox(store.url) else None
         self._texts, self._relay = store.admin, uuid.uuid4().hex
         self._latest = self._broker.receipt() if self._broker else None
         self._open: Receipt | None = None

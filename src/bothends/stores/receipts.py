@@ -42,8 +42,9 @@ class StoredReceipt(NamedTuple):
 class GivesReceipts(Protocol):
     """A broker that can tell after a failover whether it still has a record."""
 
-    def shares_fate(self, database_url: str) -> bool:
-        """Returns whether that database goes back together with the topics, so that its outbox publishes them again."""
+    def add_outbox(self, database_url: str) -> bool:
+        """Notes that a relay publishes that database's outbox. Returns whether it needs receipts: not if the database goes back
+        together with the topics, and so publishes them again."""
 
     def receipt(self) -> Receipt | None:
         """Returns the latest one of this object's publishers. Asks the broker nothing."""

@@ -80,6 +80,16 @@ class LogConnection:
             selector.register(self._pgconn.socket, selectors.EVENT_READ | (selectors.EVENT_WRITE if sending else 0))
             return bool(selector.select(max(0.0, timeout_s)))
 
+    def was_cut(self) -> bool:
+        """Returns whether the server has ended this connection since its latest answer. Sends nothing."""
+        try:
+            for _ in ("its reason", "the end"):
+                if self._ready(0.0):
+                    self._pgconn.consume_input()
+        except psycopg.OperationalError:
+            return True
+        return False
+
     def notifications(self, timeout_s: float) -> list[str]:
         """Returns the payloads that have arrived. Waits up to ``timeout_s`` if there is none."""
         found = self._arrived()

@@ -70,6 +70,9 @@ class PostgresqlLogTables:
     def _connected(self) -> Iterator[LogConnection]:
         """Closes the connection after any error: an answer may be outstanding, or another server be the primary by now."""
         try:
+            # A listener gets the error, since it may have missed notifications.
+            if self._connection is not None and not self._asked_to_listen and self._connection.was_cut():
+                self.close()
             if self._connection is None:
                 self._connection = LogConnection(self._url)
             yield self._connection
