@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 __all__ = ["Child", "Sample", "child", "until"]
 
 WAIT_S = 180.0
-"""Longer takes nothing that is measured here."""
+"""Nothing that is measured here stands still for longer."""
 _STOP_S = 30.0
 ROOT = Path(__file__).parents[1]
 _said = threading.Condition()
@@ -72,15 +72,18 @@ class Child:
 
 
 def until(what: Callable[[], bool], *children: Child, timeout_s: float = WAIT_S) -> None:
-    """Waits until ``what``, which is asked again whenever a child has said something."""
-    deadline = time.monotonic() + timeout_s
+    """Waits until ``what``, which is asked again whenever a child has said something. Gives up when no child has got on
+    for ``timeout_s``."""
+    deadline, done = time.monotonic() + timeout_s, 0
     with _said:
         while not what():
             if any(one.ended and one.final is None for one in children):
                 raise SystemExit("a process that was measured broke; what it said is above")
+            if done < (done := sum(one.done for one in children)):
+                deadline = time.monotonic() + timeout_s
             left = deadline - time.monotonic()
             if left <= 0:
-                raise SystemExit(f"not done within {timeout_s:.0f} s: {[(one.assigned, one.done) for one in children]}")
+                raise SystemExit(f"no progress for {timeout_s:.0f} s: {[(one.assigned, one.done) for one in children]}")
             _said.wait(min(left, 1.0))
 
 

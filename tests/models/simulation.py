@@ -167,6 +167,8 @@ class Simulation:
         self.errors: list[str] = []
         self.on_forward: Callable[[float], None] = lambda seconds: None
         """Told when time passes (a database with a clock of its own)."""
+        self._computing = seed % 2
+        """The share of the time for which threads use the processor. A worker decides by it how many of them work."""
         self._numbers = itertools.count(1)
         self._stack = contextlib.ExitStack()
 
@@ -177,6 +179,7 @@ class Simulation:
         random.seed(self.chance.random())
         for owner, name, value in (
             (time, "sleep", self.wait), (threading.Event, "wait", lambda *arguments: self._wait_for(*arguments)),
+            (time, "thread_time", lambda: self._computing * self.clock.passed_s),
             (sqlite_connection, "BUSY_TIMEOUT_MS", 0),  # ``SimulatedConnection`` waits
             (handler_thread, "threading", Threading), (maintenance, "threading", Threading),
             (isolation, "threading", Threading), (monitor, "threading", Threading),
@@ -196,14 +199,15 @@ class Simulation:
 
     @contextlib.contextmanager
     def _listening(self) -> Iterator[None]:
-        """What the product takes for its own error is one."""
+        """What the product takes for its own error is one. A restart because of handlers that the model lets hang is none."""
         heard = self
 
         class Handler(logging.Handler):
             def emit(self, record: logging.LogRecord) -> None:
                 current = getcurrent()
-                if not (isinstance(current, Thread) and current.process.gone):
-                    heard.errors.append(self.format(record))
+                gone, text = isinstance(current, Thread) and current.process.gone, self.format(record)
+                if not gone and not text.startswith("too_many_handlers_stuck"):
+                    heard.errors.append(text)
 
         log, handler = logging.getLogger("bothends"), Handler(logging.CRITICAL)
         propagates, log.propagate = log.propagate, False

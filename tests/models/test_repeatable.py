@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 import pytest
@@ -34,3 +35,10 @@ def history(model: Any, **begin: Any) -> list[Any]:
 ], ids=["workers", "relays"])
 def test_a_history_is_the_same_again(machine: Any, begin: dict[str, Any]) -> None:
     assert history(machine(), **begin) == history(machine(), **begin)
+
+
+def test_a_history_does_not_depend_on_the_real_processor_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    looks: list[None] = []
+    monkeypatch.setattr(time, "thread_time", lambda: looks.append(None) or 0.0)
+    history(Workers(), slots=2, workers=2, if_unknown="")
+    assert not looks
