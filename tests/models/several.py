@@ -173,7 +173,9 @@ class Several(RuleBasedStateMachine):
     @invariant()
     def promises(self) -> None:
         if self.opened:
-            assert not self.simulation.errors, self.simulation.errors[0]
+            # A restart because of handlers that the model lets hang is no error.
+            errors = [text for text in self.simulation.errors if not text.startswith("too_many_handlers_stuck")]
+            assert not errors, errors[0]
             self.check()
 
     def teardown(self) -> None:

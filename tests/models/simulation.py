@@ -199,15 +199,14 @@ class Simulation:
 
     @contextlib.contextmanager
     def _listening(self) -> Iterator[None]:
-        """What the product takes for its own error is one. A restart because of handlers that the model lets hang is none."""
+        """What the product takes for its own error is one."""
         heard = self
 
         class Handler(logging.Handler):
             def emit(self, record: logging.LogRecord) -> None:
                 current = getcurrent()
-                gone, text = isinstance(current, Thread) and current.process.gone, self.format(record)
-                if not gone and not text.startswith("too_many_handlers_stuck"):
-                    heard.errors.append(text)
+                if not (isinstance(current, Thread) and current.process.gone):
+                    heard.errors.append(self.format(record))
 
         log, handler = logging.getLogger("bothends"), Handler(logging.CRITICAL)
         propagates, log.propagate = log.propagate, False
