@@ -19,9 +19,9 @@ def pipeline() -> tuple[Pipeline, list[list[Hold]]]:
         yield from ()
         return True
 
-    steps: Any = SimpleNamespace(leases=None, rows=SimpleNamespace(settle=settle))
+    steps: Any = SimpleNamespace(leases=None, held=None, rows=SimpleNamespace(settle=settle))
     nothing: Any = SimpleNamespace(execute=None)
-    return Pipeline(1, steps, nothing, nothing, RelaySettings(), "p", lambda: None), settled
+    return Pipeline(1, nothing, steps, nothing, nothing, RelaySettings(), "p", lambda: None), settled
 
 
 def row(seq: int, key: bytes, flag: int = 0) -> tuple[Any, ...]:

@@ -6,6 +6,7 @@ import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from typing import Any, NamedTuple
 
 from bothends.admin.audit import Actor, Refused, audit, consumer_row, counted, named
@@ -24,6 +25,7 @@ from bothends.stores.common.sequences import wait_longer
 from bothends.stores.consumers import WORKER_GONE_S, Recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
+from bothends.stores.verifying import note_start
 
 __all__ = [
     "LOOKED_AT_MAX", "Effect", "Move", "as_carried", "belongings", "check_handled", "consumers", "detach", "effect", "forget",
@@ -265,8 +267,10 @@ def _name(declared: Consumer | None, record: Record) -> tuple[str, str] | None:
 
 
 def reset(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], actor: Actor) -> None:
-    """Sets the positions, and writes the audit row."""
+    """Sets the positions, and writes the audit row. Events that it skips do not count as missing."""
     for move in moves:
         broker.set_position(consumer.group, RecordPosition(move.lag.topic, move.lag.partition, move.to))
+    for topic in sorted({move.lag.topic for move in moves if move.to > max(move.lag.position, move.lag.low)}):
+        database.transact(partial(note_start, database.store.admin, consumer.id, topic, skipped=True))
     detail = {"moves": [move.as_json() for move in moves[:100]]}
     database.transact(lambda: audit(database.store.admin, actor, "consumers reset", consumer.name, detail))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Self
 
+from bothends.admin import missing
 from bothends.admin.text import amount, size
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.schedule import LATE_S
@@ -189,11 +190,12 @@ def of_consumer(status: Mapping[str, Any]) -> list[HealthFinding]:
     elif status.get("uncounted") and not status["worker_alive"]:
         found.append(HealthFinding(name, "no worker is alive, and the broker does not tell how many messages wait",
                                    "start `bothends work`", "no_worker", status["worker_seen_age_s"]))
+    again = (f"`bothends missing list --consumer {name}` names the lost events" if status.get("verified")
+             else "add what is missing again, from the business rows")
     if status.get("positions_lost"):
         found.append(HealthFinding(
             name, f"the broker no longer has its position in {', '.join(status['positions_lost'][:10])}: events may be lost",
-            f"`bothends consumers reset {name} --to earliest`, and add what is missing again, from the business rows",
-            "position_lost"))
+            f"`bothends consumers reset {name} --to earliest`, and {again}", "position_lost"))
     if len(status["applications"]) > 1:
         found.append(HealthFinding(
             name, f"workers with different handlers share its events, so each event reaches only one of them: "
@@ -211,6 +213,7 @@ def of_consumer(status: Mapping[str, Any]) -> list[HealthFinding]:
         waits = amount(status["schema_keys"], "key waits", "keys wait")
         found.append(HealthFinding(name, f"{waits} for a worker that knows a newer event version", "deploy the newer worker",
                                    "newer_version", status["key_ages_s"].get("schema")))
+    found += [HealthFinding(name, *one) for one in missing.problems(status)]
     found += _stalled(name, status) + _misspelt(name, status) + _duplicates(name, status["hours"])
     if status["parked_full"]:
         found.append(HealthFinding(
@@ -225,8 +228,8 @@ def of_consumer(status: Mapping[str, Any]) -> list[HealthFinding]:
     for lost in status["topics_lost"]:
         found.append(HealthFinding(
             name, f"topic {lost['topic']} was deleted and made anew, noticed at {lost['at']}: events of the old one that were "
-            f"not handled are lost", "add what is missing again, from the business rows; this stays for seven days",
-            "topic_lost"))
+            f"not handled are lost", f"{again}; this stays for seven days" + (
+                ", or until all is verified" if status.get("verified") else ""), "topic_lost"))
     return [one._replace(owner=status["owner"], runbook=status.get("runbook") or "")
             for one in _with_troubles(name, status, found)]
 
@@ -269,14 +272,14 @@ def _of_job(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
 def _misspelt(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
     """Finds a handler that has never had an event, while a type of nearly the same name is ignored. Ignored types alone are
     no finding: a consumer may wait for one rare type of a shared topic."""
-    missing = status.get("never_received_types", ())
+    never = status.get("never_received_types", ())
     return [
         HealthFinding(name, f"it ignores events of type {ignored['type']}, and its handler for {wanted} has never had an event",
                 f"if one is misspelt, correct it; `bothends consumers reset {name} --to earliest --dry-run` then shows what "
                 f"can still be handled. If both types exist, add a handler for {ignored['type']} that does nothing",
                 "type_misspelt")
-        for wanted in missing for ignored in status["ignored_types"]
-        if _alike(wanted, ignored["type"]) and ignored["type"] not in (*missing, *status["received_types"])]
+        for wanted in never for ignored in status["ignored_types"]
+        if _alike(wanted, ignored["type"]) and ignored["type"] not in (*never, *status["received_types"])]
 
 
 def _alike(one: str, other: str) -> bool:

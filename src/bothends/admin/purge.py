@@ -23,11 +23,13 @@ from bothends.brokers.contract import Broker
 from bothends.config.settings import Settings
 from bothends.core.retention import inbox_keep_s
 from bothends.service import Consumer
+from bothends.stores import kept
 from bothends.stores.carried_over import note_row
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import Seen, by_name, recorded, seen_row
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run
+from bothends.stores.verifying import start_row
 
 __all__ = ["Purged", "inbox_cutoff_s", "keep_of", "purge", "purge_forgotten", "purge_given_ids", "purge_history", "purge_inbox"]
 
@@ -39,6 +41,7 @@ _KEYS = {
     "parked": "consumer, topic, key, keyed, position", "dead_letters": "id", "runs": "id",
     "effects": "consumer, message_id, source, name", "consumer_hours": "consumer, hour",
     "dead_counts": "id", "dead_holds": "consumer, fingerprint",
+    "sources": "id", "manifests": "id", "dropped": "consumer, id, source", "resent_keys": "consumer, resend, topic, key",
 }
 """The tables with rows of consumers, each with its primary key."""
 
@@ -69,6 +72,14 @@ _REQUESTS = _limited("requests", "id, source", _OF_SOURCE + " and deadline < {ag
 _JOBS = _limited("redrive_jobs", "id", "next_at is null and changed_at < {ago:keep_s}")
 _TRENDS = _limited("dead_counts", "id", "hour between 1 and (select cast({unix} / 3600 as bigint) - 48)")
 _HOLDS = _limited("dead_holds", "consumer, fingerprint", "until < {unix}")
+_KEPT = _limited("kept", "id", "source = :source and at < (select {unix} - :keep_s) and manifest is not null order by at")
+_DROPPED = _limited("dropped", "consumer, id, source",
+                    "consumer = :consumer and at < (select purged_until from {s}.consumers where id = :consumer)")
+_PROBES = _limited("resent_keys", "consumer, resend, topic, key", "at < (select {unix} - :keep_s)")
+_PAGES_AT_ONCE = 20
+"""A kept page may have megabytes, so a batch has this share of the usual rows."""
+_SKEW_S = 3_600.0
+"""Seconds by which the clocks of a producer's and a consumer's database may differ, if the inbox keeps four times as long."""
 # Ids grow with time, so it is enough to look at the lowest ones, and no index on the time is needed.
 _AUDIT = """delete from {s}.audit where id in (
     select id from (select id, at from {s}.audit order by id limit :limit) oldest where at < {ago:keep_s})"""
@@ -112,6 +123,7 @@ def purge(
             purge_inbox(connection, admin, row.id, name, keep_s, grace_s=settings.purge_grace_s, purged=purged,
                         keep_going=keep_going)
     _batches(connection, "expired inbox rows", purged, keep_going, partial(_delete, admin, _EXPIRED))
+    purge_kept(connection, admin, purged=purged, keep_going=keep_going)
     stored = in_transaction(connection, partial(record, admin, retentions))
     own, every = stored[settings.service], list(stored.values())
     # A service that has not stored its retention yet may have the longest.
@@ -148,8 +160,30 @@ def purge_inbox(
     """Removes a consumer's processed rows older than ``keep_s``, until none is left or ``keep_going()`` returns False."""
     cutoff_s = run(inbox_cutoff_s(admin, consumer, keep_s, grace_s), connection)
     if cutoff_s is not None:
+        if in_transaction(connection, partial(_note_purge, admin, consumer, cutoff_s, min(_SKEW_S, keep_s / 4))):
+            _batches(connection, "dropped events", purged, keep_going, partial(_delete, admin, _DROPPED, consumer=consumer))
         batch = partial(_delete, admin, _INBOX, consumer=consumer, cutoff_s=cutoff_s)
         _batches(connection, f"inbox {name}", purged, keep_going, batch)
+
+
+def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, margin_s: float) -> Steps[int]:
+    """Records, before rows go, that the inbox no longer proves events of that time new. Returns 0 while none has gone."""
+    return (yield admin.sql(
+        "update {s}.consumers set purged_until = {unix} - :age_s where id = :consumer and purged_until < {unix} - :age_s and ("
+        "purged_until > 0 or exists (select 1 from {s}.inbox where consumer = :consumer and state = 'p' and "
+        "changed_at < {ago:age_s}))", consumer=consumer, age_s=cutoff_s - margin_s)).count
+
+
+def purge_kept(connection: Connection, admin: AdminSteps, *, purged: Purged, keep_going: Callable[[], bool] = _always) -> None:
+    """Removes the published events that are older than their source's ``outbox_keep``, page by page."""
+    def pages(source: str, keep_s: float, limit: int) -> Steps[int]:
+        most = max(1, limit // _PAGES_AT_ONCE)
+        count = yield from _delete(admin, _KEPT, most, source=source, keep_s=keep_s)
+        purged.rows["kept pages"] += count
+        return limit if count == most else 0
+
+    for source, keep in run(kept.keeps(admin), connection).items():
+        _batches(connection, "", Purged(), keep_going, partial(pages, source, keep.seconds))
 
 
 def purge_history(
@@ -160,7 +194,8 @@ def purge_history(
     older than ``keep_s`` (None: keeps them), of every service. Also removes old trends, ended holds, and the rows of
     forgotten consumers."""
     purge_forgotten(connection, admin, purged=purged, keep_going=keep_going)
-    aged = {"dead letters": _LETTERS, "effects": _EFFECTS, "requests": _REQUESTS, "audit": _AUDIT, "redrive jobs": _JOBS}
+    aged = {"dead letters": _LETTERS, "effects": _EFFECTS, "requests": _REQUESTS, "audit": _AUDIT, "redrive jobs": _JOBS,
+            "probes": _PROBES}
     for what, text in (({} if keep_s is None else aged) | {"trends": _TRENDS, "holds": _HOLDS}).items():
         _batches(connection, what, purged, keep_going, partial(_delete, admin, text, keep_s=keep_s, service=None, source=None))
 
@@ -176,7 +211,7 @@ def purge_forgotten(
             _batches(connection, table.replace("_", " "), purged, keep_going, partial(_delete, admin, text, consumer=one.id))
         if keep_going():
             text = "delete from {s}.meta where name like :rows"
-            for rows in (note_row(one.id), *(seen_row(kind, one.id, "%") for kind in get_args(Seen))):
+            for rows in (note_row(one.id), start_row(one.id, "%"), *(seen_row(kind, one.id, "%") for kind in get_args(Seen))):
                 in_transaction(connection, partial(_delete, admin, text, rows=rows))
             text = "delete from {s}.consumers where id = :id and service = ''"
             in_transaction(connection, partial(_delete, admin, text, id=one.id))

@@ -7,10 +7,12 @@ from typing import Any, NamedTuple
 
 from bothends.admin.audit import Refused
 from bothends.admin.console import Console
-from bothends.admin.topics import in_use
+from bothends.admin.missing import manifest_topics
+from bothends.admin.topics import declared, in_use
 from bothends.brokers.contract import Broker, Queues, QueueState, Resource, queues_for
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.brokers.queue.refusing import check_consumer, check_order
+from bothends.codecs.manifests import group_for, topic_for
 from bothends.core.risks import Risk
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.events import queue_of
@@ -21,8 +23,8 @@ from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble, backlog_old
 
 __all__ = [
-    "UNREAD_FIX", "ConsumerQueue", "backlog", "check_no_relay", "consumer_queues", "left_behind", "resources", "risks",
-    "unread",
+    "UNREAD_FIX", "ConsumerQueue", "backlog", "check_no_relay", "consumer_queues", "left_behind", "manifest_queues",
+    "resources", "risks", "unread",
 ]
 
 UNREAD_FIX = "delete it at the broker once no running release reads it, or let the consumer read that topic again"
@@ -45,6 +47,26 @@ def consumer_queues(console: Console, service: str | None) -> Iterator[ConsumerQ
                 queues = queues_for(console.answering_broker(consumer.service), topic)
                 assert queues is not None
                 yield ConsumerQueue(queues, consumer, console.group(consumer), topic)
+
+
+def manifest_queues(console: Console, service: str | None) -> Iterator[ConsumerQueue]:
+    """Yields each consumer's queues for manifests: of the topics for which this application sends some, or the broker has
+    some."""
+    sent = {topic for one in console.app.chosen(service) if one.outbox_keep is not None for topic in declared(one)}
+    for own in consumer_queues(console, service):
+        if (topic := topic_for(own.topic)) in manifest_topics(own.consumer) and (
+                topic in sent or _has(console.answering_broker(own.consumer.service), topic)):
+            yield own._replace(group=group_for(own.group), topic=topic)
+
+
+def _has(broker: Broker, topic: str) -> bool:
+    """Returns False without the right to ask, which applications without manifests do not need."""
+    try:
+        return broker.topic(topic).state == "ok"
+    except PublishError as error:
+        if error.reason != "denied":
+            raise
+        return False
 
 
 def unread(consumer: Consumer, group: str, broker: Broker, note: Callable[[str], object]) -> dict[str, QueueState]:
@@ -100,6 +122,8 @@ def resources(console: Console, service: str | None, note: Callable[[str], objec
         if broker.features.positions or (queues := queues_for(broker, topic)) is None:
             raise ConfigError(f"the broker of {one.name} needs only its topics, which `bothends topics check` lists")
         groups = [console.group(consumer) for consumer in one.consumers.values() if topic in consumer.topics]
+        groups += [group_for(console.group(consumer)) for consumer in console.app.declared(service)
+                   if topic in manifest_topics(consumer)]
         found += [new for new in queues.resources(topic, groups) if new not in found] if use.needed else []
     return found
 

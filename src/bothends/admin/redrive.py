@@ -181,9 +181,9 @@ def sorting(
     letter whose key is not held counts as unsure."""
     partitions: dict[tuple[str, str, int], list[DeadLetter]] = {}
     for letter in letters:
-        if letter.keyed and letter.key is not None and not (yield from _is_held(admin, letter)):
+        if letter.reason != "late" and letter.keyed and letter.key is not None and not (yield from _is_held(admin, letter)):
             partitions.setdefault((letter.consumer, letter.topic, letter.partition), []).append(letter)
-    gone, unsure = set[int](), 0
+    gone, unsure = {letter.id for letter in letters if letter.reason == "late"}, 0  # resent after later events of its key
     for (consumer, _, _), group in partitions.items():
         broker = broker_of(consumer)
         try:

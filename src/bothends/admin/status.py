@@ -14,12 +14,13 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
-from bothends.admin import causes, failovers, queues, troubles, warnings
+from bothends.admin import causes, failovers, missing, queues, troubles, warnings
 from bothends.admin.audit import COUNT_MAX, SCAN_MAX, counted, named
-from bothends.admin.console import Console, WrongTables
+from bothends.admin.console import Console, Database, WrongTables
 from bothends.admin.health import HealthFinding, unreachable
 from bothends.admin.jobs import job_status
 from bothends.brokers.contract import Broker, Lag
+from bothends.codecs.manifests import group_for
 from bothends.config.urls import mask
 from bothends.core.capacity import drain_s, rate_per_s
 from bothends.errors import BothendsError, PositionLost, PublishError
@@ -67,6 +68,7 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
             for row in mine:
                 if (job := console.declared(row["consumer"])) is not None and job.schedule is not None:
                     row["job"] = database.ask(job_status(admin, row["consumer"], job.schedule))
+                _add_verification(row, database, console.declared(row["consumer"]), has_positions=console.has_positions(one))
             places = {name: name for name in (*ours, one.name)} | ({OUTBOX: f"outbox {one.name}"} if outbox else {})
             warned += database.ask(warnings.stored(admin, places))
             warned += warnings.declared(app.settings[one.name].group_prefix, app.declared(one.name))
@@ -99,6 +101,7 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
         consumers += mine
     names = {name for consumer in app.declared() for name in console.names(consumer)}
     names |= {consumer["group"] for consumer in consumers if consumer["consumer"] in names}
+    names |= set(map(group_for, names))
     abandoned = _abandoned(brokers, names, unknown)
     return {"app": app.name, "outboxes": outboxes, "consumers": consumers, "loops": loops, "abandoned": abandoned,
             "warnings": [one._asdict() for one in warned], **unread(unknown)}
@@ -107,6 +110,22 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
 def unread(unknown: Sequence[HealthFinding]) -> dict[str, Any]:
     """Returns what could not be read: as findings in ``unknown``, and as lines in ``problems``."""
     return {"unknown": [one._asdict() for one in unknown], "problems": [f"{one.where}: {one.what}" for one in unknown]}
+
+
+def _add_verification(consumer: dict[str, Any], database: Database, declared: Consumer | None, *, has_positions: bool) -> None:
+    """Adds up to when the consumer's events are verified. A topic that was made anew is no finding once none is missing."""
+    consumer |= {"verified": [], "not_verified": ["all events: it has never run"] if consumer["topics"] else []}
+    if consumer["worker_seen_age_s"] is not None and consumer["topics"]:
+        consumer |= database.ask(missing.verification(database.store.admin, consumer["consumer"], consumer["topics"], declared))
+    for one in consumer["verified"]:
+        one["overdue"] = not has_positions
+    consumer["has_effects"] = declared is not None and any(handler.effects for handler in declared.handlers.values())
+
+    def repaired(lost: dict[str, str]) -> bool:
+        spans = [(one["since"], one["until"]) for one in consumer["verified"] if one["topic"] == lost["topic"]]
+        return bool(spans) and not consumer["not_verified"] and all(since < lost["at"] < until for since, until in spans)
+
+    consumer["topics_lost"] = [lost for lost in consumer["topics_lost"] if not repaired(lost)]
 
 
 def _add_lag(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:

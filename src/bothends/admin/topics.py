@@ -14,6 +14,7 @@ from bothends.admin.console import Console
 from bothends.admin.records import newest as newest_records
 from bothends.admin.text import amount
 from bothends.brokers.contract import Broker
+from bothends.codecs import manifests
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import ConfigError, Undecodable
 from bothends.events import EventType, find_event_type
@@ -23,8 +24,8 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Flow", "Use", "declared", "delete", "events_beside", "flows", "in_use", "known_events", "needs_broker", "readable",
-    "users_of", "uses", "waiting",
+    "Flow", "Use", "declared", "delete", "events_beside", "flows", "forget_manifests", "in_use", "known_events", "needs_broker",
+    "partitions_of", "readable", "users_of", "uses", "waiting",
 ]
 
 _EVENTS_MAX, _FILES_MAX, _SIZE_MAX = 10_000, 2_000, 1_000_000
@@ -86,6 +87,7 @@ def delete(console: Console, users: Mapping[str, Service], actor: Actor) -> list
             is_log = console.has_positions(consumer.service)
             groups.append(console.app.full_name(consumer) if is_log else console.group(consumer))
             console.answering_broker(consumer.service).forget(groups[-1])
+            forget_manifests(console.answering_broker(consumer.service), groups[-1], consumer.topics)
     for name, service in sorted(users.items(), key=lambda user: user[0]):
         console.answering_broker(service).delete_topic(name)
         database = console.database(service)
@@ -93,11 +95,17 @@ def delete(console: Console, users: Mapping[str, Service], actor: Actor) -> list
     return groups
 
 
+def forget_manifests(broker: Broker, group: str, topics: Iterable[str]) -> None:
+    """Removes the group in which the workers of ``group`` have read the manifests of these topics, if there are any."""
+    if any(manifests.has_manifests(topic) and broker.topic(manifests.topic_for(topic)).state == "ok" for topic in topics):
+        broker.forget(manifests.group_for(group))
+
+
 def readable(console: Console, service: Service) -> Iterator[tuple[Broker, str]]:
     """Yields the declared topics that the service's broker has. Raises PublishError if it does not answer."""
     broker = console.answering_broker(service)
     for topic in declared(service):
-        if broker.topic(topic).state == "ok":
+        if not topic.endswith(manifests.SUFFIX) and broker.topic(topic).state == "ok":
             yield broker, topic
 
 
@@ -178,7 +186,14 @@ def declared(service: Service) -> dict[str, str]:
     for type_, event_topic in events.items():
         topic = event_topic or _default_of(service)
         found[topic] = _joined(found.get(topic), type_)
+        if service.outbox_keep is not None and manifests.has_manifests(topic):
+            found[manifests.topic_for(topic)] = f"the manifests of {topic}"
     return found
+
+
+def partitions_of(topic: str, usual: int) -> int:
+    """Returns the number of partitions for a new topic. Manifests need only one."""
+    return 1 if topic.endswith(manifests.SUFFIX) else usual
 
 
 def needs_broker(service: Service) -> bool:

@@ -32,6 +32,8 @@ _COMMANDS = {
 _GROUPS = {
     "dead": "Dead letters: messages that were given up.",
     "keys": "Keys that wait: retrying, or held behind a dead letter.",
+    "missing": "Events that were published and never arrived.",
+    "outbox": "Published events that the outbox keeps.",
     "consumers": "The consumers: which have run, pause, resume, reset, forget.",
     "requests": "Requests that services have sent with ask, and their replies.",
     "topics": "The topics that the application uses.",

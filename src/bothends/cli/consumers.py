@@ -13,6 +13,7 @@ from bothends.admin.console import actor, console
 from bothends.admin.purge import Purged, purge_forgotten
 from bothends.admin.queues import left_behind
 from bothends.admin.text import amount
+from bothends.admin.topics import forget_manifests
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, fields, say, table
 from bothends.config.urls import mask
@@ -98,6 +99,7 @@ def forget_(
         # A job reads no topic, a loop's group would be the application's own, and a copy's queues are the original's.
         if row is None or (row.topics and queued is not None):
             found.broker(service).forget(group)
+            forget_manifests(found.broker(service), group, () if row is None else row.topics)
         if row is not None:
             database.transact(lambda: operations.forget(database.store.admin, name, actor(by, reason), unhandled=unhandled))
             purge_forgotten(database.connection, database.store.admin, purged=Purged())

@@ -15,7 +15,7 @@ from bothends.admin.status import read
 from bothends.admin.text import amount, size
 from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
-from bothends.cli.output import app_options, as_json, copyable, duration, note, say, table
+from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
 from bothends.config.resolving import app_name, shown, unknown_variables
 from bothends.deprecated import json_fields
 
@@ -30,7 +30,7 @@ def status(
     """Show how many events wait and how old they are, how far consumers are behind, what is parked and dead, and when the
     backlog will be done."""
     with console(app or app_option) as found:
-        numbers = read(found, service)
+        numbers, keeps = read(found, service), any(one.outbox_keep is not None for one in found.app.services)
     if json:
         as_json(json_fields.of_status(numbers))
         return
@@ -78,6 +78,7 @@ def status(
                 + (f"; never received: {_some(missing)}" if missing else ""))
             say("  to handle them once they have a handler: "
                 f"bothends consumers reset {consumer['consumer']} --to earliest{app_options(app or app_option)}")
+    _say_verified(numbers["consumers"], keeps=keeps)
     for group, records in numbers["abandoned"].items():
         say(f"group {group} has no live worker, so the broker keeps {amount(records, 'record')} that it has not read; "
             f"if it is gone for good: bothends consumers forget {group}{app_options(app or app_option)}")
@@ -86,6 +87,20 @@ def status(
         if problem not in said:
             say(problem)
     _note_warnings(numbers, app or app_option)
+
+
+def _say_verified(consumers: list[dict[str, Any]], *, keeps: bool) -> None:
+    """Prints nothing for an application that neither ``keeps`` events nor gets manifests."""
+    if not keeps and not any(consumer["verified"] for consumer in consumers):
+        return
+    say()
+    table(("consumer", "topic", "source", "verified until", "missing", "missing manifests", "not verified"),
+          [[consumer["consumer"], one["topic"], one["source"], f"{one['until']} ({duration(one['age_s'])} ago)", one["missing"],
+            one["manifests_missing"], one["unverified"]] for consumer in consumers for one in consumer["verified"]],
+          empty="nothing is verified yet")
+    for consumer in consumers:
+        for why in consumer["not_verified"]:
+            echo(f"{consumer['consumer']} does not verify {why}")
 
 
 def _note_warnings(numbers: dict[str, Any], app: str | None) -> None:

@@ -7,11 +7,13 @@ from typing import Annotated, Any
 
 import typer
 
+from bothends.admin import recovering
 from bothends.admin import topics as operations
 from bothends.admin.console import Console, actor, console
-from bothends.admin.queues import UNREAD_FIX, check_no_relay, consumer_queues, resources, unread
+from bothends.admin.queues import UNREAD_FIX, check_no_relay, consumer_queues, manifest_queues, resources, unread
 from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, copyable, note, say, table
+from bothends.config.urls import mask
 
 __all__ = ["app"]
 
@@ -32,7 +34,7 @@ def check_(
             state = found.answering_broker(one).topic(name)
             rows.append({"topic": name, "service": one.name, "used_by": use.by, "state": state.state,
                          "partitions": state.partitions, "detail": state.detail, "needed": use.needed})
-        for own in consumer_queues(found, service):
+        for own in (*consumer_queues(found, service), *manifest_queues(found, service)):
             queue = own.queues.state(own.group, own.topic)
             rows.append({"topic": own.topic, "service": own.consumer.service.name, "used_by": f"the queue of {own.group}",
                          "state": "missing" if queue is None else "broken" if queue.broken else "ok", "partitions": 1,
@@ -67,21 +69,52 @@ def create_(
 ) -> None:
     """Create the missing topics of APP: those that its code declares, and those of events that wait in its outbox. On a
     broker with queues also create each consumer's, which gets the events that are published from then on."""
-    made: list[str] = []
-    there: list[str] = []
     with console(app_ or app_option) as found:
-        planned = list(consumer_queues(found, service))
-        check_no_relay(found, planned)
-        for one, name, use in operations.in_use(found, service, note):
-            if use.needed and name not in made + there:
-                new = found.answering_broker(one).create_topic(name, found.app.settings[one.name].partitions)
-                (made if new else there).append(name)
-        for own in planned:
-            (made if own.queues.create(own.group, own.topic) else there).append(f"the queue of {own.group} for {own.topic}")
+        made, there = _create(found, service)
     if json:
         as_json({"created": made, "there": there})
     else:
         say(f"created: {', '.join(made) or 'none'}; there already: {', '.join(there) or 'none'}")
+
+
+def _create(found: Console, service: str | None) -> tuple[list[str], list[str]]:
+    """Returns what was created, and what was there."""
+    made: list[str] = []
+    there: list[str] = []
+    check_no_relay(found, list(consumer_queues(found, service)))
+    for one, name, use in operations.in_use(found, service, note):
+        if use.needed and name not in made + there:
+            partitions = operations.partitions_of(name, found.app.settings[one.name].partitions)
+            (made if found.answering_broker(one).create_topic(name, partitions) else there).append(name)
+    for own in (*consumer_queues(found, service), *manifest_queues(found, service)):
+        (made if own.queues.create(own.group, own.topic) else there).append(f"the queue of {own.group} for {own.topic}")
+    return made, there
+
+
+@app.command("recover")
+def recover_(
+    app_: AppOption = None, service: ServiceOption = None, by: By = None, reason: Reason = "", yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Go on with a broker that has lost its topics, or with another broker: create the topics and queues of APP, move its
+    outboxes to this broker, and let its consumers begin at the first record wherever their position is gone. Stop relays and
+    workers first. `outbox resend --first` then brings back the events."""
+    with console(app_) as found:
+        recovering.check_stopped(found, service)
+        services = [one for one in found.app.chosen(service) if operations.needs_broker(one)]
+        urls = sorted({mask(found.answering_broker(one).url) for one in services})
+        ask(f"Go on with the broker {', '.join(urls)}?", yes)
+        made, _ = _create(found, service)
+        who = actor(by, reason)
+        moved = [one.name for one in services if recovering.adopt(found.database(one), found.answering_broker(one), who)]
+        reset = [name for one in services for name in recovering.restart_consumers(found, one, who)]
+    if json:
+        as_json({"created": made, "moved": moved, "reset": reset})
+        return
+    say(f"created: {', '.join(made) or 'none'}; outboxes moved: {', '.join(moved) or 'none'}; consumers reset: "
+        f"{', '.join(reset) or 'none'}")
+    say(copyable("before the relays start, `bothends outbox resend --first --all-consumers --since TIME` sends again what may "
+                 "be lost", app_))
 
 
 @app.command("resources")

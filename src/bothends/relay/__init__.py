@@ -16,6 +16,7 @@ from bothends.relay.pipeline import FencedOff
 from bothends.relay.receipts import Receipts
 from bothends.relay.settings import RelaySettings
 from bothends.stores import Store, schema
+from bothends.stores.common.leases import BROKER, IDENTITY, broker_stamp
 from bothends.stores.connection import Connection
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import fault_of
@@ -28,8 +29,6 @@ __all__ = ["Relay", "RelaySettings"]
 
 _log = logs.get("relay")
 
-IDENTITY, BROKER = "cluster", "broker"
-"""Names of rows in the table ``meta``."""
 _AGAIN = Backoff(0.05, 2.0)
 
 
@@ -45,7 +44,6 @@ class Relay:
     ) -> None:
         self._store, self._broker, self._name, self._observe = store, broker, name, observe
         self._settings = settings or RelaySettings()
-        self._sessions = store.sessions
         self._receipts = Receipts(store, broker)
         self._former: int | None = None
         self.turns = 0
@@ -120,8 +118,8 @@ class Relay:
             self._check_broker(steps, connection)
             run(clear_stops(self._store.admin, OUTBOX), connection)
             lease = RelayLease(
-                steps, steps.executor(connection), self._broker, self._settings, self._name, wake_up, self._observe,
-                self._former, replicate, self._sessions, self._store.admin, self._receipts)
+                self._store, steps, steps.executor(connection), self._broker, self._settings, self._name, wake_up,
+                self._observe, self._former, replicate, self._receipts)
             self._former = lease.me
             outages.back(self._store.url, self._name)
             lease.serve(stop, ready, stop_timeout_s, self._turned)
@@ -150,7 +148,7 @@ class Relay:
             connection.rollback()
 
     def _check_broker(self, steps: RelaySteps, connection: Connection) -> None:
-        mine = f"{self._broker.url.partition('://')[0]}:{self._broker.cluster_id()}"
+        mine = broker_stamp(self._broker.url, self._broker.cluster_id())
         outages.back(self._broker.url, self._name)
         recorded = run(steps.leases.stamp(BROKER, mine), steps.executor(connection))
         if recorded == mine:

@@ -17,14 +17,15 @@ from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch
 from bothends.relay.events import BrokerPaused, BrokerResumed, LanesChanged, Observe, Published, Registered, Stopped
 from bothends.relay.frozen import FrozenWorkers
+from bothends.relay.listing import Lister
 from bothends.relay.pipeline import FencedOff, Pipeline
 from bothends.relay.polling import Polling
 from bothends.relay.receipts import Receipts
 from bothends.relay.records import LANE, TOPIC
 from bothends.relay.retries import ASK_S, Retries
 from bothends.relay.settings import RelaySettings
-from bothends.stores.contract import RelaySteps, SessionSteps
-from bothends.stores.dialect import SqlTexts
+from bothends.stores import Store
+from bothends.stores.contract import RelaySteps
 from bothends.stores.steps import Executor, run
 from bothends.system.processes import lives, this_process
 from bothends.system.wakeup import WakeUp
@@ -49,9 +50,8 @@ class RelayLease:
     database's log; it is None for polling."""
 
     def __init__(
-        self, steps: RelaySteps, executor: Executor, broker: Broker, settings: RelaySettings, name: str, wake_up: WakeUp,
-        observe: Observe, former: int | None, replicate: Callable[[], Replication] | None, sessions: SessionSteps,
-        texts: SqlTexts, receipts: Receipts,
+        self, store: Store, steps: RelaySteps, executor: Executor, broker: Broker, settings: RelaySettings, name: str,
+        wake_up: WakeUp, observe: Observe, former: int | None, replicate: Callable[[], Replication] | None, receipts: Receipts,
     ) -> None:
         self._steps, self._executor, self._broker, self._name = steps, executor, broker, name
         self._settings, self._wake_up, self._observe = settings, wake_up, observe
@@ -60,11 +60,13 @@ class RelayLease:
             name=name, pid=os.getpid(), host=socket.gethostname()[:255], lease_s=settings.lease_s, former=former,
             process=this_process(), wants=settings.source, source="poll" if replicate is None else "standby",
         ), executor)
-        self._pipeline = Pipeline(self.me, steps, executor, broker, settings, name, self._renew_if_due, receipts)
+        self._pipeline = Pipeline(self.me, store.admin, steps, executor, broker, settings, name, self._renew_if_due, receipts)
         self._receipts = receipts
         self._run = self._pipeline.run
         self._retries = Retries(self._pipeline, observe)
-        self._frozen = FrozenWorkers(sessions, texts, self._run, settings.lease_s)
+        self._frozen = FrozenWorkers(store.sessions, store.admin, self._run, settings.lease_s)
+        self._run(self._pipeline.keeper.declare(settings.keeps))
+        self._lister = Lister(store, self._pipeline)
         self._source: Polling = Polling(self._pipeline)
         if replicate is not None:
             from bothends.relay.wal.log import WalSource
@@ -123,6 +125,8 @@ class RelayLease:
         more = False
         if not stopping:
             self._source.turn(now, broker_away=False)
+            if self._lister.turn(now):
+                self._source.notify()
             if self._pipeline.room:
                 if time.monotonic() - self._renewed_at > self._settings.lease_s / 2:
                     self._tick(time.monotonic())  # this process was frozen, so another relay may have its lanes
@@ -235,11 +239,13 @@ class RelayLease:
         self._pipeline.fetcher.gain(self._run(self._steps.leases.cursors(mask)))
         self._pipeline.blocked.lanes |= mask
         self._pipeline.blocked.forget()
+        self._pipeline.overtaking.forget()
         self._retries.gain()
         self._source.notify()
         self._observe(LanesChanged(self.me, self._pipeline.fetcher.lanes.bit_count()))
 
     def _give_up(self) -> None:
+        self._pipeline.keeper.flush()
         self._run(self._steps.leases.give_up(self.me, list(lanes_of(self._leaving))))
         self._retries.forget()
         self._leaving = 0

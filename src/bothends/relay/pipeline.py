@@ -11,19 +11,21 @@ from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Literal, TypeVar
 
-from bothends.brokers.contract import BatchReport, Broker, Publisher
+from bothends.brokers.contract import BatchReport, Broker, Checked, Publisher
 from bothends.core.backoff import Breaker
 from bothends.core.error_texts import uncut
 from bothends.core.relaying import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, Cursor, Segment, newest
 from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch, rejected, too_large, walk
 from bothends.relay.fetching import Blocked, Fetcher
+from bothends.relay.keeping import Keeper
+from bothends.relay.overtaking import Overtaking
 from bothends.relay.receipts import Receipts
-from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, Row, judged, outgoing
+from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, TYPE, Row, is_resent, judged, outgoing
 from bothends.relay.registering import Registering
 from bothends.relay.settings import Policies, RelaySettings
 from bothends.relay.tracing import Traced
-from bothends.stores.contract import RelaySteps
+from bothends.stores.contract import AdminSteps, RelaySteps
 from bothends.stores.steps import Executor, Steps, run
 from bothends.telemetry import traces
 
@@ -49,8 +51,8 @@ class Pipeline:
     """Has the batches in flight of one relay. ``renew`` renews the lease if that is due, and is called in every wait."""
 
     def __init__(
-        self, me: int, steps: RelaySteps, executor: Executor, broker: Broker, settings: RelaySettings, name: str,
-        renew: Callable[[], None], receipts: Receipts | None = None,
+        self, me: int, admin: AdminSteps, steps: RelaySteps, executor: Executor, broker: Broker, settings: RelaySettings,
+        name: str, renew: Callable[[], None], receipts: Receipts | None = None,
     ) -> None:
         self.me, self.steps, self.broker, self.settings, self.name = me, steps, broker, settings, name
         self._executor, self._renew, self._receipts = executor, renew, receipts
@@ -58,6 +60,9 @@ class Pipeline:
         self._number = 0
         self.fetcher = Fetcher(steps, executor, settings)
         self.policies = Policies(steps.leases, self.run, settings)
+        self.keeper, self.overtaking = Keeper(me, admin, steps.held, self._fenced), Overtaking(admin)
+        self.alone: Callable[[], list[Row]] = list
+        """Returns the rows that ``Retries`` has in flight."""
         self.window: deque[RowBatch] = deque()
         self.unavailable: dict[str, Breaker] = {}
         """Unavailable topics. Their rows are held without an attempt to publish them."""
@@ -88,6 +93,10 @@ class Pipeline:
     def fenced(self, steps: Steps[bool]) -> None:
         """Runs steps that do nothing, and return False, if this relay's registration has ended. Then raises FencedOff."""
         self._keep_receipt()
+        self.keeper.flush()
+        self._fenced(steps)
+
+    def _fenced(self, steps: Steps[bool]) -> None:
         if not self.run(steps):
             raise FencedOff
 
@@ -174,13 +183,21 @@ class Pipeline:
         batch.rows = send
         return batch
 
+    def records(self, rows: Sequence[Row]) -> Checked:
+        """Makes the records that are sent next. Raises ValueError as ``outgoing`` does."""
+        if any(map(is_resent, [row for row in rows if not row[TYPE]])):
+            self.keeper.flush()
+            in_flight = [*self.alone(), *(row for batch in self.window for row in batch.rows)]
+            rows = self.run(self.overtaking.completed(rows, in_flight))
+        return outgoing(rows)
+
     def send(self, batch: RowBatch) -> bool:
         """Gives one batch to the publisher. Returns False, and does nothing, if it has no room."""
         try:
-            records = outgoing(batch.rows)
+            records = self.records(batch.rows)
         except ValueError:
             self._take_out_unreadable(batch)
-            records = outgoing(batch.rows)
+            records = self.records(batch.rows)
         if records:
             if self._publisher is None:
                 self._publisher, self._number = self.new_publisher(self.name), 0
@@ -255,6 +272,8 @@ class Pipeline:
 
     def settle(self, ready: Sequence[RowBatch]) -> None:
         """Records that batches of one kind are done: their rows are published, held or delayed."""
+        for batch in ready:
+            self.keeper.add(batch.rows)
         if ready[0].kind == "stream":
             self._settle_streams(ready)
         elif ready[0].kind == "log":
@@ -342,6 +361,8 @@ class Pipeline:
         for batch in self.window:
             if batch.done and batch.kind in ("held", "delayed"):
                 self._walk_aside(batch)
+            elif batch.done:  # now, since a later row of their key may be held, and published before they are read again
+                self.keeper.add([row for index, row in enumerate(batch.rows) if index not in batch.failures])
         for kind in ("stream", "log"):
             kept, known = walk([batch for batch in self.window if batch.kind == kind], unavailable)
             if kept.holds:

@@ -8,18 +8,23 @@ from typing import Any
 
 from bothends.brokers.contract import Checked, Outgoing
 from bothends.codecs.cloudevents import ATTRIBUTES, is_text, unpack_attributes, unpack_headers
+from bothends.codecs.resent import ID_PREFIX
 
-__all__ = ["ATTEMPTS", "BODY", "FLAG", "KEY", "LANE", "SEQ", "SOURCE", "STATE", "TOPIC", "Row", "judged", "outgoing"]
+__all__ = [
+    "ATTEMPTS", "BODY", "EVENT", "FLAG", "HEADERS", "ID", "KEY", "LANE", "SEQ", "SOURCE", "STATE", "TIME", "TOPIC", "TYPE",
+    "Row", "is_resent", "judged", "outgoing",
+]
 
 Row = tuple[Any, ...]
 
 # Positions of the columns in a row that a store returns. The id and the time, which never repeat, come as bytes.
-SEQ, FLAG, SOURCE, TOPIC, KEY, BODY = 1, 2, 4, 6, 7, 8
+SEQ, FLAG, ID, SOURCE, TYPE, TOPIC, KEY, BODY, TIME, HEADERS = 1, 2, 3, 4, 5, 6, 7, 8, 10, 13
 ATTEMPTS, STATE, LANE = 14, 15, 16
 """These columns exist in held rows only."""
 
-_ID, _END = 3, 14
-"""The columns that become the record: from the first position up to the second, without it."""
+EVENT = slice(3, 14)
+"""The columns that become the record."""
+_RESENT = ID_PREFIX.encode()
 _CACHED_MAX = 1000
 _SPEC = ("ce_specversion", b"1.0")
 _CE = {name: f"ce_{name}" for name in ATTRIBUTES}
@@ -55,13 +60,13 @@ def outgoing(rows: Sequence[Row]) -> Checked:
     own_before: bytes | None = None
     own_pairs: list[tuple[str, bytes]] = []
     for row in rows:
-        id, source, type, topic, key, body, content, time, version, attributes, own = row[_ID:_END]
+        id, source, type, topic, key, body, content, time, version, attributes, own = row[EVENT]
         if envelope != (source, type, version, content):
             envelope = (source, type, version, content)
             by, of, in_version = _sources[source], _types[type], _versions[version]
             if content is not None:
                 as_content = _contents[content]
-        # A row without a type is the copy of a dead letter. It keeps the headers with which it was delivered.
+        # A row without a type is the copy of a dead letter or of a kept event. It has all of its headers as its own.
         headers = [_SPEC, ("ce_id", id), by, of, ("ce_time", time), in_version] if type else []
         if content is not None:
             headers.append(as_content)
@@ -85,6 +90,11 @@ def outgoing(rows: Sequence[Row]) -> Checked:
             headers += own_pairs
         append(new(cls, (topic, key, body, headers)))
     return records
+
+
+def is_resent(row: Row) -> bool:
+    """Returns whether the row is the copy of a kept event."""
+    return not row[TYPE] and bool(row[ID].startswith(_RESENT))
 
 
 def _refuse_nul(pairs: Sequence[tuple[str, bytes]]) -> None:

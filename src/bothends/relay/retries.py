@@ -6,7 +6,6 @@ from __future__ import annotations
 import random
 import time
 from collections import deque
-from collections.abc import Callable
 from itertools import takewhile
 
 from bothends.brokers.contract import BatchReport, Publisher
@@ -17,7 +16,7 @@ from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch, too_large
 from bothends.relay.events import DeadLettered, Observe, Rejected, TopicAway, TopicBack
 from bothends.relay.pipeline import Pipeline
-from bothends.relay.records import ATTEMPTS, FLAG, KEY, LANE, SEQ, STATE, TOPIC, Row, outgoing
+from bothends.relay.records import ATTEMPTS, FLAG, KEY, LANE, SEQ, STATE, TOPIC, Row
 
 __all__ = ["Retries"]
 
@@ -38,8 +37,8 @@ class Probe:
     """Sends one record at a time through a publisher of its own, so that a rejection can only be about this record. The
     pipeline goes on meanwhile. After a failure the publisher is abandoned, as the broker contract requires."""
 
-    def __init__(self, new_publisher: Callable[[str], Publisher], name: str, silence_s: float) -> None:
-        self._new_publisher, self._name, self._silence_s = new_publisher, name, silence_s
+    def __init__(self, pipeline: Pipeline, name: str) -> None:
+        self._pipeline, self._name, self._silence_s = pipeline, f"{pipeline.name}-{name}", pipeline.settings.silence_s
         self._publisher: Publisher | None = None
         self._number = 0
         self._sent_at = 0.0
@@ -48,11 +47,11 @@ class Probe:
     def send(self, row: Row) -> PublishError | None:
         """Sends ``row``. Returns the error if it is refused at once; else ``answer`` has the broker's answer later."""
         try:
-            records = outgoing([row])
+            records = self._pipeline.records([row])
         except ValueError as error:
             return PublishError(f"the row cannot be read: {error}", blame=Blame.MESSAGE, reason="unreadable")
         if self._publisher is None:
-            self._publisher = self._new_publisher(self._name)
+            self._publisher = self._pipeline.new_publisher(self._name)
             self._number = 0
         self._number += 1
         try:
@@ -100,8 +99,8 @@ class Retries:
     def __init__(self, pipeline: Pipeline, observe: Observe) -> None:
         self._me, self._run, self._held, self._broker = pipeline.me, pipeline.run, pipeline.steps.held, pipeline.broker
         self._pipeline, self._observe, self._unavailable = pipeline, observe, pipeline.unavailable
-        self._event_probe = Probe(pipeline.new_publisher, f"{pipeline.name}-events", pipeline.settings.silence_s)
-        self._topic_probe = Probe(pipeline.new_publisher, f"{pipeline.name}-topics", pipeline.settings.silence_s)
+        self._event_probe, self._topic_probe = Probe(pipeline, "events"), Probe(pipeline, "topics")
+        pipeline.alone = lambda: self.sent
         self._suspects: deque[Row] = deque()
         self._back: list[str] = []
         """Topics that are available again and still have waiting rows."""
@@ -218,6 +217,7 @@ class Retries:
     def _judge(self, row: Row, error: PublishError | None) -> None:
         """Records the outcome of a row that was sent alone."""
         if error is None:
+            self._pipeline.keeper.add([row])
             self._pipeline.fenced(self._held.release(self._me, [row[SEQ]]))
             self._pipeline.published += 1
             self._pipeline.count([row])

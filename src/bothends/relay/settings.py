@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from bothends.config.settings import Source
 from bothends.core.retry import Retry
 from bothends.registry import Registry
-from bothends.relay.records import SOURCE, Row
+from bothends.relay.records import SOURCE, Row, is_resent
 from bothends.stores.contract import LeaseSteps
 from bothends.stores.steps import Run
 
@@ -50,6 +50,8 @@ class RelaySettings:
     runtime_dir: str | None = None
     registry: Registry | None = None
     """Gives schemas their ids. With None, as in the test kit, each record keeps its schema in a header."""
+    keeps: Mapping[str, float | None] = field(default_factory=dict)
+    """The seconds for which this application's services keep published events, by source. None: not at all."""
 
 
 class Policies:
@@ -64,8 +66,12 @@ class Policies:
                 run(leases.restamp(_NAME + source, said))
 
     def of(self, row: Row) -> Retry:
-        """Returns the policy for this row. Reads another application's policy each time, since refusals are rare."""
-        source = row[SOURCE]
+        """Returns the policy for this row. A copy that cannot be resent must not hold the new events of its key."""
+        policy = self._of(row[SOURCE])
+        return replace(policy, attempts=policy.attempts or 10, then="pass") if is_resent(row) else policy
+
+    def _of(self, source: str) -> Retry:
+        """Reads another application's policy each time, since refusals are rare."""
         if source in self._settings.policies:
             return self._settings.policies[source]
         said = self._run(self._leases.recorded(_NAME + source))

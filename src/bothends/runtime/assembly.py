@@ -11,11 +11,13 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from bothends.admin.missing import cannot_verify, manifest_topics
 from bothends.admin.retentions import retentions_beside
-from bothends.admin.topics import declared, needs_broker
+from bothends.admin.topics import declared, needs_broker, partitions_of
 from bothends.app import App, OutboxOf
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
+from bothends.codecs.manifests import group_for
 from bothends.config.resolving import need_broker, need_database, need_source
 from bothends.config.settings import Settings
 from bothends.config.urls import mask
@@ -90,10 +92,8 @@ class Assembly:
                 membership = MemberNumber([self._group(c) for c in consumers], runtime_dir, index=task.get("member"))
                 stack.callback(membership.release)
                 resources = await self._lifespans(stack, consumers)
-                components += [
-                    self._worker(consumer, membership.index, resources.get(consumer.service.name), task)
-                    for consumer in consumers
-                ]
+                for consumer in consumers:
+                    components += self._worker(consumer, membership.index, resources.get(consumer.service.name), task)
                 components.append(Component("membership", membership.run, helps=True))
                 if task.get("purges", True):
                     for consumer in consumers:
@@ -177,6 +177,7 @@ class Assembly:
             self.store(settings, outbox.schema), broker, name=f"{socket.gethostname()}-{outbox.name}",
             settings=RelaySettings(
                 policies={service.source: service.publish for service in outbox.services},
+                keeps=_keeps(outbox.services),
                 lease_s=settings.lease_s, renew_s=settings.lease_s / 4, batch_max=settings.relay_batch_max,
                 source=outbox.source, wal_budget_mb=settings.wal_budget_mb,
                 poll_busy_s=settings.poll_busy_s, poll_idle_s=settings.poll_idle_s, adopt=bool(task.get("adopt")),
@@ -208,8 +209,10 @@ class Assembly:
 
         return observe if settings.create_topics else self._observe
 
-    def _worker(self, consumer: Consumer, index: int, resources: Any, task: Mapping[str, Any]) -> Component:
+    def _worker(self, consumer: Consumer, index: int, resources: Any, task: Mapping[str, Any]) -> list[Component]:
+        """Returns the worker, and its verifier if it can have one."""
         from bothends.worker import Worker
+        from bothends.worker.verifier import Verifier
 
         settings = self._app.settings[consumer.service.name]
         by_message = need_source(settings) == "message"
@@ -227,7 +230,10 @@ class Assembly:
         )
         component = self._component(f"worker {worker.group}", worker, task, settings if consumer.schedule is None else None)
         component.problem = worker.problem
-        return component
+        if cannot_verify(consumer):
+            return [component]
+        verifier = Verifier(worker, partial(open_broker, need_broker(settings)), create=settings.create_topics)
+        return [component, Component(f"verifier {worker.group}", verifier.run, helps=True)]
 
     def _purgers(self, purged: Mapping[Service, Sequence[Consumer]]) -> list[Component]:
         components = []
@@ -272,6 +278,15 @@ class Assembly:
         for consumer in service.consumers.values():
             if not consumer.aliases:  # else it may have a queue under its first name
                 _create_queues(broker, self._group(consumer), consumer.topics)
+                if not broker.features.positions:
+                    theirs = [topic for topic in manifest_topics(consumer) if broker.topic(topic).state == "ok"]
+                    _create_queues(broker, group_for(self._group(consumer)), theirs)
+
+
+def _keeps(services: Sequence[Service]) -> dict[str, float | None]:
+    """Returns the seconds for which each source keeps its events: the longest, if services share one."""
+    return {one.source: max((other.outbox_keep.total_seconds() for other in services
+                             if other.source == one.source and other.outbox_keep), default=None) for one in services}
 
 
 def _rest(stop: threading.Event, ready: threading.Event) -> None:
@@ -280,8 +295,8 @@ def _rest(stop: threading.Event, ready: threading.Event) -> None:
 
 
 def _create_topic(broker: Broker, topic: str, settings: Settings) -> None:
-    if broker.create_topic(topic, settings.partitions):
-        _log.info("topic_created", topic=topic, partitions=settings.partitions)
+    if broker.create_topic(topic, partitions := partitions_of(topic, settings.partitions)):
+        _log.info("topic_created", topic=topic, partitions=partitions)
 
 
 def _create_queues(broker: Broker, group: str, topics: Sequence[str]) -> None:
@@ -292,7 +307,7 @@ def _create_queues(broker: Broker, group: str, topics: Sequence[str]) -> None:
 
 def prepare(app: App) -> None:
     """Imports the modules that relays and workers of ``app`` will need. No I/O. Services without a URL are allowed."""
-    import_module("bothends.worker")
+    import_module("bothends.worker.verifier")
     for service in app.services:
         settings = app.settings[service.name]
         if settings.broker_url:

@@ -29,7 +29,7 @@ from bothends.inbox import Inbox
 from bothends.jobs import JobRun
 from bothends.outbox import Outbox
 from bothends.service.handlers import BatchHandlerDecorator, Handler, HandlerDecorator, gives_coroutines, name_of
-from bothends.service.rules import check_command, check_queues, check_ranges, check_sequence, whole
+from bothends.service.rules import check_command, check_keep, check_queues, check_ranges, check_sequence, whole
 from bothends.telemetry import logs
 from bothends.versions import chain, check_upcasters
 
@@ -89,6 +89,7 @@ class Consumer:
     built_in: bool = False
     """True for the consumer that stores replies. It gets neither the service's middleware nor its sessions."""
     ordered: bool = True
+    late: Literal["dead", "run"] = "dead"
 
     @property
     def name(self) -> str:
@@ -223,9 +224,11 @@ class Service:
         redact: What the dashboard, commands, logs and traces must not show: names of fields and headers, compiled patterns,
             and functions ``(path, text)`` that return the text to show.
         debezium: True if Debezium publishes its events in place of a relay. ``add`` then refuses what only a relay can do.
+        outbox_keep: How long published events are kept, from a minute to ten years, so that they can be sent again. Relays
+            then list them in the topic ``TOPIC.manifests``, by which consumers find what never arrived.
 
     Raises:
-        ConfigError: For a wrong name or rule, and for a ``format`` that cannot be written.
+        ConfigError: For a wrong name, rule or duration, and for a ``format`` that cannot be written.
     """
 
     inbox: Inbox
@@ -250,7 +253,9 @@ class Service:
         replies: str | None = None,
         redact: Sequence[Rule] = (),
         debezium: bool = False,
+        outbox_keep: timedelta | None = None,
     ) -> None:
+        check_keep(name, outbox_keep, debezium=debezium)
         if format is not None:
             format.check_writable()
         if not _SERVICE_NAME.fullmatch(name):
@@ -262,6 +267,7 @@ class Service:
         self.relay_source = relay_source
         self.schema = schema
         self.publish = publish
+        self.outbox_keep = outbox_keep
         self.session_factory = session_factory
         self.orm: Callable[[Consumer], object] | None = None
         """Makes the ``Orm`` for one connection of a consumer. ``bothends.django`` sets it."""
@@ -314,7 +320,7 @@ class Service:
         schema_patience: timedelta = timedelta(hours=24),
         dead_letter_topic: str | None = None,
         gap: Literal["wait", "pass", "dead"] = "wait", gap_patience: timedelta = timedelta(minutes=15),
-        reply_to: str | Sequence[str] = "*",
+        reply_to: str | Sequence[str] = "*", late: Literal["dead", "run"] = "dead",
     ) -> Consumer:
         """Declares one subscription.
 
@@ -342,6 +348,7 @@ class Service:
             gap: If an event's ``sequence`` skips a number, it can ``wait`` for that one, ``pass`` it, or be ``dead``.
             gap_patience: How long it waits before it is dead, at most 7 days.
             reply_to: The addresses that get its replies, such as ``orders.replies`` or ``queue:amq.*``. By default any.
+            late: A lost event that is sent again after later events of its key came is ``dead``, or may ``run``.
 
         Raises:
             ConfigError: For a name that is taken or wrong, a ``start`` without a time zone, limits out of range, and what a
@@ -357,7 +364,7 @@ class Service:
             concurrency=None if concurrency is None else whole(name, "concurrency", concurrency),
             at_most_once=at_most_once, inbox=inbox, inbox_keep=inbox_keep, schema_patience=schema_patience,
             dead_letter_topic=dead_letter_topic, gap=gap, gap_patience=gap_patience,
-            reply_to=(reply_to,) if isinstance(reply_to, str) else tuple(reply_to), ordered=ordered,
+            reply_to=(reply_to,) if isinstance(reply_to, str) else tuple(reply_to), ordered=ordered, late=late,
         )
         check_ranges(consumer)
         check_queues(consumer, self.consumers.values())

@@ -11,7 +11,7 @@ from bothends.events import is_topic, queue_of
 from bothends.foreign import ForeignJson
 from bothends.service.handlers import Handler
 
-__all__ = ["GAP_PATIENCE_MAX", "check_command", "check_queues", "check_ranges", "check_sequence", "whole"]
+__all__ = ["GAP_PATIENCE_MAX", "check_command", "check_keep", "check_queues", "check_ranges", "check_sequence", "whole"]
 
 GAP_PATIENCE_MAX = timedelta(days=7)
 
@@ -32,6 +32,7 @@ class Declared(Protocol):
     dead_letter_topic: str | None
     gap: Literal["wait", "pass", "dead"]
     gap_patience: timedelta
+    late: Literal["dead", "run"]
     handlers: dict[str, Handler]
 
     @property
@@ -77,10 +78,22 @@ def check_ranges(consumer: Declared) -> None:
     name, topic, start, threads = consumer.short_name, consumer.dead_letter_topic, consumer.start, consumer.concurrency
     if topic is not None and not is_topic(topic):
         raise ConfigError(f"consumer {name}: dead_letter_topic={topic!r} is no topic's name")
+    if consumer.late not in ("dead", "run"):
+        raise ConfigError(f"consumer {name}: late={consumer.late!r} is unknown; write 'dead' or 'run'")
     if isinstance(start, datetime) and start.tzinfo is None:
         raise ConfigError(f"consumer {name}: start={start!r} has no time zone")
     if not 1 <= consumer.batch_max <= 10_000 or not 0 < consumer.timeout_s <= 86_400 or (threads is not None and threads < 1):
         raise ConfigError(f"consumer {name}: batch_max 1..10000, timeout_s up to 86400, concurrency at least 1")
+
+
+def check_keep(service: str, keep: object, *, debezium: bool) -> None:
+    """Raises ConfigError unless ``keep`` is None, or a value of ``outbox_keep`` that can work."""
+    if keep is not None and not (isinstance(keep, timedelta) and timedelta(minutes=1) <= keep <= timedelta(days=3_660)):
+        raise ConfigError(f"service {service}: outbox_keep={keep!r} is no duration from a minute to ten years; write "
+                          "timedelta(days=7)")
+    if keep is not None and debezium:
+        raise ConfigError(f"service {service}: only a relay keeps published events, and Debezium publishes these; remove "
+                          "outbox_keep= or debezium=True")
 
 
 def check_queues(consumer: Declared, others: Iterable[Declared]) -> None:

@@ -170,6 +170,10 @@ class InFlight:
             paused.difference_update(resume)
         return pause, resume
 
+    def reads(self) -> bool:
+        """Returns whether this worker has partitions, and has paused none."""
+        return bool(self._owned) and not (self._paused or self._pauses or self._jam)
+
     def room(self) -> int:
         """Returns how many records the next poll may fetch."""
         return self._fetched.poll_max()

@@ -34,6 +34,7 @@ from bothends.registry import Registry
 from bothends.service import Consumer
 from bothends.stores import Store, schema
 from bothends.stores.faults import fault_of
+from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.rows import queue_key
 from bothends.stores.troubles import note_stop
 from bothends.system.processes import this_process
@@ -87,6 +88,10 @@ class Worker:
     ) -> None:
         self.turns = 0
         """Grows as long as the poll thread is not stuck. Probes read it."""
+        self.idle_turns = 0
+        """Grows while this worker reads, and finds nothing to do. The verifier reads it, like the next one."""
+        self.reads_as: RegisteredConsumer | None = None
+        """Set once it has joined its group."""
         self.consumer, self.store, self.broker = consumer, store, broker
         self.group = prefix + consumer.name
         self._prefix, self._member, self._lease_s = prefix, member, lease_s
@@ -202,6 +207,7 @@ class Worker:
         self._crew.watch()  # retries run while the broker is away
         self._broker_id, self._start_at = claim(self._registration, self.consumer.topics, self.broker)
         self._join()
+        self.reads_as = self._registration.row
 
     def _join(self) -> None:
         consumer, group, database = self.consumer, self._shared.config.group, self._registration.database
@@ -254,6 +260,7 @@ class Worker:
         with self.monitor as in_flight:
             if len(in_flight) or in_flight.unsettled():
                 return
+            self.idle_turns += in_flight.reads()
             reads = bool(in_flight.partitions) or self.consumer.schedule is not None
         if reads:
             self._maintenance.troubles.idle()

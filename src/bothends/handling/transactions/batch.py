@@ -14,11 +14,12 @@ from collections.abc import Container, Sequence
 
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import KeyState, Outcome
-from bothends.errors import StoreUnavailable
+from bothends.errors import StoreUnavailable, Undecodable
 from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.dead_topics import redriven
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
+from bothends.handling.transactions.resent import objection, pass_over, record_probes
 from bothends.handling.transactions.schemas import fetch_schemas
 from bothends.handling.transactions.sequences import out_of_turn
 from bothends.handling.transactions.suspects import Name
@@ -38,6 +39,7 @@ class Batch(HandlerTransaction):
     def __init__(self, config: ConsumerConfig, deliveries: Sequence[Delivery], duplicates: Container[Name] = ()) -> None:
         super().__init__(config)
         self.deliveries = deliveries
+        self._resent = any([delivery.resent is not None for delivery in deliveries])
         self._duplicates = duplicates
         """Messages that were in the inbox a moment ago."""
         self._over = False
@@ -47,6 +49,8 @@ class Batch(HandlerTransaction):
     def commands(self) -> Commands[None]:
         try:
             yield from fetch_schemas(self.config.registry, self.deliveries)
+            if self._resent:
+                pass_over(self.config, self.deliveries)
             until_s = self._patient_until_s()
             while not self._over and (part := self._next_part([d for d in self.deliveries if d.outcome is None])):
                 yield from self._part(part)
@@ -132,7 +136,7 @@ class Batch(HandlerTransaction):
             self.inbox.admit(config.number, entries, lock_timeout_ms=self._lock_timeout(part), lease_s=config.silent_s),
         )
         fresh: set[tuple[str, str]] = set(admitted.fresh) if config.consumer.inbox else set(first)
-        if len(fresh) == len(part) and admitted.waiting == frozenset():  # the usual case: all are new, and no key waits
+        if len(fresh) == len(part) and admitted.waiting == frozenset() and not self._resent:  # all are new, and no key waits
             return admitted.transaction, fresh, {}
         hashes = {name: d.hash for name, d in first.items() if name in fresh}
         again: set[OrderingKey] = set()
@@ -141,6 +145,8 @@ class Batch(HandlerTransaction):
             hashes |= {name: row.hash for name, row in known.items()}
             again = yield from self._redrive(part, known, writes)
         self._settle_copies(part, first, fresh, hashes, writes)
+        if self._resent:
+            yield from self._settle_resent(part, fresh, writes)
         keys = {key for name, d in first.items() if name in fresh and (key := d.queue).keyed}
         waiting: dict[OrderingKey, str] = {}
         if admitted.waiting is not None:
@@ -184,6 +190,17 @@ class Batch(HandlerTransaction):
                         delivery, Outcome.CONFLICT, writes, reason="conflict",
                         error="the inbox has this id with another content",
                         fingerprint=fingerprint_of_reason("conflict", delivery.message.type))
+
+    def _settle_resent(self, part: Sequence[Delivery], fresh: set[tuple[str, str]], writes: PendingWrites) -> Commands[None]:
+        """Makes dead letters of resent events that must not run. They hold no key, whose later events have come already."""
+        yield from record_probes(self.config, part, fresh)
+        settled = {id(delivery) for delivery, _ in writes.outcomes}
+        for delivery in part:
+            if id(delivery) not in settled and delivery.message is not None and (
+                    found := (yield from objection(self.config, delivery, part, fresh))):
+                delivery.problem = Undecodable(found[1], reason=found[0])  # for the log
+                self._store(delivery, Outcome.DEAD, writes, reason=found[0], error=found[1],
+                            fingerprint=fingerprint_of_reason(found[0], delivery.message.type))
 
     def _settled_without_a_run(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> bool:
         """Parks or dead-letters a new message that must not run. Returns False if it is to run. Must be called for all
@@ -230,20 +247,24 @@ class Batch(HandlerTransaction):
         number = self.config.number
         if self.config.consumer.inbox and (yield from self.inbox.known(number, [delivery.name])):
             return True
+        if (yield from objection(self.config, delivery, [delivery], ())):
+            return True
         return delivery.queue.keyed and bool((yield from self.inbox.blocked(number, [delivery.queue])))
 
     def _enter_alone(self, delivery: Delivery) -> Commands[str | None]:
-        transaction, fresh, waiting = yield from self._enter([delivery], PendingWrites())
-        if delivery.name not in fresh or waiting:
+        writes = PendingWrites()
+        transaction, fresh, waiting = yield from self._enter([delivery], writes)
+        if delivery.name not in fresh or waiting or writes.outcomes:
             raise Superseded
         return transaction
 
     def _settle_only(self, delivery: Delivery) -> Commands[None]:
-        """Settles a message that must not run now: a duplicate, a conflict, one whose key waits, or one out of turn."""
+        """Settles a message that must not run now: a duplicate, a conflict, one whose key waits, one out of turn, or a
+        resent one."""
         yield Control.FENCE
         writes = PendingWrites()
         transaction, fresh, waiting = yield from self._own_sql(self._enter([delivery], writes))
-        if delivery.name in fresh:
+        if delivery.name in fresh and not writes.outcomes:
             if delivery.queue in waiting:
                 self._park(delivery, writes)
             elif (yield from self._own_sql(self._in_turn([delivery], writes))):

@@ -12,6 +12,7 @@ from bothends.codecs.casting import DROPPED, event_of, readings
 from bothends.codecs.cloudevents import from_record
 from bothends.codecs.debezium import unpacked
 from bothends.codecs.outbox_rows import sequence_of
+from bothends.codecs.resent import Resent, find
 from bothends.core.consuming import Failure, OutcomeUnknown, describe_error, fingerprint_of_reason
 from bothends.core.error_texts import quote_error, text_of
 from bothends.core.hashing import content_hash
@@ -78,6 +79,10 @@ class Delivery(msgspec.Struct, eq=False):
     sequence: tuple[Entity, int] | None = None
     """The entity and its version, if the event declares ``sequence=``."""
     redactor: Redactor = NO_RULES
+    dropped: bool = False
+    """Whether an upcaster has dropped its event."""
+    resent: Resent | None = None
+    """Set if an operator has sent this copy again."""
     _hide: Callable[[str], str] | None = None
     name: tuple[str, str] = ("", "")
     """(source, id), by which the inbox recognises copies."""
@@ -181,7 +186,13 @@ def read(consumer: Consumer, record: Record) -> Delivery:
 
 def read_envelope(consumer: Consumer, record: Record) -> Delivery:
     """Decodes all of a record but its event, and so runs no validator and no upcaster."""
-    record = unpacked(record)
+    delivery = _envelope(consumer, unpacked(record))
+    if consumer.format is not None or delivery.message is None or delivery.message.headers:  # most have no other headers
+        delivery.resent = find(record.headers)
+    return delivery
+
+
+def _envelope(consumer: Consumer, record: Record) -> Delivery:
     try:
         message = from_record(record) if consumer.format is None else consumer.format.message(record)
     except Undecodable as error:
@@ -238,7 +249,7 @@ def with_body(delivery: Delivery) -> Delivery:
     try:
         delivery.event = event_of(message, handler.event)
         if delivery.event is DROPPED:
-            delivery.decoded, delivery.event = DecodeResult.IGNORE, None
+            delivery.decoded, delivery.event, delivery.dropped = DecodeResult.IGNORE, None, True
     except Undecodable as error:
         delivery.decoded, delivery.problem = DecodeResult.BROKEN, error
     if handler.event.sequence is not None and delivery.decoded is DecodeResult.RUN:

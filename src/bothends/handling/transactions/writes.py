@@ -20,6 +20,7 @@ from bothends.handling.transactions.replies import send_replies, store_replies
 from bothends.handling.transactions.sequences import OutOfTurn, record_versions
 from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.stores.steps import Steps
+from bothends.stores.verifying import note_dropped
 from bothends.telemetry import logs
 
 __all__ = ["PendingWrites", "add_emitted"]
@@ -58,6 +59,8 @@ class PendingWrites:
                     yield from config.outbox.add([copy_of(config, stored) for stored in messages])
             else:
                 yield from inbox.park(config.number, messages, ())
+        if dropped := [one.name for one, _ in self.outcomes if one.dropped]:
+            yield from note_dropped(config.store.admin, config.number, dropped)
         if consumer.sequenced:
             yield from record_versions(config, self.outcomes)
         if self.rows_added:

@@ -67,6 +67,7 @@ class Reading:
         if not self._decoder.markers and not self._steps.messages:
             marker = uuid.uuid4().hex  # unique, so that an older marker that is still to come is not taken for it
         published = pipeline.log_published
+        pipeline.keeper.flush()
         found = pipeline.run(self._steps.store(
             pipeline.me, position, pipeline.log_cursor, published, marker, under=self._under))
         if not found.mine:

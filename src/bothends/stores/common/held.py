@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
-from typing import Any, ClassVar
+from collections.abc import Mapping, Sequence
+from typing import Any, ClassVar, NamedTuple
 
 from bothends.core.relaying import BLOCKED, BODY_MAX, TOO_LARGE, HeldWork, Row, mask_of, signed
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["FIELDS", "HeldSteps", "columns_of", "delayed_rows", "flag_of", "held_rows", "holding"]
+__all__ = ["FIELDS", "Change", "HeldSteps", "columns_of", "delayed_rows", "flag_of", "held_rows", "holding"]
 
 FIELDS = "id, source, type, topic, key, body, content_type, time, version, attributes, headers"
 """Columns that are copied from the outbox to ``held`` and ``delayed``."""
@@ -21,6 +21,14 @@ _COPIED = ", ".join(f"o.{name}" for name in FIELDS.split(", "))
 _DAY_S = 86_400.0
 _NOW = "(select {now})"
 """The time, read once per statement, so that an index can be used. PostgreSQL would read all rows for a time that changes."""
+
+
+class Change(NamedTuple):
+    """A statement with placeholders, cut at the end of its condition, where a fence may be put in."""
+
+    text: str
+    params: Mapping[str, Any]
+    end: str = ""
 
 
 def columns_of(table: str) -> str:
@@ -82,6 +90,8 @@ class HeldSteps(ABC):
 
     _fence: ClassVar[str] = ""
     """Follows the condition of each change, where ``_fenced`` cannot lock the registration before."""
+    _unflushed: ClassVar[str] = ""
+    """Ends a change whose commit need not wait for the disk."""
 
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
@@ -91,8 +101,13 @@ class HeldSteps(ABC):
     def _fenced(self, me: int, changes: Sequence[Sql]) -> Steps[bool]:
         """Carries out all of these changes if the registration ``me`` still exists, or none. Returns whether it does."""
 
+    def fenced(self, me: int, changes: Sequence[Change], *, flush: bool = True) -> Steps[bool]:
+        """Does the same for changes to any table. None of them may depend on what another one writes."""
+        end = "" if flush else self._unflushed
+        return self._fenced(me, [self._texts.sql(one.text + self._fence + one.end + end, **one.params) for one in changes])
+
     def _change(self, me: int, text: str, **params: Any) -> Steps[bool]:
-        return self._fenced(me, [self._texts.sql(text + self._fence, **params)])
+        return self.fenced(me, [Change(text, params)])
 
     def work(self, lanes: int) -> Steps[HeldWork]:
         """Returns the held and delayed work of these lanes. Called four times a second, so it must be cheap."""

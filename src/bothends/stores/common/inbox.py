@@ -12,6 +12,7 @@ from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, Recorded, Seen, appl
 from bothends.stores.inbox_types import Admitted, Consumed, Entry, Known, OpenRun, RegisteredConsumer
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql, Steps
+from bothends.stores.verifying import note_start
 from bothends.system.processes import lives
 
 __all__ = ["InboxSteps"]
@@ -68,6 +69,8 @@ class InboxSteps(ParkingSteps):
                 **values | {"database": known.database if same and not adopt and known.database else database},
                 id=known.id, group=group, former=_names((*known.former, known.name) if same else former, name))
         id, start, paused, processed, group, topic_ids, broker = result.rows[0]
+        for topic in sorted(set(topics) - set(known.topics)) if known is not None else ():
+            yield from note_start(self._texts, id, topic)
         first = known is None or not known.topics or group != known.group
         return RegisteredConsumer(id, start, bool(paused), first, processed, group, json.loads(topic_ids), broker)
 
@@ -81,6 +84,8 @@ class InboxSteps(ParkingSteps):
         before: dict[str, str] = json.loads(text) if where == broker else {}
         before = {topic: "" for topic, id in topic_ids.items() if id.startswith(QUEUE_DELETED)} | before
         anew = [topic for topic, id in topic_ids.items() if before.get(topic, id) != id]
+        for topic in sorted(topic_ids.keys() - json.loads(text).keys()):
+            yield from note_start(self._texts, consumer, topic)
         for topic in anew:
             yield self._texts.change(
                 "insert into {s}.audit (by, reason, verb, target, detail) "

@@ -10,9 +10,16 @@ from bothends.core.relaying import Cursor
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["LeaseSteps"]
+__all__ = ["BROKER", "IDENTITY", "LeaseSteps", "broker_stamp"]
 
+IDENTITY, BROKER = "cluster", "broker"
+"""Names of rows in the table ``meta``."""
 _OTHERS_MAX = 256
+
+
+def broker_stamp(url: str, cluster_id: str) -> str:
+    """Returns the value of ``BROKER`` for a broker."""
+    return f"{url.partition('://')[0]}:{cluster_id}"
 
 
 class LeaseSteps(ABC):

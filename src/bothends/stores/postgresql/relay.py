@@ -152,6 +152,7 @@ class PostgresqlHeld(HeldSteps):
     and a trigger makes the next row of the key due."""
 
     _fence = FENCE
+    _unflushed = " returning set_config('synchronous_commit', 'off', true)"
 
     def _fenced(self, me: int, changes: Sequence[Sql]) -> Steps[bool]:
         """Joins the changes into one statement."""

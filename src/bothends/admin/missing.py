@@ -1,0 +1,196 @@
+"""Tells up to when a consumer's events are verified, which are missing, and how to get them (ADR 56)."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from bothends.admin.audit import Actor, audit, consumer_row
+from bothends.admin.console import Console
+from bothends.admin.text import amount
+from bothends.codecs import manifests
+from bothends.core.gaps import text_of
+from bothends.core.times import rfc3339
+from bothends.service import Consumer
+from bothends.stores import verifying
+from bothends.stores.consumers import recorded
+from bothends.stores.contract import AdminSteps
+from bothends.stores.steps import Steps
+from bothends.stores.verifying import Source
+
+__all__ = ["SILENT_S", "cannot_verify", "dismiss", "events", "manifest_topics", "overview", "problems", "verification"]
+
+SILENT_S = 600.0
+"""Seconds without a manifest, or without a comparison, after which that is a finding."""
+_IDS_SHOWN, _MANIFESTS_MAX, _RECENT_MAX = 10, 100_000, 1_000
+
+
+def cannot_verify(consumer: Consumer) -> str | None:
+    """Returns why the consumer's inbox cannot tell which events have come, or None."""
+    if not consumer.inbox or consumer.at_most_once:
+        return f"it has {'at_most_once=True' if consumer.at_most_once else 'inbox=False'}"
+    if consumer.format is not None:
+        return "it has format=, so its ids may be others than the producer's"
+    if not any(map(manifests.has_manifests, consumer.topics)):
+        return "it reads the queues of other programs" if consumer.topics else "it reads no topic"
+    return None
+
+
+def manifest_topics(consumer: Consumer) -> list[str]:
+    """Returns the topics in which the consumer looks for manifests."""
+    topics = () if cannot_verify(consumer) else consumer.topics
+    return [manifests.topic_for(topic) for topic in topics if manifests.has_manifests(topic)]
+
+
+def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: Consumer | None) -> Steps[dict[str, Any]]:
+    """Returns ``verified``, with an entry for each outbox and topic whose manifests have come, and ``not_verified``, with a
+    sentence about each part of the consumer's events that these do not cover."""
+    if declared is not None and (why := cannot_verify(declared)) is not None:
+        return {"verified": [], "not_verified": [f"all events: {why}"] if topics else []}
+    row = yield from consumer_row(admin, name)
+    families: dict[tuple[str, str, str], list[Source]] = {}
+    for one in (yield from verifying.sources(admin, row.id)):
+        if one.topic in topics:
+            families.setdefault((one.topic, one.source, one.outbox), []).append(one)
+    verified = []
+    for _, family in sorted(families.items()):
+        verified.append((yield from _of_outbox(admin, row.id, row.group, family)))
+    no_manifests = "no manifests come, which takes a relay of bothends and outbox_keep="
+    others = [f"topic {topic}: {no_manifests}" for topic in topics if topic not in {one["topic"] for one in verified}]
+    if verified and not others:
+        recent = yield admin.sql(
+            "select distinct source from (select source from {s}.inbox where consumer = :consumer and state = 'p' "
+            "order by changed_at desc limit :most) recent order by source", consumer=row.id, most=_RECENT_MAX)
+        others = [f"source {source}: {no_manifests}" for (source,) in recent.rows
+                  if source not in {one["source"] for one in verified}][:_IDS_SHOWN]
+    return {"verified": verified, "not_verified": others}
+
+
+def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[Source]) -> Steps[dict[str, Any]]:
+    latest, origins = max(family, key=lambda one: one.until), admin.values(one.id for one in family)
+    rows = "from {s}.manifests where consumer = :consumer and origin {any:origins}"
+    totals = yield admin.sql(
+        "select {unix}, min(since), min(case when missing then since end), "
+        f"cast(coalesce(sum(case when missing then count end), 0) as bigint) {rows}", consumer=consumer, origins=origins)
+    [(now_s, open_since, missing_since, missing)] = totals.rows
+    gaps = [gap for one in family for gap in one.gaps]
+    until = min(time for time in (latest.until, open_since, *(gap.since for gap in gaps)) if time is not None)
+    command = f"bothends outbox resend --source {shlex.quote(latest.source)} --topic {latest.topic}"
+    to, repair = f"--for {shlex.quote(group)}", None
+    if missing:
+        few = missing <= _IDS_SHOWN
+        found = yield admin.sql(
+            f"select number, {'pages' if few else 'null'} {rows} and missing = true order by id limit :most",
+            consumer=consumer, origins=origins, most=_MANIFESTS_MAX)
+        ids = [id for _, pages in found.rows if few for _, _, id in _events(manifests.decode_pages(pages))]
+        repair = (f"{command} --manifests {text_of((number, number) for number, _ in found.rows)}"
+                  + "".join(f" --id {shlex.quote(id)}" for id in dict.fromkeys(ids) if all(map(_can_be_typed, ids)))
+                  + f" {to}") if found.rows else None
+    return {
+        "topic": latest.topic, "source": latest.source, "since": rfc3339(min(one.since for one in family)),
+        "until": rfc3339(until), "age_s": round(max(0.0, now_s - until), 1), "ended": latest.ended,
+        "missing": missing, "missing_since": missing_since and rfc3339(missing_since),
+        "missing_age_s": missing_since and round(max(0.0, now_s - missing_since), 1), "repair": repair,
+        "manifests_missing": sum(gap.last - gap.first + 1 for gap in gaps),
+        "manifests_repair": f"{command} --manifests {text_of(gap[:2] for gap in gaps)} {to}" if gaps else None,
+        "unverified": sum(one.unverified for one in family),
+        "silent_s": round(max(0.0, latest.checked_at - max(one.quiet_since for one in family)), 1),
+        "checked_age_s": round(max(0.0, now_s - latest.checked_at), 1),
+    }
+
+
+def _can_be_typed(id: str) -> bool:
+    return id.isprintable() and "`" not in id and len(id) <= 255
+
+
+def _events(pages: Iterable[manifests.Page]) -> list[tuple[float, str, str]]:
+    return [(at, type_, id) for at, by_type in pages for type_, ids in by_type.items() for id in ids]
+
+
+def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | None]]:
+    """Returns what, fix, kind and age of each finding about one consumer's ``verified``."""
+    name, found = status["consumer"], list[tuple[str, str, str, float | None]]()
+    give_up = f"`bothends missing dismiss {name}`"
+    for one in status.get("verified", ()):
+        of, there = f"of {one['source']} in topic {one['topic']}", f"where {one['source']} runs"
+        if one["missing"]:
+            state = "overdue" if one["overdue"] else "lost"  # a queue cannot prove that a message will never come
+            once = "; if this database was restored, its records of ctx.once are gone too" if status.get("has_effects") else ""
+            found.append((
+                f"{amount(one['missing'], 'event')} {of} {'is' if one['missing'] == 1 else 'are'} {state}, the first "
+                f"published at {one['missing_since']}{once}",
+                f"{there}: `{one['repair']}`; `bothends missing list --consumer {name}` names them",
+                "events_missing", one["missing_age_s"]))
+        if one["manifests_missing"]:
+            found.append((
+                f"{amount(one['manifests_missing'], 'manifest')} {of} never came, so events may be lost",
+                f"{there}: `{one['manifests_repair']}`", "manifests_missing", one["age_s"]))
+        if one["ended"] or not status["worker_alive"]:
+            continue
+        if one["silent_s"] > SILENT_S:
+            found.append((
+                f"no manifest {of} has come for {one['silent_s'] / 60:.0f} min, so its events may be lost too",
+                f"see `bothends health` {there}; if it is gone for good: {give_up}", "not_verified", one["silent_s"]))
+        elif one["checked_age_s"] > SILENT_S and min(status["start_ages_s"], default=SILENT_S) >= SILENT_S / 10:
+            found.append((
+                f"no worker has compared the events {of} for {one['checked_age_s'] / 60:.0f} min",
+                f"see `not_verified` in a worker's log, and `bothends topics check`; to verify them no more: {give_up}",
+                "not_verified", one["checked_age_s"]))
+    return found
+
+
+def events(admin: AdminSteps, name: str, limit: int) -> Steps[list[dict[str, Any]]]:
+    """Returns the first missing events of a consumer."""
+    row = yield from consumer_row(admin, name)
+    sources = {one.id: one for one in (yield from verifying.sources(admin, row.id))}
+    found: list[dict[str, Any]] = []
+    after = 0
+    while len(found) < limit:
+        if not (some := (yield from verifying.open_manifests(admin, row.id, missing=True, after=after, most=20))):
+            break
+        after = some[-1].id
+        found += [{"consumer": row.name, "topic": sources[one.origin].topic, "source": sources[one.origin].source, "id": id,
+                   "type": type_, "published": rfc3339(at), "manifest": one.number}
+                  for one in some if one.origin in sources for at, type_, id in _events(one.pages)]
+    return found[:limit]
+
+
+def overview(console: Console, consumer: str | None, service: str | None, limit: int) -> dict[str, Any]:
+    """Returns up to ``limit`` missing ``events`` of each consumer, the numbers of all that are ``missing`` and of
+    ``manifests_missing``, the commands (``repairs``) that send them again, and what is ``verified``."""
+    found: list[dict[str, Any]] = []
+    verified: list[dict[str, Any]] = []
+    for database, name in console.places(consumer, service):
+        admin, prefixes = database.store.admin, console.prefixes(database, service)
+        for row in database.ask(recorded(admin.table)):
+            if row.topics and (name in row.names if name else row.name.startswith(prefixes) or console.declared(row.name)):
+                state = database.ask(verification(admin, row.name, row.topics, console.declared(row.name)))
+                verified += [{"consumer": row.name, **one} for one in state["verified"]]
+                found += database.ask(events(admin, row.name, limit)) if state["verified"] else []
+    return {
+        "events": found, "missing": sum(one["missing"] for one in verified),
+        "manifests_missing": sum(one["manifests_missing"] for one in verified),
+        "repairs": [command for one in verified for command in (one["repair"], one["manifests_repair"]) if command],
+        "verified": verified}
+
+
+def dismiss(admin: AdminSteps, name: str, actor: Actor) -> Steps[dict[str, int]]:
+    """Gives up a consumer's missing events and manifests, and expects no more manifests of sources that are silent. Returns
+    the three numbers."""
+    row = yield from consumer_row(admin, name)
+    yield from admin.lock(f"manifests {row.id}")
+    gone = yield admin.sql(
+        "delete from {s}.manifests where consumer = :consumer and missing = true returning origin, count", consumer=row.id)
+    now_s = (yield admin.sql("select {unix}")).rows[0][0]
+    counts = {"events": sum(count for _, count in gone.rows), "manifests": 0, "silent_sources": 0}
+    for one in (yield from verifying.sources(admin, row.id)):
+        silent = not one.ended and now_s - one.quiet_since > SILENT_S
+        counts["manifests"] += sum(gap.last - gap.first + 1 for gap in one.gaps)
+        counts["silent_sources"] += silent
+        yield admin.change(
+            "update {s}.sources set gaps = '[]', ended = :ended, unverified = unverified + :more where id = :id",
+            id=one.id, ended=one.ended or silent, more=sum(count for origin, count in gone.rows if origin == one.id))
+    if any(counts.values()):
+        yield from audit(admin, actor, "missing dismiss", row.name, counts)
+    return counts

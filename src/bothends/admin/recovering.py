@@ -1,0 +1,57 @@
+"""Lets an application go on with a broker that has lost everything, or with another one."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from bothends.admin import consumers
+from bothends.admin.audit import Actor, Refused, audit
+from bothends.admin.console import Console, Database
+from bothends.brokers.contract import Broker, StartAt
+from bothends.service import Service
+from bothends.stores.common.leases import BROKER, broker_stamp
+from bothends.stores.steps import Steps
+from bothends.system.processes import lives
+
+__all__ = ["adopt", "check_stopped", "restart_consumers"]
+
+
+def check_stopped(console: Console, service: str | None) -> None:
+    """Raises Refused while a relay runs: it would publish new events before the lost ones."""
+    for database in console.databases(service):
+        if any(lives(process) is not False for process in database.ask(_relays(database))):
+            raise Refused(f"a relay of {database.name} is running; stop the relays and workers, and run this command again")
+
+
+def _relays(database: Database) -> Steps[list[str]]:
+    found = yield database.store.admin.sql("select process from {s}.relays where lease_until > {now} limit 1000")
+    return [process for (process,) in found.rows]
+
+
+def adopt(database: Database, broker: Broker, actor: Actor) -> bool:
+    """Records that the outbox belongs to this broker. Returns whether it belonged to another one."""
+    return database.transact(partial(_adopt, database, broker_stamp(broker.url, broker.cluster_id()), actor))
+
+
+def _adopt(database: Database, stamp: str, actor: Actor) -> Steps[bool]:
+    leases = database.store.relay.leases
+    if (before := (yield from leases.recorded(BROKER))) in (None, stamp):
+        return False
+    yield from leases.restamp(BROKER, stamp)
+    yield from audit(database.store.admin, actor, "topics recover", database.name, {"before": before, "now": stamp})
+    return True
+
+
+def restart_consumers(console: Console, service: Service, actor: Actor) -> list[str]:
+    """Lets consumers read from the first record wherever the broker lacks their position. Returns those that it has reset."""
+    found = []
+    for consumer in service.consumers.values() if console.has_positions(service) else ():
+        row, broker = console.recorded(service, *console.names(consumer)), console.answering_broker(service)
+        if row is None or not row.topics:
+            continue
+        moves = [move for move in consumers.moves(broker, row, consumer.topics, StartAt(), None)
+                 if not move.lag.low <= move.lag.position <= move.lag.high]
+        if moves:
+            consumers.reset(console.database(service), broker, row, moves, actor)
+            found.append(row.name)
+    return found

@@ -1,0 +1,75 @@
+"""``outbox``: sends kept events again."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, closing
+from typing import Annotated, Any
+
+import typer
+
+from bothends.admin.console import actor, console
+from bothends.admin.text import amount
+from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
+from bothends.cli.output import as_json, ask, note, progress, say, table
+from bothends.relay import resend_request
+from bothends.relay.resending import RATE, Sending, resend
+
+__all__ = ["app"]
+
+app = typer.Typer(no_args_is_help=True)
+_TIME = "a time with its zone, or a duration before now such as 2h"
+
+
+@app.callback()
+def _group() -> None:
+    """Keeps ``resend`` a subcommand, although it is the only one."""
+
+
+@app.command("resend")
+def resend_(
+    to: Annotated[list[str] | None, typer.Option(
+        "--for", metavar="CONSUMER", help="The full name of a consumer that gets them; may be repeated. Others drop them.",
+    )] = None,
+    everyone: Annotated[bool, typer.Option("--all-consumers", help="For every consumer.")] = False,
+    topic: Annotated[str | None, typer.Option("--topic", help="Only this topic.")] = None,
+    since: Annotated[str | None, typer.Option("--since", metavar="TIME", help=f"Published from then on: {_TIME}.")] = None,
+    until: Annotated[str | None, typer.Option("--until", metavar="TIME", help="Published up to then.")] = None,
+    keys: Annotated[list[str] | None, typer.Option("--key", help="Only this ordering key; may be repeated.")] = None,
+    ids: Annotated[list[str] | None, typer.Option("--id", help="Only this event; may be repeated.")] = None,
+    manifests: Annotated[str | None, typer.Option(
+        "--manifests", metavar="NUMBERS", help="Only what these manifests of --topic list, such as 5-7,9.")] = None,
+    source: Annotated[str | None, typer.Option("--source", help="Only the service whose events have this source.")] = None,
+    rate: Annotated[float, typer.Option("--rate", help="Most events per second.")] = RATE,
+    first: Annotated[bool, typer.Option(
+        "--first", help="Ahead of the events that wait in the outbox, at any rate. Stop the relays first.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only count the events.")] = False,
+    app_: AppOption = None, service: ServiceOption = None, by: By = None, reason: Reason = "", yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Publish kept events again, with their ids. A consumer handles those that it has never had; one that it may have had, or
+    whose key has gone on, becomes a dead letter. Needs Service(outbox_keep=...). Exit 1 if an id or manifest is not kept."""
+    sending = Sending(resend_request.addressees(to or [], everyone=everyone), rate, first)
+    wanted = resend_request.Wanted(service, source, topic, since, until, keys or [], ids or [], manifests)
+    with console(app_) as found, ExitStack() as stack:
+        with progress("searching the kept events", None) as searched:
+            parts = [(database, stack.enter_context(closing(chosen)))
+                     for database, chosen in resend_request.find(found, wanted, searched)]
+        report = resend_request.report(found, [chosen for _, chosen in parts], sending)
+        if not json:
+            _show(report)
+        if not dry_run:
+            ask(f"Send {amount(report['events'], 'event')} again, for {', '.join(sending.to or ['all consumers'])}?", yes)
+            with progress("resending", report["events"]) as sent:
+                for database, chosen in parts:
+                    resend(database.store, database.connection, chosen, sending, actor(by, reason), sent)
+    if json:
+        as_json(report | {"dry_run": dry_run})
+    else:
+        say("nothing was sent" if dry_run else f"{amount(report['events'], 'event')} added to the outbox, for its relays")
+    raise typer.Exit(1 if report["not_kept"] else 0)
+
+
+def _show(report: dict[str, Any]) -> None:
+    table(("source", "topic", "events", "manifests"), report["topics"])
+    for line in (*report["notes"], *(f"{one} is not kept" for one in report["not_kept"])):
+        note(line)

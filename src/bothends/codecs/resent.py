@@ -1,0 +1,71 @@
+"""Defines the header ``bothends-resent``, which tells a consumer whether an event that is sent again may run (ADR 56)."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+
+from bothends.message import Headers
+
+__all__ = ["HEADER", "ID_PREFIX", "LATER_BYTES", "Resent", "bytes_of", "encode", "find"]
+
+HEADER = "bothends-resent"
+ID_PREFIX = "resent:"
+"""Begins the id of the outbox row that carries such a copy. The record has the event's own id."""
+LATER_BYTES = 4_000
+"""Most bytes of later ids in one header, about 80 of those that ``add`` makes. A relay may add a quarter of that."""
+
+_Count = Annotated[int, msgspec.Meta(ge=0, lt=2**31)]
+_Id = Annotated[str, msgspec.Meta(pattern=r"\A[^\x00]*\Z")]
+
+
+class Resent(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Times are Unix seconds, by the clock of the producer's database.
+
+    An event must not run if the inbox has a later one of its key. A few are listed in ``later``. Many go ahead in *probes*:
+    copies that never run, and only ask how far the inbox has the key."""
+
+    resend: Annotated[_Id, msgspec.Meta(max_length=64)]
+    """Names the operator's command."""
+    first: float
+    """No consumer can have had the event before this time."""
+    sent: float
+    to: list[str] | None = None
+    """The consumers that it is for. None: all."""
+    later: list[_Id] = []
+    place: _Count = 0
+    """The event's place in the order of its key, if the key has ``probes``."""
+    probes: _Count = 0
+    probe: _Count = 0
+    """The number of this probe, from 1. 0: it is none."""
+    places: list[_Count] = []
+    """Of a probe: the place of each of ``later``."""
+    after: int | None = None
+    """The newest kept page that was searched for later events. The relay adds those published since, and removes this."""
+    overtaken: bool = False
+    """Whether the key has too many later events to ask for."""
+
+
+_UNREADABLE = Resent("", first=0.0, sent=0.0, overtaken=True)
+_decoder = msgspec.json.Decoder(Resent)
+
+
+def encode(resent: Resent) -> tuple[str, bytes]:
+    return HEADER, msgspec.json.encode(resent)
+
+
+def find(headers: Headers) -> Resent | None:
+    """Returns what the header says, or None without one. One that cannot be read proves nothing, and says so."""
+    for name, value in headers:
+        if name == HEADER:
+            try:
+                return _decoder.decode(value)
+            except (msgspec.DecodeError, ValueError, RecursionError):
+                return _UNREADABLE
+    return None
+
+
+def bytes_of(id: str) -> int:
+    """Returns how much of ``LATER_BYTES`` an id takes, with its place."""
+    return len(id.encode()) + 14

@@ -1,0 +1,60 @@
+"""Keeps track of the numbers that are missing from a series, and writes and reads lists of numbers such as ``5-7,9``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+__all__ = ["GAPS_MAX", "Gap", "filled", "opened", "ranges_of", "text_of"]
+
+GAPS_MAX = 100
+_RANGES_MAX = 20
+_RANGE = re.compile(r"\s*([0-9]{1,18})\s*(?:-\s*([0-9]{1,18})\s*)?")
+
+
+class Gap(NamedTuple):
+    first: int
+    last: int
+    since: float
+    """The time up to which the series was whole."""
+
+
+def opened(gaps: Sequence[Gap], gap: Gap) -> list[Gap]:
+    """Adds a gap behind the others. Beyond ``GAPS_MAX`` the last one grows instead, so no missing number is forgotten."""
+    if len(gaps) < GAPS_MAX:
+        return [*gaps, gap]
+    return [*gaps[:-1], Gap(min(gaps[-1].first, gap.first), max(gaps[-1].last, gap.last), gaps[-1].since)]
+
+
+def filled(gaps: Sequence[Gap], number: int) -> list[Gap]:
+    """Returns the gaps without ``number``. It stays missing if that would make more than ``GAPS_MAX``."""
+    left: list[Gap] = []
+    for gap in gaps:
+        parts = [gap._replace(last=number - 1), gap._replace(first=number + 1)] if gap.first <= number <= gap.last else [gap]
+        left += [part for part in parts if part.first <= part.last]
+    return left if len(left) <= GAPS_MAX else list(gaps)
+
+
+def text_of(ranges: Iterable[tuple[int, int]]) -> str:
+    """Writes ranges as ``5-7,9``. Beyond 20, those closest together are joined."""
+    joined: list[tuple[int, int]] = []
+    for first, last in sorted(ranges):
+        if joined and first <= joined[-1][1] + 1:
+            joined[-1] = joined[-1][0], max(last, joined[-1][1])
+        else:
+            joined.append((first, last))
+    widest = sorted(range(1, len(joined)), key=lambda n: joined[n - 1][1] - joined[n][0])[:_RANGES_MAX - 1]
+    cuts = [0, *sorted(widest), len(joined)] if joined else []
+    spans = [(joined[begin][0], joined[end - 1][1]) for begin, end in pairwise(cuts)]
+    return ",".join(str(first) if first == last else f"{first}-{last}" for first, last in spans)
+
+
+def ranges_of(text: str) -> list[tuple[int, int]]:
+    """Reads what ``text_of`` writes. Raises ValueError for anything else."""
+    found = [_RANGE.fullmatch(part) for part in text.split(",")]
+    ranges = sorted((int(one[1]), int(one[2] or one[1])) for one in found if one is not None)
+    if len(ranges) < len(found) or len(ranges) > GAPS_MAX or not all(0 < first <= last for first, last in ranges):
+        raise ValueError(text)
+    return ranges

@@ -1,0 +1,98 @@
+"""Decides whether an event that an operator has resent may run (ADR 56).
+
+It runs only if the inbox proves that it is new, and that no later event of its key has come. Otherwise it is a dead letter,
+about which a person decides.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from bothends.codecs.resent import Resent
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import DecodeResult, Delivery
+from bothends.stores import verifying
+from bothends.stores.rows import queue_key
+from bothends.stores.steps import Steps
+
+__all__ = ["LATE", "UNPROVEN", "objection", "pass_over", "record_probes"]
+
+LATE, UNPROVEN = "late", "maybe_handled"
+"""Reasons of dead letters."""
+_LATE_FIX = 'redrive it if it may run after them; consumer(late="run") always lets it'
+_UNPROVEN_FIX = "redrive it only if its effect is missing"
+
+Name = tuple[str, str]
+
+
+def pass_over(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
+    """Marks the copies that never run: probes, and those that are for other consumers."""
+    for delivery in deliveries:
+        if delivery.resent is not None and (delivery.resent.probe or not _is_for(config, delivery.resent)):
+            delivery.decoded, delivery.problem = DecodeResult.IGNORE, None
+
+
+def _is_for(config: ConsumerConfig, resent: Resent) -> bool:
+    return resent.to is None or config.group in resent.to or config.consumer.name in resent.to
+
+
+def record_probes(config: ConsumerConfig, part: Sequence[Delivery], fresh: Collection[Name]) -> Steps[None]:
+    """Answers the probes among these messages. ``fresh`` are those whose inbox rows this transaction has just written."""
+    for delivery in part:
+        resent, key = delivery.resent, delivery.record.key
+        if resent is not None and resent.probe and key is not None and _is_for(config, resent):
+            come = yield from _come(config, delivery, part, fresh)
+            newest = max((place for id, place in zip(resent.later, resent.places, strict=False) if id in come), default=0)
+            yield from verifying.record_probe(
+                config.store.admin, config.number, resent.resend, delivery.record.origin.topic, queue_key(key), resent.probe,
+                newest)
+
+
+def objection(
+    config: ConsumerConfig, delivery: Delivery, part: Sequence[Delivery], fresh: Collection[Name],
+) -> Steps[tuple[str, str] | None]:
+    """Returns reason and error of the dead letter that a resent event must become, or None if it may run. The inbox must not
+    have had it. ``part`` are the messages of its transaction."""
+    consumer, resent = config.consumer, delivery.resent
+    if resent is None or consumer.built_in:  # a request's row recognises copies of its reply
+        return None
+    if (why := (yield from _unproven(config, delivery, resent))) is not None:
+        return UNPROVEN, f"it was resent, and may have been handled before: {why}; {_UNPROVEN_FIX}"
+    key = delivery.record.key
+    if key is None or consumer.late == "run" or delivery.sequence is not None:  # versions keep their own order
+        return None
+    if (yield from _come(config, delivery, part, fresh)):
+        return LATE, f"it was resent, and later events of its key came before it; {_LATE_FIX}"
+    probes = newest = 0
+    if resent.probes:
+        probes, newest = yield from verifying.probed(
+            config.store.admin, config.number, resent.resend, delivery.record.origin.topic, queue_key(key))
+    if newest > resent.place:
+        return LATE, f"it was resent, and later events of its key came before it; {_LATE_FIX}"
+    if resent.overtaken or resent.after is not None or probes < resent.probes:
+        return LATE, f"it was resent, and later events of its key may have come before it; {_LATE_FIX}"
+    return None
+
+
+def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent) -> Steps[str | None]:
+    """Returns why the lack of an inbox row does not prove that the event is new, or None."""
+    consumer, headers = config.consumer, dict(delivery.record.headers)
+    if not consumer.inbox or consumer.at_most_once:
+        return f"this consumer has {'at_most_once=True' if consumer.at_most_once else 'inbox=False'}"
+    if (headers.get("ce_source"), headers.get("ce_id")) != tuple(part.encode(errors="replace") for part in delivery.name):
+        return "this consumer's format= gives it another id"
+    purged_until, now_s = yield from verifying.purged_until(config.store.admin, config.number)
+    ahead_s = max(0.0, resent.sent - now_s)
+    if not resent.resend or (purged_until and not resent.first - ahead_s > purged_until):
+        return "the inbox has been purged of its time" if resent.resend else "its header bothends-resent cannot be read"
+    return None
+
+
+def _come(config: ConsumerConfig, delivery: Delivery, part: Sequence[Delivery], fresh: Collection[Name]) -> Steps[set[str]]:
+    """Returns the ids of the later events that have come before this delivery."""
+    assert delivery.resent is not None
+    if not delivery.resent.later:
+        return set()
+    known = yield from config.store.inbox.known(config.number, [(delivery.name[0], id) for id in delivery.resent.later])
+    before = {one.name for one in part[:part.index(delivery)] if one.decoded is not DecodeResult.IGNORE} if known else set()
+    return {name[1] for name in known if name not in fresh or name in before}

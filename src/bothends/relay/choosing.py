@@ -1,0 +1,125 @@
+"""Finds the kept events that an operator wants to resend, and the later events of their keys."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+
+from bothends.core.relaying import EVERY_LANE, Stream, merge
+from bothends.relay.records import EVENT, ID, KEY, SOURCE, TOPIC, TYPE
+from bothends.stores import Store, kept
+from bothends.stores.kept import Head
+from bothends.stores.resend_plan import Planned, ResendPlan
+from bothends.stores.steps import Run
+
+__all__ = ["Choice", "Chosen", "add_unsettled", "choose"]
+
+_UNSETTLED_MAX = 200_000
+"""More rows than a relay has in flight with any settings."""
+
+
+@dataclass(frozen=True, slots=True)
+class Choice:
+    """Selects the events of one source that meet all conditions. Times are Unix seconds of their publication."""
+
+    source: str
+    topic: str | None = None
+    since: float | None = None
+    until: float | None = None
+    keys: frozenset[bytes] = frozenset()
+    ids: frozenset[str] = frozenset()
+    manifests: Sequence[tuple[int, int]] = ()
+    """Ranges of numbers, of ``topic``."""
+
+    def has_page(self, head: Head) -> bool:
+        return (
+            (self.since is None or head.at >= self.since) and (self.until is None or head.at <= self.until)
+            and (not self.manifests or any(first <= head.manifest <= last for first, last in self.manifests)))
+
+    def has_event(self, key: bytes | None, id: str) -> bool:
+        return (not self.keys or key in self.keys) and (not self.ids or id in self.ids)
+
+
+@dataclass(slots=True)
+class Chosen:
+    choice: Choice
+    after: int
+    """The newest page that was searched."""
+    oldest: float | None
+    """When the oldest kept event of the source was published."""
+    plan: ResendPlan = field(default_factory=ResendPlan)
+    manifests: dict[str, list[tuple[int, int]]] = field(default_factory=dict)
+    """By topic, the ranges of manifests all of whose events are chosen. They are sent again too."""
+    not_kept: list[str] = field(default_factory=list)
+    """What was asked for by id or number, and is not there."""
+
+    def close(self) -> None:
+        self.plan.close()
+
+
+def choose(store: Store, run: Run, choice: Choice, searched: Callable[[int], object] = lambda _: None) -> Chosen:
+    """Reads the kept pages from the first chosen one to the newest. ``searched`` is told each number of events read."""
+    admin = store.admin
+    oldest = run(kept.oldest(admin, choice.source))
+    chosen = Chosen(choice, run(kept.newest(admin)), oldest)
+    try:
+        for heads in _pages(store, run, choice, chosen.after):
+            events = run(kept.events_of(admin, [head.id for head in heads]))
+            for head in heads:
+                wanted = choice.has_page(head)
+                names = [(one[KEY - EVENT.start], one[ID - EVENT.start].decode(errors="replace"))
+                         for one in events.get(head.id, ())]
+                chosen.plan.add(Planned(head.topic, key, id, head.id, position, wanted and choice.has_event(key, id), head.at)
+                                for position, (key, id) in enumerate(names))
+                searched(head.count)
+        chosen.not_kept += [f"event {id}" for id in sorted(choice.ids) if not chosen.plan.has(id)]
+        _add_manifests(store, run, chosen)
+    except BaseException:
+        chosen.close()
+        raise
+    return chosen
+
+
+def _pages(store: Store, run: Run, choice: Choice, newest: int) -> Iterator[list[Head]]:
+    number = choice.manifests[0][0] if choice.manifests else None
+    first = run(kept.first_page(store.admin, choice.source, choice.topic, since=choice.since, manifest=number))
+    after = newest if first is None else first - 1
+    while after < newest:
+        heads, last = run(kept.heads(store.admin, choice.source, choice.topic, after))
+        yield [head for head in heads if head.id <= newest]
+        after = newest if last == after else last
+
+
+def _add_manifests(store: Store, run: Run, chosen: Chosen) -> None:
+    choice = chosen.choice
+    topics = [one for one in run(kept.topics(store.admin)) if one.source == choice.source and choice.topic in (None, one.topic)]
+    ranges = {one.topic: run(kept.manifests_of(store.admin, one, since=choice.since, until=choice.until)) for one in topics}
+    low, high = ranges.get(choice.topic or "") or (0, 0)
+    for first, last in choice.manifests:
+        gone = [(first, last)] if not low else [(first, min(last, low - 1)), (max(first, high + 1), last)]
+        chosen.not_kept += [f"manifest {a}" if a == b else f"manifests {a}-{b}" for a, b in gone if a <= b]
+    if choice.keys or choice.ids:
+        return
+    for topic, found in ranges.items():
+        if found is not None:
+            wanted = [(max(first, found[0]), min(last, found[1])) for first, last in choice.manifests or [found]]
+            chosen.manifests[topic] = [(first, last) for first, last in wanted if first <= last]
+
+
+def add_unsettled(store: Store, run: Run, chosen: Chosen) -> None:
+    """Adds the events that a stopped relay may have published without keeping them: the first ones of the outbox, and the held
+    ones. Needed only for copies that go ahead of these."""
+    def add(rows: Sequence[tuple[str, str, str, bytes | None, str | bytes]]) -> None:
+        chosen.plan.add(
+            Planned(topic, key, id if isinstance(id, str) else id.decode(errors="replace"), 0, 0, False, 0.0)
+            for source, type_, topic, key, id in rows if type_ and source == chosen.choice.source)
+
+    add(run(kept.held_names(store.admin, _UNSETTLED_MAX)))
+    cursors = run(store.relay.leases.cursors(EVERY_LANE))
+    for stream in merge(Stream(1 << lane, cursor.hwm, cursor.snapshot) for lane, cursor in cursors.items()):
+        for _ in range(_UNSETTLED_MAX // 2_000):
+            page = run(store.relay.rows.fetch([stream], limit=2_000))
+            add([(row[SOURCE], row[TYPE], row[TOPIC], row[KEY], row[ID]) for row in page.rows])
+            stream = page.streams[0]
+            if not page.full:
+                break

@@ -1,0 +1,109 @@
+"""Makes the outbox rows that send chosen events again. Each has the record of its first publication, and ``bothends-resent``
+with what a consumer needs to decide whether it may run (ADR 56)."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable, Iterator
+from datetime import datetime
+from itertools import groupby
+from typing import Any
+
+from msgspec.structs import replace
+
+from bothends.admin.audit import Refused
+from bothends.codecs import resent
+from bothends.codecs.outbox_rows import OutboxRow
+from bothends.codecs.resent import Resent
+from bothends.core.times import rfc3339
+from bothends.ids import uuid7
+from bothends.relay.choosing import Chosen
+from bothends.relay.listing import epoch_of
+from bothends.relay.records import EVENT, SOURCE, TIME, outgoing
+from bothends.stores import Store, kept
+from bothends.stores.resend_plan import Planned, ResendPlan
+from bothends.stores.steps import Run
+
+__all__ = ["copies", "is_event", "manifest_copies"]
+
+OTHERS_MAX = 100_000
+"""Most later events of one key that probes ask for, besides the chosen ones."""
+_MANIFESTS = 25
+
+
+def copies(store: Store, run: Run, chosen: Chosen, common: Resent) -> Iterator[OutboxRow]:
+    """Yields the copies in the order of their first publication. A key with many later events gets its probes first.
+    ``common`` has what all headers share."""
+    plan = chosen.plan
+    probes: dict[tuple[str, bytes], int | None] = {}
+    """The number of probes of each key that needed some; None if it has too many later events."""
+    for page, events in groupby(plan.chosen(), key=lambda one: one[1].page):
+        if (kept_events := run(kept.events_of(store.admin, [page])).get(page)) is None:
+            raise Refused("the oldest of the chosen events were purged meanwhile; run the command again")
+        for place, event in events:
+            row = (*[0] * EVENT.start, *kept_events[event.position])
+            said = replace(common, first=min(event.first, _time_of(row)))
+            later = _chunks(plan.later(event, place)) if event.key is not None else iter(())
+            ids, more = next(later, []), next(later, None)
+            if more is None or event.key is None:
+                yield _copy(row, replace(said, later=[id for _, id in ids]))
+                continue
+            if (key := (event.topic, event.key)) not in probes:
+                probes[key] = yield from _probes(plan, event, place, row, said)
+            count = probes[key]
+            yield _copy(row, replace(said, overtaken=True) if count is None else replace(said, place=place, probes=count))
+
+
+def _probes(
+    plan: ResendPlan, event: Planned, place: int, row: tuple[Any, ...], said: Resent,
+) -> Generator[OutboxRow, None, int | None]:
+    if plan.others(event, OTHERS_MAX) >= OTHERS_MAX:
+        return None
+    number = 0
+    for number, some in enumerate(_chunks(plan.later(event, place)), 1):
+        yield _copy(row, replace(said, after=None, probe=number, later=[id for _, id in some], places=[at for at, _ in some]))
+    return number
+
+
+def _chunks(later: Iterable[tuple[int, str]]) -> Iterator[list[tuple[int, str]]]:
+    """Yields as many events at a time as one header takes."""
+    some: list[tuple[int, str]] = []
+    size = 0
+    for one in later:
+        if some and size + resent.bytes_of(one[1]) > resent.LATER_BYTES:
+            yield some
+            some, size = [], 0
+        some.append(one)
+        size += resent.bytes_of(one[1])
+    if some:
+        yield some
+
+
+def _time_of(row: tuple[Any, ...]) -> float:
+    """Returns when the event was added. A relay may have published it, and died, long before it was kept."""
+    try:
+        return max(0.0, datetime.fromisoformat(row[TIME].decode()).timestamp())
+    except (ValueError, OverflowError, OSError):
+        return 0.0
+
+
+def _copy(row: tuple[Any, ...], said: Resent) -> OutboxRow:
+    """The header comes first, since a schema's two headers must stay the last."""
+    [record] = outgoing([row])
+    return OutboxRow(
+        id=resent.ID_PREFIX + uuid7(), source=row[SOURCE], type="", topic=record.topic, key=record.key, body=record.value,
+        content_type=None, time=rfc3339(said.sent), version=1, attributes={}, deliver_at=None, delay_s=None, strict=False,
+        given_id=False, headers=[resent.encode(said), *(one for one in record.headers if one[0] != resent.HEADER)])
+
+
+def is_event(row: OutboxRow) -> bool:
+    """Returns False for a probe and for a manifest."""
+    return not row.type and not (resent.find(row.headers[:1]) or Resent("", 0, 0)).probe
+
+
+def manifest_copies(store: Store, run: Run, chosen: Chosen) -> Iterator[OutboxRow]:
+    epoch = run(epoch_of(store))
+    for topic in run(kept.topics(store.admin)):
+        for first, last in chosen.manifests.get(topic.topic, ()) if topic.source == chosen.choice.source else ():
+            for begin in range(first, last + 1, _MANIFESTS):
+                end = min(last, begin + _MANIFESTS - 1)
+                yield from run(kept.manifest_rows(store.admin, topic, begin, end, epoch=epoch, again=True)).values()

@@ -1,0 +1,106 @@
+"""Lists kept events in manifests, and adds these to the outbox. Only the relay that has lane 0 does, so numbers have no gaps.
+
+Numbering a manifest and adding it are two statements. After a crash in between it is added again, and consumers drop the copy.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Sequence
+from hashlib import sha256
+
+from bothends.codecs import manifests
+from bothends.relay.pipeline import Pipeline
+from bothends.stores import Store, kept
+from bothends.stores.common.leases import IDENTITY
+from bothends.stores.kept import Head, KeptTopic, NewPage
+from bothends.stores.steps import Steps
+
+__all__ = ["EVERY_S", "Lister", "epoch_of"]
+
+EVERY_S = 5.0
+_PAGES_MAX, _MANIFESTS_MAX = 2_000, 25
+"""Of one turn, which must leave time to renew the lease."""
+_PAGE_BYTES = 24
+"""What a page adds to a manifest besides its ids."""
+
+
+def epoch_of(store: Store) -> Steps[str]:
+    """Returns a text that changes if the database is restored, copied or fails over."""
+    identity = yield from store.relay.leases.recorded(IDENTITY)
+    return sha256(str(identity).encode()).hexdigest()[:16]
+
+
+class Lister:
+    def __init__(self, store: Store, pipeline: Pipeline) -> None:
+        self._store, self._admin, self._pipeline = store, store.admin, pipeline
+        self._keeper, self._run = pipeline.keeper, pipeline.run
+        self._next_at = 0.0
+
+    def turn(self, now: float) -> bool:
+        """Does what is due at ``now``, in monotonic seconds. Returns whether it has added a manifest."""
+        if now < self._next_at:
+            return False
+        self._next_at = now + EVERY_S
+        self._run(self._keeper.refresh())
+        self._pipeline.overtaking.tidy()
+        if not self._keeper.keeps or not self._pipeline.fetcher.lanes & 1:
+            return False
+        self._keeper.flush()
+        now_s = self._run(kept.now_s(self._admin))
+        known = {(one.source, one.topic): one for one in self._run(kept.topics(self._admin))}
+        unlisted = self._run(kept.unlisted(self._admin, _PAGES_MAX))
+        if len(unlisted) < _PAGES_MAX and self._add_heartbeats(known, unlisted, now_s):
+            unlisted = self._run(kept.unlisted(self._admin, _PAGES_MAX))
+        by_topic, whole = _in_manifests(unlisted)
+        for place, pages in by_topic.items():
+            known[place] = self._number(known.get(place), pages, now_s)
+        due = [topic for topic in known.values() if topic.added < topic.listed]
+        for topic in due[:_MANIFESTS_MAX]:
+            self._add(topic)
+        if not whole or len(unlisted) == _PAGES_MAX or len(due) > _MANIFESTS_MAX:
+            self._next_at = now
+        return bool(due)
+
+    def _add_heartbeats(self, known: dict[tuple[str, str], KeptTopic], unlisted: Sequence[Head], now_s: float) -> bool:
+        """Gives each quiet topic an empty page. A time in the future was written before the clock was set back."""
+        busy = {(head.source, head.topic) for head in unlisted}
+        quiet = [NewPage(*place, 0, b"{}", b"") for place, one in known.items()
+                 if place not in busy and not one.ended and not 0 <= now_s - one.listed_at < manifests.HEARTBEAT_S]
+        if quiet:
+            self._keeper.store(quiet[:4 * _MANIFESTS_MAX])
+        return bool(quiet)
+
+    def _number(self, topic: KeptTopic | None, pages: Sequence[Sequence[Head]], now_s: float) -> KeptTopic:
+        head = pages[0][0]
+        topic = topic or KeptTopic(head.source, head.topic, uuid.uuid4().hex[:16], head.at, 0, 0, now_s, now_s, ended=False)
+        busy_at = now_s if any(page.count for some in pages for page in some) else topic.busy_at
+        keep = self._keeper.keeps.get(topic.source)
+        ended = keep is None or not keep.on or now_s - busy_at > keep.seconds
+        topic = topic._replace(listed=topic.listed + len(pages), listed_at=now_s, busy_at=busy_at, ended=ended)
+        self._pipeline.fenced(kept.list_pages(self._pipeline.steps.held, self._admin, self._pipeline.me, topic, pages))
+        return topic
+
+    def _add(self, topic: KeptTopic) -> None:
+        last, epoch = min(topic.listed, topic.added + _MANIFESTS_MAX), self._run(epoch_of(self._store))
+        if rows := self._run(kept.manifest_rows(self._admin, topic, topic.added + 1, last, epoch=epoch)):
+            self._run(self._store.outbox.add(list(rows.values())))
+        self._run(kept.note_added(self._admin, topic, last))
+
+
+def _in_manifests(unlisted: Sequence[Head]) -> tuple[dict[tuple[str, str], list[list[Head]]], bool]:
+    """Returns the pages of each topic's next manifests, and whether these have all of ``unlisted``."""
+    found: dict[tuple[str, str], list[list[Head]]] = {}
+    room: dict[tuple[str, str], tuple[int, int]] = {}
+    begun = 0
+    for head in unlisted:
+        place, size = (head.source, head.topic), head.ids_size + _PAGE_BYTES
+        ids_left, bytes_left = room.get(place, (-1, -1))
+        if head.count > ids_left or size > bytes_left:
+            if (begun := begun + 1) > _MANIFESTS_MAX:
+                return found, False
+            found.setdefault(place, []).append([])
+            ids_left, bytes_left = manifests.IDS_MAX, manifests.BYTES_MAX
+        found[place][-1].append(head)
+        room[place] = ids_left - head.count, bytes_left - size
+    return found, True

@@ -1,0 +1,134 @@
+"""Reads what an operator wants to resend, on the command line or in the dashboard, and describes what that would do."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from datetime import datetime
+from functools import partial
+from typing import Any, NamedTuple
+
+from bothends.admin.audit import NotThere
+from bothends.admin.console import Console, Database
+from bothends.admin.missing import cannot_verify
+from bothends.admin.text import parse
+from bothends.config.durations import seconds_of
+from bothends.core.gaps import ranges_of
+from bothends.core.times import rfc3339
+from bothends.errors import ConfigError
+from bothends.relay.choosing import Choice, Chosen, choose
+from bothends.relay.resending import Sending
+from bothends.stores import kept
+from bothends.stores.steps import run
+
+__all__ = ["Wanted", "addressees", "find", "report"]
+
+_NAMED_MAX = 10_000
+
+
+class Wanted(NamedTuple):
+    """As people type it."""
+
+    service: str | None = None
+    source: str | None = None
+    topic: str | None = None
+    since: str | None = None
+    until: str | None = None
+    keys: Sequence[str] = ()
+    ids: Sequence[str] = ()
+    manifests: str | None = None
+
+
+def addressees(names: Sequence[str], *, everyone: bool) -> list[str] | None:
+    """Returns ``Sending.to``. Raises ConfigError unless exactly one of the two is given."""
+    if bool(names) == everyone:
+        raise ConfigError("a resend is either for named consumers or for all; give --for CONSUMER, or --all-consumers")
+    return [part.strip() for name in names for part in name.split(",")] or None
+
+
+def find(console: Console, wanted: Wanted, searched: Callable[[int], object] = lambda _: None) -> list[tuple[Database, Chosen]]:
+    """Returns what each service has of the wanted events. The caller must close each. Raises ConfigError for a wrong value, and
+    NotThere if nothing matches."""
+    found: list[tuple[Database, Chosen]] = []
+    try:
+        for database, choice in list(_choices(console, wanted)):
+            found.append((database, choose(database.store, partial(run, executor=database.connection), choice, searched)))
+        if not (some := [one for one in found if one[1].plan.counts() or any(one[1].manifests.values())]):
+            oldest = min((chosen.oldest for _, chosen in found if chosen.oldest is not None), default=None)
+            raise NotThere("no kept event matches; " + (
+                "none is kept: outbox_keep= holds for events that are published after it was set" if oldest is None
+                else f"the oldest was published at {rfc3339(oldest)}: check the topic, times, keys and ids"))
+    except BaseException:
+        for _, chosen in found:
+            chosen.close()
+        raise
+    for one in found:
+        if one not in some:
+            one[1].close()
+    return some
+
+
+def _choices(console: Console, wanted: Wanted) -> Iterator[tuple[Database, Choice]]:
+    services = [one for one in console.app.chosen(wanted.service) if wanted.source in (None, one.source)]
+    if not services:
+        raise ConfigError(f"{console.app.name} has no service with the source {wanted.source!r}; run this command in the "
+                          "application that publishes these events")
+    if len(wanted.keys) + len(wanted.ids) > _NAMED_MAX:
+        raise ConfigError(f"more than {_NAMED_MAX} keys and ids; choose by topic and time instead")
+    places = list(dict.fromkeys((console.database(one), one.source) for one in services))
+    places = [(database, source) for database, source in places if source in database.ask(kept.keeps(database.store.admin))]
+    if not places:
+        raise ConfigError(f"{', '.join(one.name for one in services)} has kept no published events; give the Service "
+                          "outbox_keep=timedelta(days=7), and start its relay")
+    if wanted.manifests is not None and (wanted.topic is None or len(places) > 1):
+        raise ConfigError("each topic of each source numbers its own manifests; add --topic and --source")
+    for database, source in places:
+        now_s = database.ask(kept.now_s(database.store.admin))
+        yield database, Choice(
+            source, wanted.topic and wanted.topic.strip(), _time(wanted.since, now_s), _time(wanted.until, now_s),
+            frozenset(map(parse, wanted.keys)), frozenset(wanted.ids), _numbers(wanted.manifests))
+
+
+def _time(text: str | None, now_s: float) -> float | None:
+    if text is None:
+        return None
+    if (ago_s := seconds_of(text)) is not None:
+        return now_s - ago_s
+    try:
+        at = datetime.fromisoformat(text.strip())
+    except ValueError:
+        at = None
+    if at is None or at.tzinfo is None:
+        raise ConfigError(
+            f"{text[:100]!r} is no time; write one with its zone, as 2026-03-01T12:00:00Z, or a duration such as 2h")
+    return at.timestamp()
+
+
+def _numbers(text: str | None) -> list[tuple[int, int]]:
+    try:
+        return [] if text is None else ranges_of(text)
+    except ValueError:
+        raise ConfigError(
+            f"{str(text)[:100]!r} names no manifests; write their numbers as `bothends health` does: 5-7,9") from None
+
+
+def report(console: Console, found: Sequence[Chosen], sending: Sending) -> dict[str, Any]:
+    """Returns the numbers of events and manifests by topic, what was asked for and is not kept, and ``notes`` on the risks."""
+    topics = [
+        {"source": one.choice.source, "topic": topic, "events": counts.get(topic, 0),
+         "manifests": sum(last - first + 1 for first, last in one.manifests.get(topic, ()))}
+        for one in found for counts in [one.plan.counts()] for topic in sorted(counts.keys() | one.manifests.keys())]
+    topics = [one for one in topics if one["events"] or one["manifests"]]
+    notes = [f"{one.choice.source} has kept nothing from before {rfc3339(one.oldest)}" for one in found
+             if one.oldest is not None and one.choice.since is not None and one.choice.since < one.oldest]
+    names = {name for consumer in console.app.declared() for name in (consumer.name, *console.names(consumer))}
+    notes += [f"{console.app.name} does not declare {name}: if that is misspelt, every consumer drops the copies"
+              for name in sending.to or () if name not in names]
+    for consumer in console.app.declared():
+        addressed = sending.to is None or not {consumer.name, *console.names(consumer)}.isdisjoint(sending.to)
+        reads = any(one["topic"] in consumer.topics for one in topics)
+        if addressed and reads and not consumer.built_in and (why := cannot_verify(consumer)):
+            notes.append(f"{console.app.full_name(consumer)} makes a dead letter of each copy that it cannot recognise: {why}")
+    notes.append("other programs, inbox.add and workers of older releases see ordinary copies, whichever consumer they are for")
+    not_kept = [one for one in found[0].not_kept if all(one in other.not_kept for other in found)]
+    return {"events": sum(int(str(one["events"])) for one in topics), "topics": topics, "for": sending.to, "not_kept": not_kept,
+            "notes": notes}

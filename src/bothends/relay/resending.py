@@ -1,0 +1,144 @@
+"""Puts the copies of a resend into the outbox, from where relays publish them like any event (ADR 56)."""
+
+from __future__ import annotations
+
+import math
+import os
+import socket
+import time
+import uuid
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import chain
+from typing import Any
+
+from bothends.admin.audit import Actor, Refused, audit, in_transaction
+from bothends.codecs.outbox_rows import OutboxRow
+from bothends.codecs.resent import Resent
+from bothends.core.lanes import LANES
+from bothends.errors import ConfigError
+from bothends.relay.choosing import Chosen, add_unsettled
+from bothends.relay.copies import copies, is_event, manifest_copies
+from bothends.stores import Store, dated_rows, kept
+from bothends.stores.connection import Connection
+from bothends.stores.steps import Steps, run
+from bothends.system.processes import lives, this_process
+
+__all__ = ["RATE", "Sending", "resend"]
+
+RATE = 1_000.0
+_ROWS_MAX, _BYTES_MAX = 500, 4 * 1024 * 1024
+_TURN, _TURN_S = "resending", 30.0
+"""The row of ``meta`` that lets one resend run at a time, and the seconds for which a silent command keeps it."""
+_NAMES_MAX = 20
+
+
+@dataclass(frozen=True, slots=True)
+class Sending:
+    """Raises ConfigError for a value out of range."""
+
+    to: Sequence[str] | None
+    """The consumers that the copies are for. None: all."""
+    rate: float = RATE
+    """Most events per second."""
+    first: bool = False
+    """Whether the copies go ahead of the events that wait in the outbox. No relay may run meanwhile."""
+
+    def __post_init__(self) -> None:
+        if not 1 <= self.rate <= 1_000_000:
+            raise ConfigError(f"a resend cannot have the rate {self.rate:g}; give 1 to 1000000 events per second")
+        if self.to is not None and not 0 < len(self.to) <= _NAMES_MAX:
+            raise ConfigError(f"a resend is for 1 to {_NAMES_MAX} consumers; name them, or send to all")
+        for name in self.to or ():
+            if "." not in name.strip(".") or len(name) > 200 or not name.isprintable() or set(name) & set(" ,"):
+                raise ConfigError(f"{name[:200]!r} is no consumer's full name; write one as `bothends status` shows it, "
+                                  "such as inventory.stock")
+
+
+def resend(
+    store: Store, connection: Connection, chosen: Chosen, sending: Sending, actor: Actor,
+    sent: Callable[[int], object] = lambda _: None,
+) -> None:
+    """Adds the copies, and tells ``sent`` each number of events. After an interruption it may be run again, since inboxes drop
+    what they have. Raises Refused while another resend runs, and with ``first`` while a relay does."""
+    admin, ask, name = store.admin, partial(run, executor=connection), uuid.uuid4().hex[:16]
+    common = Resent(name, 0.0, ask(kept.now_s(admin)), None if sending.to is None else list(sending.to), after=chosen.after)
+    in_transaction(connection, partial(_take_turn, store, name))
+    me = None
+    try:
+        if sending.first:
+            me = _take_lanes(store, connection)
+            add_unsettled(store, ask, chosen)
+            common = Resent(name, 0.0, common.sent, common.to)  # held rows keep back their keys, so no later event can follow
+        detail = _detail(chosen, sending)
+        in_transaction(connection, partial(audit, admin, actor, "outbox resend", chosen.choice.source, detail))
+        began, count = time.monotonic(), 0
+        rows = chain(copies(store, ask, chosen, common), manifest_copies(store, ask, chosen))
+        for some in _chunks(rows, _ROWS_MAX if sending.first else min(_ROWS_MAX, math.ceil(sending.rate / 10))):
+            if not sending.first:
+                time.sleep(max(0.0, began + count / sending.rate - time.monotonic()))
+            in_transaction(connection, partial(_add, store, name, me, some))
+            count += len(some)
+            sent(sum(map(is_event, some)))
+    finally:
+        if me is not None:
+            ask(store.relay.leases.leave(me))
+        connection.execute(admin.change(
+            "delete from {s}.meta where name = :row and value like :mine", row=_TURN, mine=f"%{name}%"))
+
+
+def _take_turn(store: Store, name: str) -> Steps[None]:
+    """Two resends at once could let one's later event of a key overtake the other's earlier one, after its probes."""
+    yield from store.admin.lock(_TURN)
+    for row in (yield from dated_rows.read(store.admin, _TURN, 1)):
+        if row.fields[0] != name and row.age_s < _TURN_S and lives(row.fields[1]) is not False:
+            raise Refused("another resend of this outbox is running; wait until it has ended")
+    yield from dated_rows.write(store.admin, _TURN, [name, this_process()])
+
+
+def _take_lanes(store: Store, connection: Connection) -> int:
+    """Registers as a relay that has every lane, since only a lane's relay may add held rows. Returns the registration."""
+    leases, ask = store.relay.leases, partial(run, executor=connection)
+    me: int = ask(leases.register(
+        name="resend", pid=os.getpid(), host=socket.gethostname()[:255], lease_s=_TURN_S, former=None, process=this_process()))
+    for other, process in ask(leases.others(me)):
+        if lives(process) is False:
+            ask(leases.leave(other))
+    ask(leases.expire())
+    if ask(leases.others(me)) or len(ask(leases.take(me, LANES))) < LANES:
+        ask(leases.leave(me))
+        raise Refused("a relay is running, and would publish later events first; stop the relays, or leave out --first")
+    return me
+
+
+def _add(store: Store, name: str, me: int | None, rows: Sequence[OutboxRow]) -> Steps[None]:
+    yield from _take_turn(store, name)
+    if me is None:
+        yield from store.outbox.add(rows)
+    elif (yield from store.relay.leases.renew(me, lease_s=_TURN_S, state="ok", detail="")):
+        yield from kept.put_first(store.admin, rows)
+    else:
+        raise Refused("the command stood still for too long, and a relay has begun; run it again")
+
+
+def _chunks(rows: Iterable[OutboxRow], most: int) -> Iterator[list[OutboxRow]]:
+    some: list[OutboxRow] = []
+    size = 0
+    for row in rows:
+        some.append(row)
+        size += len(row.body or b"")
+        if len(some) >= most or size >= _BYTES_MAX:
+            yield some
+            some, size = [], 0
+    if some:
+        yield some
+
+
+def _detail(chosen: Chosen, sending: Sending) -> dict[str, Any]:
+    """Has no keys, which may be personal data."""
+    choice = chosen.choice
+    return {
+        "events": sum(chosen.plan.counts().values()), "for": sending.to or "all", "topic": choice.topic, "since": choice.since,
+        "until": choice.until, "ids": sorted(choice.ids)[:_NAMES_MAX], "keys": len(choice.keys), "manifests": choice.manifests,
+        "first": sending.first}

@@ -1,0 +1,239 @@
+"""Stores the manifests that a consumer has received, and which of their events its inbox lacks. Times are Unix seconds, and
+those of manifests are by the producer's clock unless that is ahead. Alone, unless a function says otherwise."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from bothends.codecs import manifests
+from bothends.codecs.manifests import Manifest, Page
+from bothends.core.gaps import Gap, filled, opened
+from bothends.stores import dated_rows
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "Open", "Source", "Start", "absent", "checked", "note_dropped", "note_start", "open_manifests", "pending", "probed",
+    "purged_until", "receive", "record_probe", "settle", "sources", "start_row", "starts",
+]
+
+_ROWS_MAX = 10_000
+_AWAY_S = 60.0
+"""Seconds without a worker that compares, after which a source's silence counts anew."""
+
+
+class Source(NamedTuple):
+    """A row of ``sources``."""
+
+    id: int
+    topic: str
+    source: str
+    outbox: str
+    epoch: str
+    began: float
+    number: int
+    gaps: list[Gap]
+    since: float
+    until: float
+    stated: float
+    ended: bool
+    unverified: int
+    quiet_since: float
+    checked_at: float
+
+
+class Open(NamedTuple):
+    """A manifest with the events that the inbox lacked at the last look."""
+
+    id: int
+    origin: int
+    number: int
+    missing: bool
+    pages: list[Page]
+
+
+class Start(NamedTuple):
+    """When a consumer began to read a topic, or was last moved forward in it."""
+
+    at: float
+    skipped: bool
+
+
+# What workers and operators note for the comparison
+
+
+def start_row(consumer: int, topic: str) -> str:
+    return f"reads:{consumer}:{topic}"
+
+
+def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = False) -> Steps[None]:
+    """Alone or inside."""
+    skipped = skipped or (yield from starts(texts, consumer)).get(topic, Start(0.0, False)).skipped
+    yield from dated_rows.write(texts, start_row(consumer, topic), [skipped])
+
+
+def starts(texts: SqlTexts, consumer: int) -> Steps[dict[str, Start]]:
+    """Has no entry for a topic that the consumer has read since its first start, unless the broker has given it an id."""
+    found = yield from dated_rows.read(texts, start_row(consumer, ""), _ROWS_MAX)
+    return {row.name.removeprefix(start_row(consumer, "")): Start(row.at_s, row.fields[0]) for row in found}
+
+
+def note_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
+    """Inside. Records messages (source, id) that an upcaster has dropped."""
+    yield texts.change(
+        "insert into {s}.dropped (consumer, id, source, at) select :consumer, id, source, {unix} "
+        "from {rows:names id text, source text} where true order by id, source on conflict do nothing",
+        consumer=consumer, names=json.dumps([{"source": source, "id": id} for source, id in names], ensure_ascii=False))
+
+
+def purged_until(texts: SqlTexts, consumer: int) -> Steps[tuple[float, float]]:
+    """Alone or inside. Returns up to when inbox rows may have been purged (0: none was), and the time now."""
+    found = yield texts.sql("select purged_until, {unix} from {s}.consumers where id = :consumer", consumer=consumer)
+    return (found.rows[0][0], found.rows[0][1]) if found.rows else (0.0, 0.0)
+
+
+def probed(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes) -> Steps[tuple[int, int]]:
+    """Inside. Returns how many probes of this key have come, and the place of the newest event that they found."""
+    found = yield texts.sql(
+        "select probes, newest from {s}.resent_keys where consumer = :consumer and resend = :resend and topic = :topic "
+        "and key = :key", consumer=consumer, resend=resend, topic=topic, key=key)
+    return (found.rows[0][0], found.rows[0][1]) if found.rows else (0, 0)
+
+
+def record_probe(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes, number: int, newest: int) -> Steps[None]:
+    """Inside. A probe that follows a lost one does not count. May be repeated."""
+    yield texts.change(
+        "insert into {s}.resent_keys as k (consumer, resend, topic, key, probes, newest, at) "
+        "values (:consumer, :resend, :topic, :key, :first, :newest, {unix}) on conflict (consumer, resend, topic, key) "
+        "do update set probes = case when k.probes + 1 = :number then k.probes + 1 else k.probes end, "
+        "newest = case when k.newest > excluded.newest then k.newest else excluded.newest end",
+        consumer=consumer, resend=resend, topic=topic, key=key, first=int(number == 1), number=number, newest=newest)
+
+
+# Receiving
+
+
+def sources(texts: SqlTexts, consumer: int) -> Steps[list[Source]]:
+    found = yield texts.sql(
+        f"select {', '.join(Source._fields)} from {{s}}.sources where consumer = :consumer order by id desc limit {_ROWS_MAX}",
+        consumer=consumer)
+    rows = (Source(*row) for row in reversed(found.rows))
+    return [one._replace(gaps=[Gap(*gap) for gap in json.loads(str(one.gaps))], ended=bool(one.ended)) for one in rows]
+
+
+def receive(
+    texts: SqlTexts, consumer: int, received: Sequence[tuple[Manifest, list[Page]]], *, young_s: float,
+) -> Steps[None]:
+    """Inside, and only one transaction of a consumer at a time. Stores manifests, and drops their copies. Earlier manifests of
+    a new source are expected only if it began at most ``young_s`` seconds ago."""
+    known = yield from sources(texts, consumer)
+    now_s = (yield texts.sql("select {unix}")).rows[0][0]
+    for manifest, pages in received:
+        ahead_s = max(0.0, manifest.sent - now_s)
+        pages = [(at - ahead_s, ids) for at, ids in pages]
+        since = min((at for at, _ in pages), default=manifest.until - ahead_s)
+        family = [one for one in known if one[1:4] == (manifest.topic, manifest.source, manifest.outbox)]
+        was = next((one for one in family if one.epoch == manifest.epoch), None)
+        if manifest.again and (lacking := [one for one in family if filled(one.gaps, manifest.number) != one.gaps]):
+            was = lacking[0]  # it was lost before a failover
+        elif was is None:
+            began = manifest.began - ahead_s
+            was = yield from _new_source(texts, consumer, manifest, family, began, since, from_first=now_s - began <= young_s)
+            known.append(was)
+        now = _advanced(was, manifest, manifest.until - ahead_s)
+        if now is None:
+            continue
+        known[known.index(was)] = now
+        yield texts.change(
+            "update {s}.sources set number = :number, gaps = :gaps, until = :until, stated = :stated, ended = :ended, "
+            "quiet_since = {unix}, checked_at = {unix} where id = :id",
+            id=now.id, number=now.number, gaps=json.dumps(now.gaps), until=now.until, stated=now.stated, ended=now.ended)
+        if count := manifests.count_of(pages):
+            yield texts.change(
+                "insert into {s}.manifests (consumer, origin, number, since, count, pages) "
+                "values (:consumer, :origin, :number, :since, :count, :pages)", consumer=consumer, origin=now.id,
+                number=manifest.number, since=since, count=count, pages=msgspec.json.encode(pages))
+
+
+def _new_source(
+    texts: SqlTexts, consumer: int, manifest: Manifest, family: Sequence[Source], began: float, since: float, *,
+    from_first: bool,
+) -> Steps[Source]:
+    """Makes the row as it would be before this manifest. A new epoch goes on where the latest one has ended."""
+    number, until = (0, began) if from_first else (manifest.number - 1, since)
+    if family:
+        before = max(family, key=lambda one: one.until)
+        number, until = min(before.number, manifest.number - 1), min(before.until, since)
+    values = {"topic": manifest.topic, "source": manifest.source, "outbox": manifest.outbox, "epoch": manifest.epoch,
+              "began": began, "number": number, "since": until, "until": until}
+    made = yield texts.sql(
+        f"insert into {{s}}.sources (consumer, {', '.join(values)}, quiet_since, checked_at) "
+        f"values (:consumer, :{', :'.join(values)}, {{unix}}, {{unix}}) returning id", consumer=consumer, **values)
+    return Source(made.rows[0][0], manifest.topic, manifest.source, manifest.outbox, manifest.epoch, began, number, [], until,
+                  until, 0.0, False, 0, 0.0, 0.0)
+
+
+def _advanced(was: Source, manifest: Manifest, until: float) -> Source | None:
+    """Returns the row after this manifest, or None for a copy."""
+    if (gaps := filled(was.gaps, manifest.number)) != was.gaps:
+        return was._replace(gaps=gaps)
+    if manifest.number <= was.number and (manifest.again or manifest.until <= was.stated):
+        return None
+    # An old number with a later time: the producer's file was restored, and counts on from there.
+    if manifest.number > was.number + 1:
+        gaps = opened(gaps, Gap(was.number + 1, manifest.number - 1, was.until))
+    return was._replace(number=manifest.number, gaps=gaps, until=until, stated=manifest.until, ended=manifest.last)
+
+
+def checked(texts: SqlTexts, consumer: int, topics: Sequence[str], *, listens: bool) -> Steps[None]:
+    """Records that a worker compares. Silence counts only while it ``listens`` for manifests."""
+    yield texts.change(
+        "update {s}.sources set quiet_since = case when :listens and checked_at > {unix} - :away_s then quiet_since "
+        "else {unix} end, checked_at = {unix} where id in "
+        "(select id from {s}.sources where consumer = :consumer and topic {text:topics} {skip})",
+        consumer=consumer, topics=texts.values(topics), listens=listens, away_s=_AWAY_S)
+
+
+# Comparing
+
+
+def pending(texts: SqlTexts, consumer: int) -> Steps[tuple[int, int]]:
+    """Returns how many manifests wait for the consumer, up to 10,000, and the id of the newest of these."""
+    found = yield texts.sql(
+        "select count(*), coalesce(max(id), 0) from (select id from {s}.manifests where consumer = :consumer and "
+        f"missing = false order by id limit {_ROWS_MAX}) waiting", consumer=consumer)
+    return found.rows[0][0], found.rows[0][1]
+
+
+def open_manifests(texts: SqlTexts, consumer: int, *, missing: bool, after: int, most: int) -> Steps[list[Open]]:
+    found = yield texts.sql(
+        "select id, origin, number, pages from {s}.manifests where consumer = :consumer and missing = :missing and id > :after "
+        "order by id limit :most", consumer=consumer, missing=missing, after=after, most=most)
+    return [Open(id, origin, number, missing, manifests.decode_pages(pages)) for id, origin, number, pages in found.rows]
+
+
+def absent(texts: SqlTexts, consumer: int, source: str, ids: Sequence[str]) -> Steps[set[str]]:
+    """Returns those of these events that have not arrived. The inbox also knows parked, dead and discarded ones."""
+    lacks = "(select 1 from {s}.%s t where t.consumer = :consumer and t.id = wanted.id and t.source = :source) is null"
+    found = yield texts.sql(  # not EXISTS: PostgreSQL might read the whole inbox
+        f"select id from {{rows:wanted id text}} where case when {lacks % 'inbox'} then {lacks % 'dropped'} else false end",
+        consumer=consumer, source=source, wanted=msgspec.json.encode([{"id": id} for id in ids if "\0" not in id]).decode())
+    return {id for (id,) in found.rows}
+
+
+def settle(texts: SqlTexts, was: Open, left: Sequence[Page], *, missing: bool, unverified: int = 0) -> Steps[None]:
+    """Inside. Stores which events of a manifest are still absent, and whether they count as missing."""
+    if left:
+        done = yield texts.sql(
+            "update {s}.manifests set pages = :pages, count = :count, since = :since, missing = :missing "
+            "where id = :id and missing = :was", id=was.id, was=was.missing, pages=msgspec.json.encode(left),
+            count=manifests.count_of(left), since=min(at for at, _ in left), missing=missing)
+    else:
+        done = yield texts.sql("delete from {s}.manifests where id = :id", id=was.id)
+    if unverified and done.count:
+        yield texts.change(
+            "update {s}.sources set unverified = unverified + :more where id = :id", id=was.origin, more=unverified)

@@ -1,0 +1,120 @@
+"""Tells when a consumer has had all that the broker will give it of the events in its manifests.
+
+Manifests are known by the ids of their rows, which grow as they arrive. A manifest is sent after its events were confirmed.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import NamedTuple, Protocol
+
+from bothends.brokers.contract import Broker, Lag, Partition, Queues
+
+__all__ = ["ByPositions", "ByQuiet", "CatchingUp"]
+
+_MARKS_MAX = 1_000
+
+
+class CatchingUp(Protocol):
+    def passed(self, newest: int, now: float) -> int:
+        """Returns the id up to which absent events of manifests will not come any more. ``newest`` is the id of the newest
+        manifest that has arrived, ``now`` is in monotonic seconds. Raises PublishError."""
+        ...
+
+    def arrived(self, manifest: int) -> None:
+        """Notes that an event of this manifest has just come."""
+        ...
+
+    def began_late(self, topic: str) -> bool:
+        """Returns whether a new consumer of this topic may have missed earlier events, although none was lost."""
+        ...
+
+
+class _Ends(NamedTuple):
+    newest: int
+    topic_ids: dict[str, str]
+    ends: dict[Partition, int]
+
+
+class ByPositions:
+    """For a log: notes the ends of the topics, and waits until the stored positions have reached them. The answer comes
+    ``delay_s`` later, when workers have reported which types they have ignored."""
+
+    def __init__(self, broker: Broker, group: str, topics: Sequence[str], delay_s: float) -> None:
+        self._broker, self._group, self._topics, self._delay_s = broker, group, topics, delay_s
+        self._wanted: _Ends | None = None
+        self._reached: deque[tuple[float, int]] = deque(maxlen=_MARKS_MAX)
+        self._passed = 0
+        self._trimmed: set[str] = set()
+
+    def passed(self, newest: int, now: float) -> int:
+        topic_ids = self._broker.topic_ids(self._topics)
+        lags = self._broker.lag(self._group, list(topic_ids)) if topic_ids else []
+        self._trimmed = {lag.topic for lag in lags if lag.low}
+        if self._wanted is None or self._wanted.topic_ids != topic_ids:
+            self._wanted = _Ends(newest, topic_ids, {Partition(lag.topic, lag.partition): lag.high for lag in lags})
+        by_partition = {Partition(lag.topic, lag.partition): lag for lag in lags}
+        # A broker leaves out partitions without a leader.
+        whole = all(sum(one.topic == topic for one in self._wanted.ends) >= max(1, self._broker.topic(topic).partitions)
+                    for topic in topic_ids)
+        if not whole:
+            self._wanted = None
+        elif all(one in by_partition and self._has_read(by_partition[one], end) for one, end in self._wanted.ends.items()):
+            self._reached.append((now, self._wanted.newest))
+            self._wanted = None
+        while self._reached and now - self._reached[0][0] >= self._delay_s:
+            self._passed = self._reached.popleft()[1]
+        return self._passed
+
+    def _has_read(self, lag: Lag, end: int) -> bool:
+        position, end = max(lag.position, lag.low), min(end, lag.high)
+        if position != end - 1:
+            return position >= end
+        # The last offset may be the marker of a Kafka transaction, which no position passes.
+        found = self._broker.read(lag.topic, partition=lag.partition, offset=position, max_records=1)
+        return not found or found[0].origin.offset >= end
+
+    def arrived(self, manifest: int) -> None:
+        """Positions say all."""
+
+    def began_late(self, topic: str) -> bool:
+        return topic in self._trimmed
+
+
+class ByQuiet:
+    """For queues, which have no ends: waits until none of a manifest's events, and none of an earlier one's, has come in
+    ``patience_s`` seconds in which the queues were seen empty. Messages of a dead worker come back within that time.
+
+    ``was_idle`` returns whether this worker has found nothing to read since the last call, and no worker is stuck."""
+
+    def __init__(
+        self, queues: Queues, group: str, topics: Sequence[str], was_idle: Callable[[], bool], patience_s: float,
+    ) -> None:
+        self._queues, self._group, self._topics, self._was_idle, self._patience_s = queues, group, topics, was_idle, patience_s
+        self._quiet_s, self._asked_at = 0.0, -patience_s
+        self._marks: deque[tuple[int, float]] = deque()
+        """The newest manifest at some moments, each with the value of ``_quiet_s`` from which its patience counts."""
+        self._passed = 0
+
+    def passed(self, newest: int, now: float) -> int:
+        if self._was_idle() and now - self._asked_at < self._patience_s / 4:
+            self._quiet_s += now - self._asked_at
+        self._asked_at = now
+        if len(self._marks) < _MARKS_MAX and newest > (self._marks[-1][0] if self._marks else self._passed):
+            self._marks.append((newest, self._quiet_s))
+        if self._marks and self._quiet_s - self._marks[0][1] >= self._patience_s and self._has_no_backlog():
+            while self._marks and self._quiet_s - self._marks[0][1] >= self._patience_s:
+                self._passed = self._marks.popleft()[0]
+        return self._passed
+
+    def _has_no_backlog(self) -> bool:
+        """Also proves that the broker answers, since an outage makes a worker idle too."""
+        states = [self._queues.state(self._group, topic) for topic in self._topics]
+        return not any(state is not None and (state.oldest_s or 0.0) >= self._patience_s for state in states)
+
+    def arrived(self, manifest: int) -> None:
+        self._marks = deque((newest, self._quiet_s if newest >= manifest else since) for newest, since in self._marks)
+
+    def began_late(self, topic: str) -> bool:
+        return True  # a queue has only the events since its creation

@@ -1,0 +1,123 @@
+"""Compares a consumer's manifests with its inbox. An absent event is *missing* once the consumer has caught up, unless there is
+a reason why it has no inbox row (ADR 56)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from datetime import datetime
+from functools import partial
+from typing import NamedTuple
+
+from bothends.admin.audit import in_transaction
+from bothends.codecs.manifests import Page, count_of
+from bothends.service import Consumer
+from bothends.stores import Store, verifying
+from bothends.stores.connection import Connection
+from bothends.stores.consumers import seen
+from bothends.stores.steps import Steps, run
+from bothends.stores.verifying import Open, Source, Start
+from bothends.telemetry import logs
+from bothends.worker.catching_up import CatchingUp
+
+__all__ = ["REPORTED_S", "Comparison"]
+
+REPORTED_S = 12.0
+"""Seconds within which workers report the types that they have ignored."""
+_START_S = 2.0
+"""Seconds after a consumer's start in which an event may have been kept that was published before it."""
+_ABSENT_MAX, _MANIFESTS_MAX, _AT_ONCE = 4_000, 200, 5
+"""A round ends after it has looked for so many events in vain, or at so many manifests."""
+_log = logs.get("worker")
+
+
+class _Excuses(NamedTuple):
+    """The times up to which events may have come, or been skipped, and left no inbox row."""
+
+    ignored: Mapping[str, float]
+    """By type: a worker of another release had no handler."""
+    purged_until: float
+    starts: Mapping[str, Start]
+    first_start: Start
+
+
+class Comparison:
+    """Any number of workers may compare at once."""
+
+    def __init__(self, consumer: Consumer, number: int, name: str, store: Store, catching_up: CatchingUp) -> None:
+        self._consumer, self._number, self._name, self._admin, self._catching_up = (
+            consumer, number, name, store.admin, catching_up)
+        self._missing_after = 0
+        """Manifests with missing events take turns, and go on behind this id."""
+        self._lacked = False
+        """Whether the last round has left a manifest waiting. Only then is the broker asked."""
+
+    def round(self, connection: Connection, now: float) -> bool:
+        """Looks at the oldest manifests. Returns whether it should be called again at once."""
+        count, newest = run(verifying.pending(self._admin, self._number), connection)
+        passed = self._catching_up.passed(newest, now) if count and self._lacked else 0  # before the inbox is read
+        _, absent, more = self._look(connection, missing=False, after=0, passed=passed)
+        self._lacked = absent > 0
+        self._missing_after, _, more_missing = self._look(connection, missing=True, after=self._missing_after, passed=0)
+        return more or more_missing
+
+    def _look(self, connection: Connection, *, missing: bool, after: int, passed: int) -> tuple[int, int, bool]:
+        """Returns the id to go on behind (0 at the end), the number of events that are still absent, and whether more
+        manifests are likely to be settled now."""
+        absent = looked_at = 0
+        sources: dict[int, Source] = {}
+        while absent < _ABSENT_MAX and looked_at < _MANIFESTS_MAX:
+            found = run(verifying.open_manifests(
+                self._admin, self._number, missing=missing, after=after, most=_AT_ONCE), connection)
+            if not found:
+                return 0, absent, False
+            if any(one.origin not in sources for one in found):
+                sources = {one.id: one for one in run(verifying.sources(self._admin, self._number), connection)}
+            for one in found:
+                if absent < _ABSENT_MAX:
+                    absent += self._compare(connection, one, sources.get(one.origin), final=one.id <= passed)
+                    after, looked_at = one.id, looked_at + 1
+        return after, absent, not absent
+
+    def _compare(self, connection: Connection, one: Open, source: Source | None, *, final: bool) -> int:
+        """Returns how many of the manifest's events are neither there nor newly missing."""
+        handlers, unverified = self._consumer.handlers, 0
+        left: list[Page] = []
+        if source is not None and source.topic in self._consumer.topics:
+            wanted = [id for _, by_type in one.pages for type_, ids in by_type.items() if type_ in handlers for id in ids]
+            absent = run(verifying.absent(self._admin, self._number, source.source, wanted), connection) if wanted else set()
+            left = _only(one.pages, lambda at, type_, id: id in absent) if absent else []
+            if len(absent) < len(set(wanted)) and not one.missing:
+                self._catching_up.arrived(one.id)
+            if final and left:
+                left, unverified = self._without_excuse(left, source, run(self._excuses(), connection))
+        if final or count_of(left) < count_of(one.pages):
+            settle = partial(verifying.settle, self._admin, one, left, missing=final or one.missing, unverified=unverified)
+            in_transaction(connection, settle)
+        if final and left and source is not None:
+            _log.error("events_missing", consumer=self._name, topic=source.topic, source=source.source, count=count_of(left),
+                       effect="the broker has confirmed them, and they have not arrived", do="bothends missing list")
+        return 0 if final else count_of(left)
+
+    def _excuses(self) -> Steps[_Excuses]:
+        purged_until, now_s = yield from verifying.purged_until(self._admin, self._number)
+        ignored = yield from seen(self._admin, "ignored", self._number)
+        first = yield self._admin.sql("select {age:started_at} from {s}.consumers where id = :id", id=self._number)
+        first_start = Start(now_s - sum(age_s for (age_s,) in first.rows), skipped=False)
+        return _Excuses(
+            {type_: now_s - age_s + _START_S for type_, age_s in ignored.items()}, purged_until,
+            (yield from verifying.starts(self._admin, self._number)), first_start)
+
+    def _without_excuse(self, pages: list[Page], source: Source, excuses: _Excuses) -> tuple[list[Page], int]:
+        """Returns the events that are missing, and the number of those that cannot be verified."""
+        start, declared = excuses.starts.get(source.topic, excuses.first_start), self._consumer.start
+        start_at = max(start.at, declared.timestamp()) if isinstance(declared, datetime) else start.at
+        skips = start.skipped or declared != "earliest" or self._catching_up.began_late(source.topic)
+        until = max(excuses.purged_until, start_at + _START_S if skips and source.began < start_at else 0.0)
+        left = _only(pages, lambda at, type_, id: at > max(until, excuses.ignored.get(type_, 0.0)))
+        return left, count_of(pages) - count_of(left)
+
+
+def _only(pages: list[Page], keep: Callable[[float, str, str], bool]) -> list[Page]:
+    chosen = [(at, {type_: [id for id in ids if keep(at, type_, id)] for type_, ids in by_type.items()})
+              for at, by_type in pages]
+    return [(at, {type_: ids for type_, ids in by_type.items() if ids}) for at, by_type in chosen if any(by_type.values())]
