@@ -14,6 +14,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Sequence
+from importlib import import_module
 from typing import Any
 
 from bench.shop import Sold, service
@@ -136,10 +137,13 @@ def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
 
     noted: dict[str, list[tuple[float, float]]] = {}
     store: Any = open_store(task["database"])
+    keeps: dict[str, Any] = {"keeps": {"orders": 86_400.0}} if task.get("keep") else {}  # an older version has no such setting
+    if keeps:
+        import_module("bothends.relay.listing").EVERY_S = 0.25  # type: ignore[attr-defined]
     Relay(
         TimedStore(store, noted) if task.get("timed") else store,
         Stamped(broker, confirmed) if task.get("stamp") else broker, observe=observe,
-        settings=RelaySettings(source=task.get("source", "poll")),
+        settings=RelaySettings(source=task.get("source", "poll"), **keeps),
     ).run(stop)
     broker.close()
     state.final["timed"] = noted
@@ -219,6 +223,9 @@ def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
 
     watching = threading.Thread(target=watch, daemon=True)
     watching.start()
+    if task.get("verify"):
+        verifier = import_module("bothends.worker.verifier").Verifier(member, lambda: open_broker(task["broker"]))
+        threading.Thread(target=verifier.run, args=(stop, threading.Event()), daemon=True).start()
     member.run(stop, threading.Event())
     over.set()
     watching.join()

@@ -220,6 +220,24 @@ Outbox and inbox hold a million old rows each, and a tenth as many dead letters.
 an event takes {add_ratio:spread} times as long in `add`, {relay_ratio:spread} in the relay, and
 {handle_ratio:spread} in a worker. The tables were vacuumed. Differences below 10 % are noise.
 """,
+    "keeping": """\
+## Keeping and verifying
+
+The rate with [`outbox_keep`](how-to/lost-events.md), as a share of the rate without it, in {rounds} rounds.
+A relay drains {relayed} events of 200 bytes from PostgreSQL to Kafka. A worker handles a backlog, and compares its manifests.
+
+| | With : without |
+|---|---|
+| `add` | {add_ratio:spread} |
+| relay, `poll` | {poll_ratio:spread} |
+| relay, `wal` | {wal_ratio:spread} |
+| relay, `message` | {message_ratio:spread} |
+| worker, an UPDATE each | {worker_ratio:spread} |
+| worker, batch handler | {batch_ratio:spread} |
+
+With {kept} events kept, a relay has {full_ratio:spread} of its rate with few, and takes {many_mb} MB against {few_mb}.
+A kept event takes {stored_bytes} bytes in the database. Purging is not measured.
+""",
     "pinned": """\
 ## Long transactions
 

@@ -72,7 +72,7 @@ FIGURES = {
          "one-by-one_live_per_s", "one-by-one_live_warm_per_s", "one-by-one_written_per_s"},
 }
 GOALS = {
-    "idempotency": [],
+    "idempotency": [], "keeping": [0.9] * 6,
     "latency": [6, 15, 3, 10, 3, 10], "worker": [4, 8, 8, 2.5, 2.2], "enqueue": [1.1, 1.1, 1.08, 1.05],
     "failing_key": [0.95, 1.05], "backlog": [0.8, 200], "growth": [1.1] * 3, "pinned": [1.5] * 3, "kill": [5, 10, 0],
     "rebalance": [0], "embedded": [], "scale": [], "peers": [50], "dashboard": [100], "upgrade": [],
@@ -85,7 +85,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "failing_key": {"EVENTS_QUICK": 60, "KEYS": 20, "PACE": 50},
     "backlog": {"WAITING_QUICK": 3_000, "SMALL": 300},
     "growth": {"SIZES_QUICK": (0, 200), "HANDLED_QUICK": 20, "ADDED_QUICK": 5, "SMALL": 300},
-    "pinned": {"RATE": 50},
+    "keeping": {"QUICK": (300, 60, 5, 900)}, "pinned": {"RATE": 50},
     "kill": {"RATE_QUICK": 50, "KINDS": {name: KINDS[name] for name in ("relay", "worker_supervisor", LEFT)}},
     "rebalance": {"RATE": 100},
     "scale": {}, "upgrade": {}, "brokers": {},

@@ -136,7 +136,9 @@ class SimulatedBroker(LogBroker):
 
 
 def number_of(body: bytes | None) -> int:
-    return int(json.loads(body or b"{}")["number"])
+    """Returns 0 for a manifest."""
+    fields = json.loads(body or b"{}")
+    return 0 if "epoch" in fields else int(fields["number"])
 
 
 class SimulatedPublisher:

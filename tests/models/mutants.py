@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Any
 
 from msgspec.structs import replace
@@ -9,7 +10,11 @@ from msgspec.structs import replace
 from bothends.errors import Blame
 from bothends.relay.fetching import Blocked
 from bothends.relay.lease import RelayLease
+from bothends.relay.listing import Lister
+from bothends.relay.overtaking import Overtaking
+from bothends.relay.pipeline import Pipeline
 from bothends.relay.retries import Retries
+from bothends.stores.resend_plan import ResendPlan
 from bothends.stores.sqlite import relay as sqlite_relay
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.relay import SqliteHeld, SqliteLeases
@@ -18,7 +23,7 @@ from bothends.worker.dispatcher import Dispatcher
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
 from tests.models.grounds import Ground
 
-__all__ = ["OF_HISTORIES", "OF_RELAYS", "OF_WORKERS"]
+__all__ = ["OF_HISTORIES", "OF_RELAYS", "OF_RESENDS", "OF_WORKERS"]
 
 
 def _never(plain: Any) -> Any:
@@ -80,6 +85,17 @@ OF_RELAYS = [
         "after a failure all in flight counts as confirmed", "the relay never marks", "the relay reads backwards",
         "the relay skips a row",
     ),
+]
+
+OF_RESENDS = [
+    Mutant("what is gathered is not stored before its events are done", Pipeline, "fenced", lambda plain: Pipeline._fenced),
+    Mutant("a copy does not name the events that were published meanwhile", Overtaking, "_read",
+           altered("where id > :after", "where 0 and id > :after")),
+    Mutant("a copy does not name the events in flight", Overtaking, "completed",
+           lambda plain: lambda self, rows, in_flight: plain(self, rows, [])),
+    Mutant("a copy names only the first later events", ResendPlan, "later",
+           lambda plain: lambda self, event, place: islice(plain(self, event, place), 1)),
+    Mutant("a manifest is not added to the outbox", Lister, "_add", lambda plain: lambda self, topic: None),
 ]
 
 OF_WORKERS = [

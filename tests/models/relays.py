@@ -235,7 +235,7 @@ class Relays(Several):
         assert made.due_s is None or made.due_s <= now_s, f"{made} was published before its time"
         passed = self._passed()
         for other in self.events.values():
-            before = (other.topic, other.key) == (made.topic, made.key) and _precedes(other, made)
+            before = (other.topic, other.key) == (made.topic, made.key) and precedes(other, made)
             assert not before or other.number in self.first or other.exempt or other.number in passed, (
                 f"{made} was published before {other}")
 
@@ -276,7 +276,7 @@ class Relays(Several):
         return f"never published: {missing}; waiting: {waiting}; held: {held}"
 
 
-def _precedes(one: Event, other: Event) -> bool:
+def precedes(one: Event, other: Event) -> bool:
     """Whether ``one`` takes effect first (P4): it was committed before the other was added, or added before it in one
     transaction. A delayed event has no place in the order."""
     if one is other or one.committed_at is None or one.due_s is not None or other.due_s is not None:

@@ -8,6 +8,7 @@ from tests.conftest import fresh_database
 from tests.models.grounds import PostgresqlGround
 from tests.models.in_flight import Threads
 from tests.models.relays import Relays, RelaysOnPostgresql
+from tests.models.resends import Resends
 from tests.models.running import settings_for
 from tests.models.workers import Workers
 
@@ -18,6 +19,10 @@ def test_each_message_in_flight_has_one_thread() -> None:
 
 def test_several_relays_keep_the_promises() -> None:
     run_state_machine_as_test(Relays, settings=settings_for(50))
+
+
+def test_relays_keep_what_they_publish_and_no_resent_event_can_run_late() -> None:
+    run_state_machine_as_test(Resends, settings=settings_for(25))
 
 
 def test_several_workers_keep_the_promises() -> None:

@@ -11,14 +11,17 @@ import pytest
 from hypothesis.stateful import run_state_machine_as_test
 
 from tests.explorer.mutants import Mutant
-from tests.models.mutants import OF_RELAYS, OF_WORKERS
+from tests.models.mutants import OF_RELAYS, OF_RESENDS, OF_WORKERS
 from tests.models.relays import Relays
+from tests.models.resends import Resends
 from tests.models.running import settings_for
 from tests.models.workers import Workers
 
 
 @pytest.mark.parametrize(
-    ("machine", "mutant"), [(Relays, mutant) for mutant in OF_RELAYS] + [(Workers, mutant) for mutant in OF_WORKERS],
+    ("machine", "mutant"),
+    [(machine, mutant) for machine, some in ((Relays, OF_RELAYS), (Resends, OF_RESENDS), (Workers, OF_WORKERS))
+     for mutant in some],
     ids=lambda value: str(value) if isinstance(value, Mutant) else value.__name__,
 )
 def test_the_mutant_is_caught(machine: Any, mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:

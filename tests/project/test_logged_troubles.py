@@ -8,7 +8,8 @@ import bothends
 SOURCE = Path(bothends.__file__).parent
 LOGGING = ("worker", "relay", "brokers", "handling", "runtime", "telemetry/outages.py")
 FINDING = (
-    "admin/failovers.py", "admin/health.py", "admin/status.py", "admin/troubles.py", "stores/troubles.py", "worker/troubles.py")
+    "admin/failovers.py", "admin/health.py", "admin/missing.py", "admin/status.py", "admin/troubles.py", "stores/troubles.py",
+    "worker/troubles.py")
 
 FINDINGS = {
     "broke": "worker_stopped relay_stopped",
@@ -21,6 +22,7 @@ FINDINGS = {
     "engine_broke": "stalled",
     "event_dead": "dead_events",
     "events_lost": "slot_lost",
+    "events_missing": "events_missing",
     "handler_abandoned": "dead_letters stalled",
     "log_not_read": "relay_polls",
     "loop_stuck": "stalled outbox_late",
@@ -28,6 +30,7 @@ FINDINGS = {
     "message_dead": "dead_letters",
     "no_subscriber": "topic_unavailable",
     "not_ready": "no_worker no_relay unreachable",
+    "not_verified": "not_verified",
     "outage_began": "unreachable worker_cut_off relay_trouble stalled",
     "outage_lasts": "unreachable worker_cut_off relay_trouble stalled",
     "publication_missing": "relay_polls",
@@ -46,7 +49,7 @@ PASSING = {
     "batch_failed", "child_killed", "database_restored", "failures_repeated", "frozen_worker_ended", "handler_holds_sqlite",
     "handler_still_running", "job_runs_missed", "member_name_taken", "not_drained", "pipeline_failed", "positions_not_stored",
     "record_not_read", "redrive_interrupted", "redrive_refused", "relay_fenced", "reply_undeliverable", "request_expired",
-    "retry_topic_missing", "run_failed", "slot_recreated", "stopped",
+    "manifest_unreadable", "retry_topic_missing", "run_failed", "slot_recreated", "stopped",
 }
 """Warnings about one moment, after which the work goes on."""
 WARNINGS = {"group_used_from_another_address", "not_purged", "retry_mode_ignored", "workers_not_watched"}

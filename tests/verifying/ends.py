@@ -69,7 +69,8 @@ class Ends:
         def handle(order, ctx):
             before(order)
             connection = ctx.begin() if effects else ctx.connection
-            connection.execute(f"insert into effects select count(*), '{name}', '{ctx.message.id}' from effects")
+            id = ctx.message.id.encode().hex()
+            connection.execute(f"insert into effects select count(*), '{name}', '{id}' from effects")
 
         for type_ in types:
             consumer.handle(getattr(self.app, type_) if isinstance(type_, str) else type_, effects=effects)(handle)
@@ -88,16 +89,18 @@ class Ends:
 
     def start(self, *names):
         for name in names or ("stock", "shop"):
-            self._running[name] = stop, ready = threading.Event(), threading.Event()
+            stop, ready = threading.Event(), threading.Event()
             thread = threading.Thread(target=asyncio.run, args=(_run(getattr(self.app, name), stop, ready),), daemon=True)
             self._running[name] = stop, thread
             thread.start()
             assert ready.wait(HANG_S)
             if name == "stock":  # events that are published before a consumer reads need not reach it
-                until(lambda: self.sql("select 1 from {s}.meta where name like 'reads:%'") or "://q" in self.broker or self.read())
+                until(self._reads)
 
-    def read(self):
-        return all(one["worker_alive"] for one in self.json("status")["consumers"])
+    def _reads(self):
+        """Whether each consumer has noted the id of its topic. SQS gives queues none."""
+        noted = self.sql("select topic_ids <> '{}' from {s}.consumers where service = 'stock'")
+        return self.broker.startswith("sqs") or sum(has for (has,) in noted) >= len(self.app.stock.consumers)
 
     def stop(self, *names):
         for name in names or list(self._running):
@@ -128,7 +131,8 @@ class Ends:
             return connection.execute(Sql(self.stores[end].admin.write(text), params)).rows
 
     def effects(self, consumer="count"):
-        return [id for (id,) in self.sql("select id from effects where consumer = :name order by n", name=consumer)]
+        found = self.sql("select id from effects where consumer = :name order by n", name=consumer)
+        return [bytes.fromhex(id).decode() for (id,) in found]
 
     def dead(self):
         return sorted(self.sql("select message_id, reason from {s}.dead_letters where state = 'open'"))

@@ -48,20 +48,21 @@ def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: 
     sentence about each part of the consumer's events that these do not cover."""
     if declared is not None and (why := cannot_verify(declared)) is not None:
         return {"verified": [], "not_verified": [f"all events: {why}"] if topics else []}
-    row = yield from consumer_row(admin, name)
+    found = yield admin.sql("select id, group_name from {s}.consumers where name = :name", name=name)
+    number, group = found.rows[0] if found.rows else (0, name)
     families: dict[tuple[str, str, str], list[Source]] = {}
-    for one in (yield from verifying.sources(admin, row.id)):
+    for one in (yield from verifying.sources(admin, number)):
         if one.topic in topics:
             families.setdefault((one.topic, one.source, one.outbox), []).append(one)
     verified = []
     for _, family in sorted(families.items()):
-        verified.append((yield from _of_outbox(admin, row.id, row.group, family)))
+        verified.append((yield from _of_outbox(admin, number, group, family)))
     no_manifests = "no manifests come, which takes a relay of bothends and outbox_keep="
     others = [f"topic {topic}: {no_manifests}" for topic in topics if topic not in {one["topic"] for one in verified}]
     if verified and not others:
         recent = yield admin.sql(
             "select distinct source from (select source from {s}.inbox where consumer = :consumer and state = 'p' "
-            "order by changed_at desc limit :most) recent order by source", consumer=row.id, most=_RECENT_MAX)
+            "order by changed_at desc limit :most) recent order by source", consumer=number, most=_RECENT_MAX)
         others = [f"source {source}: {no_manifests}" for (source,) in recent.rows
                   if source not in {one["source"] for one in verified}][:_IDS_SHOWN]
     return {"verified": verified, "not_verified": others}

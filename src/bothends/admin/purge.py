@@ -159,11 +159,16 @@ def purge_inbox(
 ) -> None:
     """Removes a consumer's processed rows older than ``keep_s``, until none is left or ``keep_going()`` returns False."""
     cutoff_s = run(inbox_cutoff_s(admin, consumer, keep_s, grace_s), connection)
-    if cutoff_s is not None:
-        if in_transaction(connection, partial(_note_purge, admin, consumer, cutoff_s, min(_SKEW_S, keep_s / 4))):
-            _batches(connection, "dropped events", purged, keep_going, partial(_delete, admin, _DROPPED, consumer=consumer))
-        batch = partial(_delete, admin, _INBOX, consumer=consumer, cutoff_s=cutoff_s)
-        _batches(connection, f"inbox {name}", purged, keep_going, batch)
+    if cutoff_s is None:
+        return
+    began = time.monotonic()
+    if in_transaction(connection, partial(_note_purge, admin, consumer, cutoff_s, min(_SKEW_S, keep_s / 4))):
+        _batches(connection, "dropped events", purged, keep_going, partial(_delete, admin, _DROPPED, consumer=consumer))
+
+    def batch(limit: int) -> Steps[int]:  # the age grows, so that a long purge does not pass the time that it has noted
+        return _delete(admin, _INBOX, limit, consumer=consumer, cutoff_s=cutoff_s + time.monotonic() - began)
+
+    _batches(connection, f"inbox {name}", purged, keep_going, batch)
 
 
 def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, margin_s: float) -> Steps[int]:

@@ -24,6 +24,7 @@ _ROWS = (
     ("effects", "effect's record", "effects' records"), ("audit", "audit row", None),
 )
 """The rows that matter, with the noun for one of them and for several."""
+_KEPT, _KEPT_SINCE = ("kept where count > 0", "page of kept events", "pages of kept events"), 8
 _LATER = "the tables and columns of the later versions, with their contents"
 
 
@@ -82,16 +83,16 @@ def losses(stores: Sequence[Store], to: int) -> list[str]:
         with closing(store.connect(name="bothends schema")) as connection:
             found = schema.shape(store, connection=connection)
             if found.start > to:
-                rows = run(_rows(store.admin), connection) if to == 0 else [_LATER]
+                rows = run(_rows(store.admin, found.start), connection) if to == 0 else [_LATER]
                 lost.append(f"{mask(store.url)} goes from version {found.version} down to {to} and loses "
                             f"{', '.join(rows) or 'tables that are empty'}.")
     return lost
 
 
-def _rows(admin: AdminSteps) -> Steps[list[str]]:
+def _rows(admin: AdminSteps, version: int) -> Steps[list[str]]:
     waiting = yield admin.waiting(COUNT_MAX, SCAN_MAX)
     counts: list[tuple[int, str, str | None]] = [(sum(row[1] for row in waiting.rows), "unpublished event", None)]
-    for rows, one, many in _ROWS:
+    for rows, one, many in (*_ROWS, _KEPT) if version >= _KEPT_SINCE else _ROWS:
         counts.append(((yield from counted(admin, f"{{s}}.{rows}")), one, many))
     found = [("at least " if count >= COUNT_MAX else "") + amount(count, one, many) for count, one, many in counts if count]
     slots = yield from admin.slots()

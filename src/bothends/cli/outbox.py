@@ -34,8 +34,9 @@ def resend_(
     topic: Annotated[str | None, typer.Option("--topic", help="Only this topic.")] = None,
     since: Annotated[str | None, typer.Option("--since", metavar="TIME", help=f"Published from then on: {_TIME}.")] = None,
     until: Annotated[str | None, typer.Option("--until", metavar="TIME", help="Published up to then.")] = None,
-    keys: Annotated[list[str] | None, typer.Option("--key", help="Only this ordering key; may be repeated.")] = None,
-    ids: Annotated[list[str] | None, typer.Option("--id", help="Only this event; may be repeated.")] = None,
+    keys: Annotated[list[str] | None, typer.Option(
+        "--key", metavar="KEY", help="Only this ordering key; may be repeated.")] = None,
+    ids: Annotated[list[str] | None, typer.Option("--id", metavar="ID", help="Only this event; may be repeated.")] = None,
     manifests: Annotated[str | None, typer.Option(
         "--manifests", metavar="NUMBERS", help="Only what these manifests of --topic list, such as 5-7,9.")] = None,
     source: Annotated[str | None, typer.Option("--source", help="Only the service whose events have this source.")] = None,

@@ -30,6 +30,8 @@ class Choice:
     ids: frozenset[str] = frozenset()
     manifests: Sequence[tuple[int, int]] = ()
     """Ranges of numbers, of ``topic``."""
+    by_message: bool = False
+    """Whether the source adds its events to the write-ahead log alone. Copies must take the same way to stay behind them."""
 
     def has_page(self, head: Head) -> bool:
         return (

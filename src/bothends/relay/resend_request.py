@@ -12,6 +12,7 @@ from bothends.admin.console import Console, Database
 from bothends.admin.missing import cannot_verify
 from bothends.admin.text import parse
 from bothends.config.durations import seconds_of
+from bothends.config.resolving import need_source
 from bothends.core.gaps import ranges_of
 from bothends.core.times import rfc3339
 from bothends.errors import ConfigError
@@ -83,9 +84,10 @@ def _choices(console: Console, wanted: Wanted) -> Iterator[tuple[Database, Choic
         raise ConfigError("each topic of each source numbers its own manifests; add --topic and --source")
     for database, source in places:
         now_s = database.ask(kept.now_s(database.store.admin))
+        by_message = any(need_source(console.app.settings[one.name]) == "message" for one in services if one.source == source)
         yield database, Choice(
             source, wanted.topic and wanted.topic.strip(), _time(wanted.since, now_s), _time(wanted.until, now_s),
-            frozenset(map(parse, wanted.keys)), frozenset(wanted.ids), _numbers(wanted.manifests))
+            frozenset(map(parse, wanted.keys)), frozenset(wanted.ids), _numbers(wanted.manifests), by_message)
 
 
 def _time(text: str | None, now_s: float) -> float | None:

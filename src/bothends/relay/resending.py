@@ -78,7 +78,7 @@ def resend(
         for some in _chunks(rows, _ROWS_MAX if sending.first else min(_ROWS_MAX, math.ceil(sending.rate / 10))):
             if not sending.first:
                 time.sleep(max(0.0, began + count / sending.rate - time.monotonic()))
-            in_transaction(connection, partial(_add, store, name, me, some))
+            in_transaction(connection, partial(_add, store, name, me, some, by_message=chosen.choice.by_message))
             count += len(some)
             sent(sum(map(is_event, some)))
     finally:
@@ -112,10 +112,10 @@ def _take_lanes(store: Store, connection: Connection) -> int:
     return me
 
 
-def _add(store: Store, name: str, me: int | None, rows: Sequence[OutboxRow]) -> Steps[None]:
+def _add(store: Store, name: str, me: int | None, rows: Sequence[OutboxRow], *, by_message: bool) -> Steps[None]:
     yield from _take_turn(store, name)
     if me is None:
-        yield from store.outbox.add(rows)
+        yield from (store.messages if by_message else store.outbox).add(rows)
     elif (yield from store.relay.leases.renew(me, lease_s=_TURN_S, state="ok", detail="")):
         yield from kept.put_first(store.admin, rows)
     else:

@@ -55,10 +55,7 @@ class ByPositions:
         if self._wanted is None or self._wanted.topic_ids != topic_ids:
             self._wanted = _Ends(newest, topic_ids, {Partition(lag.topic, lag.partition): lag.high for lag in lags})
         by_partition = {Partition(lag.topic, lag.partition): lag for lag in lags}
-        # A broker leaves out partitions without a leader.
-        whole = all(sum(one.topic == topic for one in self._wanted.ends) >= max(1, self._broker.topic(topic).partitions)
-                    for topic in topic_ids)
-        if not whole:
+        if not all(self._has_all_ends(topic, self._wanted) for topic in self._topics):
             self._wanted = None
         elif all(one in by_partition and self._has_read(by_partition[one], end) for one, end in self._wanted.ends.items()):
             self._reached.append((now, self._wanted.newest))
@@ -66,6 +63,11 @@ class ByPositions:
         while self._reached and now - self._reached[0][0] >= self._delay_s:
             self._passed = self._reached.popleft()[1]
         return self._passed
+
+    def _has_all_ends(self, topic: str, noted: _Ends) -> bool:
+        """A broker leaves out denied topics, and partitions without a leader. Of a deleted topic nothing more can come."""
+        state = self._broker.topic(topic)
+        return state.state == "missing" or sum(one.topic == topic for one in noted.ends) >= max(1, state.partitions)
 
     def _has_read(self, lag: Lag, end: int) -> bool:
         position, end = max(lag.position, lag.low), min(end, lag.high)
