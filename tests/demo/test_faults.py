@@ -18,7 +18,7 @@ def test_nine_months_with_everything() -> None:
 
 @pytest.mark.parametrize(
     ("kind", "found"),
-    [("none", set()), ("crash", {"kill"}), ("acks", {"rewind", "forget"}),
+    [("none", set()), ("loss", set()), ("crash", {"kill"}), ("acks", {"rewind", "forget"}),
      ("outage", {"broker outage", "database outage"})],
 )  # fmt: skip
 def test_each_kind_is_only_itself(kind: Kind, found: set[str]) -> None:
@@ -50,4 +50,4 @@ def test_a_short_run_kills_every_process_once(seed: int) -> None:
 def test_the_seed_decides() -> None:
     assert plan("all", 1, 16_459, PROCESSES, CONSUMERS) == plan("all", 1, 16_459, PROCESSES, CONSUMERS)
     assert plan("all", 1, 16_459, PROCESSES, CONSUMERS) != plan("all", 2, 16_459, PROCESSES, CONSUMERS)
-    assert KINDS == ("none", "crash", "acks", "outage", "all")
+    assert KINDS == ("none", "crash", "acks", "outage", "all", "loss")

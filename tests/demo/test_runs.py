@@ -15,6 +15,7 @@ import pytest
 
 from bothends.demo.audit import plain_sums
 from bothends.demo.export import read_export
+from bothends.demo.faults import lost_positions
 from bothends.demo.orders import COLUMNS, Order
 from bothends.demo.producer import Source
 from bothends.demo.report import Display
@@ -90,6 +91,24 @@ def test_outages_of_files(tmp_path: Path) -> None:
     result = demo("--events", "100", "--faults", "outage", folder=tmp_path)
     assert_good(result, 100)
     assert result["outages"] == 2
+
+
+@pytest.mark.parametrize("servers", [False, pytest.param(True, marks=pytest.mark.needs("postgresql", "kafka"))])
+def test_what_the_broker_loses_is_named_and_sent_again(request: pytest.FixtureRequest, tmp_path: Path, servers: bool) -> None:
+    export = tmp_path / "sums.csv"
+    urls = ["--database", request.getfixturevalue("pg_database"), "--broker", request.getfixturevalue("kafka_url")
+            ] if servers else []
+    result = demo("--events", "150", "--faults", "loss", "--export", str(export), *urls, folder=tmp_path)
+    assert_good(result, 150)
+    orders = make_orders(1, 150)
+    assert read_export(export) == plain_sums(orders)
+    lost, loss = lost_positions(1, 150), result["loss"]
+    assert (loss["dropped"], loss["manifests_dropped"], loss["named"]) == (len(lost), 1, len(lost) - 1)
+    assert (loss["named_wrongly"], loss["not_named"]) == (0, 0)
+    assert 0 < loss["seconds_to_naming"] < 120
+    arrived = {order.key: order.position for order in orders if order.position not in lost}
+    overtaken = sum(arrived.get(orders[position].key, -1) > position for position in lost)
+    assert 0 < 3 * overtaken <= loss["late"] < 3 * len(lost)  # of three consumers; the very last event cannot be late
 
 
 @pytest.mark.parametrize("source", ["wal", "message"])

@@ -30,8 +30,9 @@ def demo(
         int | None, typer.Option(min=1, max=10_000_000, help=f"Orders to make without a file.  [default: {EVENTS}]")
     ] = None,
     faults: Annotated[
-        Literal["none", "crash", "acks", "outage", "all"],
-        typer.Option(help="Kills; forgotten acknowledgements; a broker and a database that are away; or all of it."),
+        Literal["none", "crash", "acks", "outage", "all", "loss"],
+        typer.Option(help="Kills; forgotten acknowledgements; a broker and a database that are away; or all three. "
+                     "`loss`: the broker loses confirmed events, which consumers name and an operator sends again."),
     ] = "crash",
     database: Annotated[
         str | None, typer.Option(metavar="URL", help="A PostgreSQL server.  [default: SQLite files]")

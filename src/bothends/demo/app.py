@@ -1,12 +1,15 @@
 """The marketplace: orders are placed; inventory, payments and analytics subscribe. An ordinary application.
 
 ``bothends relay bothends.demo.app`` and ``bothends work bothends.demo.app`` run it, configured by the environment like
-any other. ``DEMO_RUN`` names the run, ``DEMO_GATEWAY_URL`` the payment gateway.
+any other. ``DEMO_RUN`` names the run, ``DEMO_GATEWAY_URL`` the payment gateway. With ``DEMO_OUTBOX_KEEP``
+the services keep what they have published.
 """
 
 from __future__ import annotations
 
+import os
 from collections import defaultdict
+from datetime import timedelta
 from decimal import Decimal
 
 from bothends import Context, Retry, Service
@@ -20,11 +23,12 @@ __all__ = ["analytics", "inventory", "order_event", "orders", "payments", "place
 
 # The demo kills processes all the time, so a crash says nothing about the message that was being handled.
 RETRY = Retry(attempts=30, first_s=0.5, cap_s=10, then="hold", crashes=None)
+KEEP = timedelta(days=7) if os.environ.get("DEMO_OUTBOX_KEEP") else None
 
-orders = Service("orders", schema=schema_of(RUN, "orders"))
-inventory = Service("inventory", schema=schema_of(RUN, "inventory"))
-payments = Service("payments", schema=schema_of(RUN, "payments"))
-analytics = Service("analytics", schema=schema_of(RUN, "analytics"))
+orders = Service("orders", schema=schema_of(RUN, "orders"), outbox_keep=KEEP)
+inventory = Service("inventory", schema=schema_of(RUN, "inventory"), outbox_keep=KEEP)
+payments = Service("payments", schema=schema_of(RUN, "payments"), outbox_keep=KEEP)
+analytics = Service("analytics", schema=schema_of(RUN, "analytics"), outbox_keep=KEEP)
 
 _orders, _inventory, _payments, _analytics = (Shop(RUN, s.name) for s in (orders, inventory, payments, analytics))
 _wallet = Wallet()

@@ -7,7 +7,7 @@ sum.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import NamedTuple
@@ -82,23 +82,28 @@ def audit(
     sums: Mapping[str, Sums],
     *,
     only_charged: frozenset[str] = frozenset(),
+    late: Mapping[str, Collection[str]] | None = None,
 ) -> Findings:
     """Compares effects, charges and sums with the orders.
 
     ``effects`` maps each consumer to its rows. Consumers in ``only_charged`` see only orders that were charged, since they
-    subscribe to ``payment.confirmed``. ``sums`` are the totals in the consumers' databases.
+    subscribe to ``payment.confirmed``. ``sums`` are the totals in the consumers' databases. ``late`` has, by consumer, the
+    invoices that an operator has allowed to come after later ones of their key.
     """
     findings = Findings()
     charged = {order.invoice: order for order in orders if order.charge is not None}
     every = {order.invoice: order for order in orders}
     for consumer, rows in effects.items():
-        _audit_consumer(findings, consumer, charged if consumer in only_charged else every, rows)
+        due = charged if consumer in only_charged else every
+        _audit_consumer(findings, consumer, due, rows, (late or {}).get(consumer, ()))
     _audit_charges(findings, charged.values(), charges)
     _audit_sums(findings, plain_sums(orders), sums)
     return findings
 
 
-def _audit_consumer(findings: Findings, consumer: str, due: Mapping[str, Order], rows: Iterable[LoggedEffect]) -> None:
+def _audit_consumer(
+    findings: Findings, consumer: str, due: Mapping[str, Order], rows: Iterable[LoggedEffect], late: Collection[str],
+) -> None:
     seen: set[str] = set()
     highest: dict[str, int] = {}
     for row in sorted(rows, key=lambda row: row.seq):
@@ -112,7 +117,7 @@ def _audit_consumer(findings: Findings, consumer: str, due: Mapping[str, Order],
             findings.note("double_effects", f"{consumer}: {row.invoice} again (row {row.seq}, event {row.event_id})")
             continue
         seen.add(row.invoice)
-        if order.position < highest.get(order.key, -1):
+        if order.position < highest.get(order.key, -1) and row.invoice not in late:
             findings.note("order_violations", f"{consumer}: {row.invoice} of key {order.key} came late (row {row.seq})")
         highest[order.key] = max(order.position, highest.get(order.key, -1))
     for invoice in due.keys() - seen:

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
+from bothends.codecs import manifests
 from bothends.config.schemes import SCHEMES
 from bothends.demo import names
 from bothends.demo.audit import Sums
@@ -63,6 +64,8 @@ class Deployment:
     embedded_broker: bool = False
     relay_source: str = "auto"
     """With ``message``, producers and consumers write events to no table."""
+    outbox_keep: bool = False
+    """Whether the services keep what they have published, and send manifests."""
 
     def __post_init__(self) -> None:
         if not self.broker_url:
@@ -101,6 +104,7 @@ class Deployment:
         environ |= {
             "BOTHENDS_BROKER_URL": broker, "BOTHENDS_GROUP_PREFIX": f"{self.run}-", "BOTHENDS_LOG_FORMAT": "json",
             "BOTHENDS_LOG_COUNTS_S": "1", "BOTHENDS_RELAY_SOURCE": self.relay_source, "DEMO_RUN": self.run,
+            "DEMO_OUTBOX_KEEP": "1" if self.outbox_keep else "",
         }
         if len(str(self.folder / "run")) <= 60:  # it holds sockets, whose paths have a maximum length
             environ["BOTHENDS_RUNTIME_DIR"] = str(self.folder / "run")
@@ -140,11 +144,15 @@ class Deployment:
         self.prepare_databases()
         for topic in self.topics.values():
             self.broker.create_topic(topic, PARTITIONS)
+            if self.outbox_keep:
+                self.broker.create_topic(manifests.topic_for(topic), 1)
         self._is_ready = True
         for consumer, group in self.groups.items():
             topic = self.topics[names.CONSUMERS[consumer]]
             if (queues := queues_for(self.broker_of(consumer), topic)) is not None:
                 queues.create(group, topic)
+                if self.outbox_keep:
+                    queues.create(manifests.group_for(group), manifests.topic_for(topic))
 
     def prepare_databases(self) -> None:
         if self.database is not None and self._presence is None:
@@ -183,6 +191,8 @@ class Deployment:
                 self._remove_groups()
             for topic in self.topics.values():
                 self.broker.delete_topic(topic)
+                if self.outbox_keep:
+                    self.broker.delete_topic(manifests.topic_for(topic))
         if self.database is not None:
             from psycopg.sql import SQL, Identifier
 
@@ -198,6 +208,8 @@ class Deployment:
         for consumer, group in self.groups.items():
             if (broker := self.broker_of(consumer)) is not self.broker or not broker.features.positions:
                 broker.forget(group)
+                if self.outbox_keep:
+                    broker.forget(manifests.group_for(group))
 
     def remove_logs(self) -> None:
         """Drops only slots and publications. Also called with ``--keep``, since an unused slot fills the server's disk."""

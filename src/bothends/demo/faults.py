@@ -6,15 +6,16 @@ import random
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, get_args
 
-__all__ = ["KINDS", "FaultAction", "Kind", "PlannedFault", "plan"]
+__all__ = ["KINDS", "FaultAction", "Kind", "PlannedFault", "lost_positions", "plan"]
 
-Kind = Literal["none", "crash", "acks", "outage", "all"]
+Kind = Literal["none", "crash", "acks", "outage", "all", "loss"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 FaultAction = Literal["kill", "rewind", "forget", "broker outage", "database outage"]
 
 KILLS_MIN = 5
 INVOICES_PER_KILL = 400
 REWIND_MAX = 500
+LOST_SINGLES, LOST_RUN = 3, 10
 _FIRST, _LAST = 0.03, 0.93
 
 
@@ -49,6 +50,14 @@ def plan(kind: Kind, seed: int, invoices: int, processes: Sequence[str], consume
         faults += [PlannedFault(rng.uniform(0.15, 0.45), "broker outage"),
                    PlannedFault(rng.uniform(0.5, 0.8), "database outage")]
     return sorted(faults, key=lambda fault: fault.at)
+
+
+def lost_positions(seed: int, invoices: int) -> list[int]:
+    """Returns the positions of the orders whose events ``loss`` drops: the first, single ones, a run, and the last."""
+    rng = random.Random(seed)
+    singles = [int(_moment(rng) * invoices) for _ in range(LOST_SINGLES)]
+    begin = int(_moment(rng) * invoices)
+    return sorted({0, *singles, *range(begin, min(invoices, begin + LOST_RUN)), invoices - 1})
 
 
 def _moment(rng: random.Random) -> float:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import secrets
 
-__all__ = ["CONFIRMED", "CONSUMERS", "SERVICES", "TOPICS", "new_run", "schema_of", "topic_of"]
+__all__ = ["APP", "CHARGE", "CONFIRMED", "CONSUMERS", "SERVICES", "TOPICS", "new_run", "schema_of", "topic_of"]
 
+APP = "bothends.demo.app"
 SERVICES = ("orders", "inventory", "payments", "analytics")
 TOPICS = ("orders", "payments")
-CONFIRMED = "analytics.confirmations"
+CHARGE, CONFIRMED = "payments.charge", "analytics.confirmations"
 CONSUMERS = {
     "inventory.stock": "orders",
-    "payments.charge": "orders",
+    CHARGE: "orders",
     "analytics.revenue": "orders",
     CONFIRMED: "payments",
 }

@@ -45,12 +45,15 @@ class Source:
 
 @dataclass(frozen=True)
 class ProducerShare:
-    """The orders of one producer: those whose key hashes to ``number`` of ``among``."""
+    """The orders of one producer: those whose key hashes to ``number`` of ``among``, from the position ``begin`` to before
+    ``end``."""
 
     source: Source
     number: int
     among: int
     database: str
+    begin: int = 0
+    end: int | None = None
 
     def to_json(self) -> str:
         return json.dumps(asdict(self))
@@ -61,7 +64,8 @@ class ProducerShare:
         return ProducerShare(Source(**read.pop("source")), **read)
 
     def orders(self) -> Iterator[Order]:
-        return (o for o in self.source.orders() if zlib.crc32(o.key.encode()) % self.among == self.number)
+        some = self.source.orders()[self.begin:self.end]
+        return (o for o in some if zlib.crc32(o.key.encode()) % self.among == self.number)
 
 
 def lost_or_busy() -> tuple[type[Exception], ...]:

@@ -33,8 +33,17 @@ _ROWS = (
     ("unexpected", "effects that nothing asked for"),
     ("wrong_sums", "wrong sums"),
 )
+_LOSS_ROWS = (
+    ("dropped", "events that the broker confirmed and lost"),
+    ("manifests_dropped", "manifests that it lost"),
+    ("named", "events named as missing (a lost manifest's cannot be)"),
+    ("named_wrongly", "named although not lost"),
+    ("not_named", "lost and not named"),
+    ("late", "late deliveries, redriven after later events of their key"),
+)
 _MUST_BE_ZERO = {
-    "lost", "double_effects", "order_violations", "conflicts", "parked", "dead", "unexpected", "wrong_sums",
+    "lost", "double_effects", "order_violations", "conflicts", "parked", "dead", "unexpected", "wrong_sums", "named_wrongly",
+    "not_named",
 }
 
 
@@ -72,26 +81,35 @@ class Display:
     def note(self, text: str) -> None:
         self._console.print(f"  {text}", markup=False)
 
+    def command(self, line: str) -> None:
+        """Shows a command without line breaks, so that it can be copied."""
+        self._console.print(f"  $ {line}", markup=False, soft_wrap=True)
+
     def show(self, result: DemoResult) -> None:
         """Prints the table. With ``--json``, also prints the result as the last line of stdout."""
         self._bar.stop()
         table = Table(show_header=False, title=f"bothends demo · {'ok' if result.ok else 'NOT OK'}")
         table.add_column(justify="left")
         table.add_column(justify="right")
-        for name, title in _ROWS:
-            value = getattr(result, name)
+        rows = [(name, title, getattr(result, name)) for name, title in _ROWS]
+        rows += [(name, title, getattr(result.loss, name)) for name, title in _LOSS_ROWS if result.loss]
+        for name, title, value in rows:
             style = ("bold red" if value else "green") if name in _MUST_BE_ZERO else None
             table.add_row(title, f"{value:,}", style=style)
+        if result.loss and result.loss.seconds_to_naming is not None:
+            table.add_row("seconds from catching up to naming", f"{result.loss.seconds_to_naming:.1f}")
         table.add_row("seconds, with all starts, restarts and outages", f"{result.seconds:.1f}")
         if result.sources.keys() - {"poll"}:
             table.add_row("relays began to read", ", ".join(f"{name} {count}" for name, count in result.sources.items()))
         self._console.print(table)
         for problem in result.problems:
             self.note(problem)
-        self._console.print(
-            f"{result.events:,} orders, {result.kills:,} kills, {result.duplicates:,} duplicates dropped: "
-            f"{result.lost:,} lost, {result.double_effects:,} doubled")
-        verdict = "ok: nothing lost, nothing twice, nothing out of order, every sum right"
+        survived, order = f"{result.kills:,} kills, {result.duplicates:,} duplicates dropped", "nothing out of order"
+        if result.loss:
+            survived = f"{result.loss.dropped:,} dropped by the broker, {result.loss.late:,} late deliveries"
+            order = "only late ones out of order" if result.loss.late else order
+        self._console.print(f"{result.events:,} orders, {survived}: {result.lost:,} lost, {result.double_effects:,} doubled")
+        verdict = f"ok: nothing lost, nothing twice, {order}, every sum right"
         self._console.print(verdict if result.ok else "not ok", style="bold green" if result.ok else "bold red")
         if self._as_json:
             print(json.dumps(result.to_json()), flush=True)

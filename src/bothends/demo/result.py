@@ -6,7 +6,26 @@ from dataclasses import asdict, dataclass, field
 
 from bothends.demo.audit import Findings
 
-__all__ = ["DemoResult"]
+__all__ = ["DemoResult", "LossResult"]
+
+
+@dataclass
+class LossResult:
+    """The keys of ``loss``, which only ``--faults loss`` has."""
+
+    dropped: int = 0
+    """Events that the broker confirmed and lost."""
+    manifests_dropped: int = 0
+    named: int = 0
+    """Events that consumers named as missing. They cannot name those of a lost manifest."""
+    named_wrongly: int = 0
+    """Events and manifests, counted for each consumer, as are the next two."""
+    not_named: int = 0
+    late: int = 0
+    """Events that were resent after later ones of their key, became dead letters, and were redriven."""
+    seconds_to_naming: float | None = None
+    """From catching up to naming all, of the slowest consumer."""
+    commands: list[str] = field(default_factory=list)
 
 
 @dataclass
@@ -44,6 +63,7 @@ class DemoResult:
     """How often relays have begun to read from each source, by their logs: ``poll``, ``wal``, ``message``, ``standby``."""
     problems: list[str] = field(default_factory=list)
     """The reasons why the run is not ok, and faults that could not be applied, in words."""
+    loss: LossResult | None = None
 
     def take(self, findings: Findings) -> None:
         for name in ("lost", "double_effects", "order_violations", "unexpected", "wrong_sums"):
@@ -54,9 +74,9 @@ class DemoResult:
         """Sets ``ok`` if every event has been handled and none of these counts is above zero."""
         wrong = (
             self.lost, self.double_effects, self.order_violations, self.conflicts, self.parked, self.dead,
-            self.unexpected, self.wrong_sums,
+            self.unexpected, self.wrong_sums, self.loss and (self.loss.named_wrongly or self.loss.not_named),
         )
         self.ok = settled and not any(wrong)
 
     def to_json(self) -> dict[str, object]:
-        return asdict(self)
+        return {name: value for name, value in asdict(self).items() if name != "loss" or value is not None}

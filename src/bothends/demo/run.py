@@ -8,19 +8,24 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from bothends.demo import names
 from bothends.demo.audit import LoggedEffect, audit
 from bothends.demo.deployment import Deployment, address_of
 from bothends.demo.export import write_export
-from bothends.demo.faults import Kind, plan
+from bothends.demo.faults import Kind, lost_positions, plan
 from bothends.demo.gateway import read_charges
+from bothends.demo.losses import Losses, ledger_of
+from bothends.demo.names import APP
 from bothends.demo.orders import InvalidOrders, Order
 from bothends.demo.processes import Fleet, end_with_us
 from bothends.demo.producer import ProducerShare, Source
 from bothends.demo.proxies import Address, Proxies
+from bothends.demo.repairing import GaveUp, Operator
 from bothends.demo.report import Display
 from bothends.demo.result import DemoResult
 from bothends.demo.settling import Waiting, look
@@ -38,7 +43,6 @@ _TICK_SHARE = 20
 """Pause between two counts, as a multiple of the time that the last one took, since counting loads the database."""
 _LOOK_EVERY_S = 1.0
 _PRODUCERS = 2
-APP = "bothends.demo.app"
 
 
 @dataclass(frozen=True)
@@ -63,7 +67,9 @@ def run_demo(options: Options, report: Display) -> DemoResult:
     if not orders:
         raise InvalidOrders("there is not one order in the input")
     folder = Path(tempfile.mkdtemp(prefix="bothends-demo-"))
-    deployment = Deployment(names.new_run(), folder, options.database, options.broker or "", relay_source=options.relay_source)
+    deployment = Deployment(
+        names.new_run(), folder, options.database, options.broker or "", relay_source=options.relay_source,
+        outbox_keep=options.faults == "loss")
     try:
         with _Run(options, report, deployment, orders) as run:
             result = run.to_the_end()
@@ -98,6 +104,10 @@ class _Run:
         self._last = Waiting()
         self._marks: dict[str, str] = {}
         self._stuck_s = STUCK_S
+        lost = lost_positions(options.source.seed, len(orders)) if options.faults == "loss" else []
+        self._lost = [orders[position].invoice for position in lost]
+        self._late: dict[str, set[str]] = {}
+        """By consumer, the ids of the events that were redriven although they were late."""
 
     def __enter__(self) -> _Run:
         try:
@@ -134,8 +144,12 @@ class _Run:
         )
         assert self._gateway.stdout is not None
         environ["DEMO_GATEWAY_URL"] = self._gateway.stdout.readline().strip()
-        for n in (1, 2):
-            self._fleet.add(f"relay-{n}", ["bothends", "relay", APP], environ, self._deployment.folder)
+        relays = [["bothends", "relay", APP]] * 2
+        if self._lost:
+            relays = [["bothends.demo.losing", str(ledger_of(self._deployment)), *self._lost],
+                      ["bothends", "relay", APP, "--service", "payments"]]
+        for n, command in enumerate(relays, 1):
+            self._fleet.add(f"relay-{n}", command, environ, self._deployment.folder)
         for service in ("inventory", "payments", "analytics"):
             command = ["bothends", "work", APP, "--service", service]
             self._fleet.add(f"work-{service}", command, environ, self._deployment.folder)
@@ -169,7 +183,6 @@ class _Run:
         self._report.phase("orders are placed, relayed and handled")
         started = time.monotonic()
         self._fleet.start()
-        self._start_producers()
         tormentor = Tormentor(
             plan(
                 self._options.faults, self._options.source.seed, len(self._orders), list(self._fleet.processes),
@@ -179,7 +192,7 @@ class _Run:
             random.Random(self._options.source.seed),
         )
         try:
-            settled = self._wait(tormentor)
+            settled = self._play() and self._wait(tormentor)
         finally:
             tormentor.close()
         result = self._result
@@ -192,11 +205,38 @@ class _Run:
         self._audit(settled)
         return result
 
-    def _start_producers(self) -> None:
+    def _play(self) -> bool:
+        """Has the orders placed, and what the broker loses sent again. Returns False if that was given up."""
+        if not self._lost:
+            self._start_producers()
+            return True
+        operator = self._operator()
+        place = partial(self._start_producers, among=1)  # so that events are published in the order of the input
+        losses = Losses(self._deployment, operator, self._report, len(self._orders), self._lost, place, self._still_placing)
+        whole = self._operated(losses.play)
+        self._result.loss, problems = losses.outcome()
+        self._result.problems += problems
+        return whole
+
+    def _operator(self) -> Operator:
+        operator = Operator(self._deployment, self._fleet, self._environ, self._report, self._due, lambda: self._counts()[1])
+        self._late = operator.late
+        return operator
+
+    def _operated(self, story: Callable[[], None]) -> bool:
+        try:
+            story()
+        except GaveUp as error:
+            self._last = look(self._deployment)
+            self._result.problems.append(f"{error}: {self._last}")
+            return False
+        return True
+
+    def _start_producers(self, begin: int = 0, end: int | None = None, *, among: int = _PRODUCERS) -> None:
         url = self._environ["BOTHENDS_ORDERS_DATABASE_URL"]
-        for n in range(_PRODUCERS):
-            share = ProducerShare(self._options.source, n, _PRODUCERS, url)
-            with self._deployment.folder.joinpath("logs", f"producer-{n}.log").open("ab") as log:
+        for n in range(among):
+            share = ProducerShare(self._options.source, n, among, url, begin, end)
+            with self._deployment.folder.joinpath("logs", f"producer-{len(self._producers)}.log").open("ab") as log:
                 self._producers.append(subprocess.Popen(
                     [sys.executable, "-m", "bothends.demo.producer", share.to_json()],
                     env=self._environ, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
@@ -257,7 +297,9 @@ class _Run:
             effects[consumer] = [LoggedEffect(*row) for row in rows]
         charges = read_charges(self._ledger) if self._ledger.exists() else []
         sums = deployment.sums()
-        findings = audit(self._orders, effects, charges, sums, only_charged=frozenset({names.CONFIRMED}))
+        late = {name: {row.invoice for row in effects[name] if row.event_id in ids} for name, ids in self._late.items()}
+        late.setdefault(names.CONFIRMED, set()).update(late.get(names.CHARGE, ()))  # a late charge is confirmed late
+        findings = audit(self._orders, effects, charges, sums, only_charged=frozenset({names.CONFIRMED}), late=late)
         result.take(findings)
         result.charges = len(charges)
         for consumer, topic in _one_reader_each():

@@ -146,7 +146,9 @@ class Shop:
         )
         return [tuple(row) for row in found.fetchall()]
 
-    def count_effects(self, db: Connection) -> int:
+    def count_effects(self, db: Connection, consumer: str | None = None) -> int:
+        if consumer is not None:
+            return int(self._run(db, "select count(*) from {s}effects_log where consumer = ?", consumer).fetchone()[0])
         return int(self._run(db, "select count(*) from {s}effects_log").fetchone()[0])
 
     def count_orders(self, db: Connection) -> int:

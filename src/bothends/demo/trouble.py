@@ -26,7 +26,6 @@ from bothends.admin.audit import Actor
 from bothends.admin.console import console
 from bothends.admin.consumers import set_paused
 from bothends.app import load
-from bothends.demo import troubled_shop
 from bothends.demo.processes import STOP_S, end_with_us
 from bothends.demo.troubled_shop import COUNTRIES, MAIL_DOWN, TABLES, OrderPacked, OrderPlaced, ProductViewed
 from bothends.errors import BothendsError, ConfigError
@@ -95,7 +94,7 @@ def _folder() -> Iterator[str]:
     """Works in a new project folder. The shop is copied there, since tracebacks leave out the frames of this package."""
     with tempfile.TemporaryDirectory(prefix="shop-") as folder, chdir(folder), open("shop.log", "w", encoding="utf-8") as log:
         logs.setup("text", stream=log)
-        shutil.copy(troubled_shop.__file__, "shop.py")
+        shutil.copy(Path(__file__).with_name("troubled_shop.py"), "shop.py")
         Path("bothends.toml").write_text(_SETTINGS)
         apply(open_store(f"sqlite:///{folder}/shop.db"))
         try:

@@ -1,0 +1,81 @@
+"""Reads how far each consumer of a run has compared its manifests with its inbox, and what it has found."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from dataclasses import dataclass
+
+from bothends.admin.audit import consumer_row
+from bothends.admin.status import consumer_status
+from bothends.demo import names
+from bothends.demo.deployment import Deployment
+from bothends.stores import kept, verifying
+from bothends.stores.contract import AdminSteps
+from bothends.stores.steps import Steps, run
+
+__all__ = ["Compared", "compared", "last_manifest", "of_consumer", "workers_alive"]
+
+_ROWS_MAX = 10_000
+
+
+@dataclass(frozen=True)
+class Compared:
+    """The state of one consumer. Events are known by their ids, manifests by their numbers."""
+
+    missing: frozenset[str]
+    manifests_missing: frozenset[int]
+    up_to_date: bool
+    """Whether all that was published is listed in manifests, and each of these is compared or known to be missing."""
+    late: frozenset[str]
+    """Events that became dead letters with the reason ``late``, redriven or not."""
+    late_open: int
+
+    @property
+    def verified(self) -> bool:
+        return self.up_to_date and not self.missing and not self.manifests_missing
+
+
+def workers_alive(deployment: Deployment) -> bool:
+    """Returns whether each consumer has a worker."""
+    alive = set()
+    for service in names.SERVICES:
+        store = deployment.store(service)
+        with closing(store.connect(name="bothends demo")) as connection:
+            alive |= {row["consumer"] for row in run(consumer_status(store.admin), connection) if row["worker_alive"]}
+    return alive >= set(deployment.groups.values())
+
+
+def compared(deployment: Deployment) -> dict[str, Compared]:
+    """Returns the state of each consumer. All must have run."""
+    found, listed = {}, {}
+    for topic in names.TOPICS:  # each has the name of the service that publishes it
+        store = deployment.store(topic)
+        with closing(store.connect(name="bothends demo")) as connection:
+            listed[topic] = run(last_manifest(store.admin), connection)
+    for consumer, topic in names.CONSUMERS.items():
+        store = deployment.store(consumer.partition(".")[0])
+        with closing(store.connect(name="bothends demo")) as connection:
+            found[consumer] = run(of_consumer(store.admin, deployment.groups[consumer], listed[topic]), connection)
+    return found
+
+
+def last_manifest(admin: AdminSteps) -> Steps[int | None]:
+    """Returns the number of the outbox's last manifest, or None while published events wait for one."""
+    if (yield from kept.unlisted(admin, 1)):
+        return None
+    return max((topic.listed for topic in (yield from kept.topics(admin))), default=0)
+
+
+def of_consumer(admin: AdminSteps, name: str, last: int | None) -> Steps[Compared]:
+    """Reads in the order in which a manifest moves on, so that none slips through between two statements."""
+    number = (yield from consumer_row(admin, name)).id
+    sources = yield from verifying.sources(admin, number)
+    waiting, _ = yield from verifying.pending(admin, number)
+    lacking = yield from verifying.open_manifests(admin, number, missing=True, after=0, most=_ROWS_MAX)
+    letters = yield admin.sql(
+        "select message_id, state from {s}.dead_letters where consumer = :consumer and reason = 'late'", consumer=number)
+    return Compared(
+        missing=frozenset(id for one in lacking for _, by_type in one.pages for ids in by_type.values() for id in ids),
+        manifests_missing=frozenset(n for one in sources for gap in one.gaps for n in range(gap.first, gap.last + 1)),
+        up_to_date=last is not None and max((one.number for one in sources), default=0) >= last and not waiting,
+        late=frozenset(id for id, _ in letters.rows), late_open=sum(state == "open" for _, state in letters.rows))

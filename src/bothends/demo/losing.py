@@ -1,0 +1,100 @@
+"""The relay of the orders, with a broker that confirms some records and loses them.
+
+    python -m bothends.demo.losing LEDGER INVOICE...
+
+It loses the events of these invoices, and the first manifest. It notes each in the file LEDGER, which no relay, worker or
+command reads. What an operator sends again gets through.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+import sys
+import threading
+from collections.abc import Collection
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from bothends.brokers.contract import Broker, Outgoing
+from bothends.codecs import manifests, resent
+from bothends.demo.lossy import LossyPublisher
+
+__all__ = ["Dropped", "LosingBroker", "main", "read_dropped"]
+
+
+class Dropped(NamedTuple):
+    """What the broker has lost."""
+
+    events: set[str]
+    """Their ids."""
+    manifests: dict[int, list[str]]
+    """The ids that each lists, by its number."""
+
+    @property
+    def to_be_named(self) -> set[str]:
+        """The events that consumers can name: those in manifests that have arrived."""
+        return self.events.difference(*self.manifests.values())
+
+
+def read_dropped(ledger: Path) -> Dropped:
+    dropped = Dropped(set(), {})
+    for line in ledger.read_text().split("\n")[:-1] if ledger.exists() else ():  # the last line may be half written
+        entry = json.loads(line)
+        if "event" in entry:
+            dropped.events.add(entry["event"])
+        else:
+            dropped.manifests[entry["manifest"]] = entry["ids"]
+    return dropped
+
+
+class LosingBroker:
+    def __init__(self, real: Broker, invoices: Collection[str], ledger: Path) -> None:
+        self._real, self._invoices, self._ledger = real, invoices, ledger
+
+    def publisher(self, name: str) -> LossyPublisher:
+        return LossyPublisher(self._real.publisher(name), self.loses)
+
+    def loses(self, record: Outgoing) -> bool:
+        if record.topic.endswith(manifests.SUFFIX):
+            manifest, pages = manifests.decode(record.value)
+            if manifest.number != 1 or manifest.again:
+                return False
+            self._note(manifest=manifest.number, ids=[id for _, by_type in pages for ids in by_type.values() for id in ids])
+        elif resent.find(record.headers) is None and json.loads(record.value or b"")["invoice"] in self._invoices:
+            self._note(event=dict(record.headers)["ce_id"].decode())
+        else:
+            return False
+        return True
+
+    def _note(self, **entry: object) -> None:
+        with self._ledger.open("a") as file:
+            file.write(json.dumps(entry) + "\n")
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._real, name)
+
+
+def main() -> None:
+    from bothends.app import load
+    from bothends.brokers import open_broker
+    from bothends.config.resolving import need_broker
+    from bothends.relay import Relay, RelaySettings
+    from bothends.stores import open_store
+    from bothends.telemetry import logs
+
+    stop = threading.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: stop.set())
+    outbox = load("bothends.demo.app").outboxes("orders")[0]
+    logs.setup(outbox.settings.log_format, outbox.settings.log_level, role="relay")
+    broker: Any = LosingBroker(open_broker(need_broker(outbox.settings)), set(sys.argv[2:]), Path(sys.argv[1]))
+    settings = RelaySettings(
+        keeps={one.source: one.outbox_keep.total_seconds() for one in outbox.services if one.outbox_keep},
+        lease_s=outbox.settings.lease_s, source=outbox.source, runtime_dir=outbox.settings.runtime_dir)
+    Relay(open_store(outbox.url, outbox.schema), broker, settings=settings, name="losing").run(stop)
+    broker.close()
+
+
+if __name__ == "__main__":
+    main()

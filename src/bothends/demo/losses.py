@@ -1,0 +1,104 @@
+"""Plays ``--faults loss``: the broker loses records, consumers must name exactly those, and an operator sends them again."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from bothends.demo import names
+from bothends.demo.comparisons import workers_alive
+from bothends.demo.deployment import Deployment
+from bothends.demo.losing import Dropped, read_dropped
+from bothends.demo.repairing import Operator
+from bothends.demo.report import Display
+from bothends.demo.result import LossResult
+
+__all__ = ["Losses", "ledger_of", "naming_errors"]
+
+_READERS = [consumer for consumer, topic in names.CONSUMERS.items() if topic == "orders"]
+_EXAMPLES_MAX = 5
+
+
+def ledger_of(deployment: Deployment) -> Path:
+    return deployment.folder / "dropped.jsonl"
+
+
+class Losses:
+    """Of ``orders`` orders the relay loses ``lost``. ``place(begin, end)`` starts placing those at these positions, and
+    ``placing`` tells whether that goes on."""
+
+    def __init__(
+        self, deployment: Deployment, operator: Operator, report: Display, orders: int, lost: Sequence[str],
+        place: Callable[[int, int], None], placing: Callable[[], bool],
+    ) -> None:
+        self._deployment, self._operator, self._report = deployment, operator, report
+        self._orders, self._lost, self._place, self._placing = orders, lost, place, placing
+        self._caught_up_at: dict[str, float] = {}
+        self._named_at: dict[str, float] = {}
+
+    def play(self) -> None:
+        """Raises GaveUp."""
+        operator = self._operator
+        # What a queue got before its consumer first ran cannot be verified.
+        operator.until("the workers have started", lambda: workers_alive(self._deployment))
+        self._place(0, 1)  # alone, so that the lost manifest hides no other loss
+        operator.until("the first manifest is lost", lambda: not self._placing() and bool(self._dropped().manifests))
+        self._report.note("the broker has lost the first event, and the manifest that lists it")
+        self._place(1, self._orders)
+        operator.until("all orders are published", self._all_lost)
+        if more := len(self._lost) - 1:
+            self._report.note(f"it has lost {more} more: single ones, a run, the very last")
+        about_s = 20 if self._deployment.broker.features.positions else 80
+        self._report.phase(f"consumers catch up, and name what is missing about {about_s} s later")
+        operator.until("consumers name what is missing", self._all_named)
+        self._report.phase("what is missing is sent again, and late events are redriven")
+        operator.repair()
+
+    def _dropped(self) -> Dropped:
+        return read_dropped(ledger_of(self._deployment))
+
+    def _all_lost(self) -> bool:
+        return not self._placing() and len(self._dropped().events) >= len(self._lost)
+
+    def _all_named(self) -> bool:
+        """Notes when each consumer has handled all that the broker has, and when it has compared all manifests."""
+        for consumer in set(_READERS) - self._caught_up_at.keys():
+            service = consumer.partition(".")[0]
+            with self._deployment.connected(service) as db:
+                if self._deployment.shops[service].count_effects(db, consumer) >= self._orders - len(self._lost):
+                    self._caught_up_at[consumer] = time.monotonic()
+        for consumer, state in self._operator.look().items():
+            if consumer in self._caught_up_at.keys() - self._named_at.keys() and state.up_to_date and state.manifests_missing:
+                self._named_at[consumer] = time.monotonic()
+                self._report.note(
+                    f"{consumer} misses {len(state.missing)} events and {len(state.manifests_missing)} manifest, "
+                    f"{self._named_at[consumer] - self._caught_up_at[consumer]:.0f} s after catching up")
+        return len(self._named_at) == len(_READERS)
+
+    def outcome(self) -> tuple[LossResult, list[str]]:
+        """Returns the figures, and what was named wrongly or not at all in words."""
+        dropped, operator = self._dropped(), self._operator
+        waited_s = [round(at - self._caught_up_at[consumer], 1) for consumer, at in self._named_at.items()]
+        result = LossResult(
+            dropped=len(dropped.events), manifests_dropped=len(dropped.manifests),
+            named=len(set().union(*operator.named.values())), commands=operator.commands,
+            late=sum(map(len, operator.late.values())), seconds_to_naming=max(waited_s, default=None))
+        problems = []
+        for consumer in names.CONSUMERS:
+            theirs = dropped if consumer in _READERS else Dropped(set(), {})
+            wrongly, never = naming_errors(theirs, operator.named[consumer], operator.named_manifests[consumer])
+            result.named_wrongly += len(wrongly)
+            result.not_named += len(never)
+            problems += [f"named_wrongly: {consumer}: {one}" for one in wrongly[:_EXAMPLES_MAX]]
+            problems += [f"not_named: {consumer}: {one}" for one in never[:_EXAMPLES_MAX]]
+        return result, problems
+
+
+def naming_errors(dropped: Dropped, events: set[str], manifests: set[int]) -> tuple[list[str], list[str]]:
+    """Returns what a consumer has named although it was not lost, and what it should have named and has not."""
+    def listed(ids: set[str], numbers: set[int]) -> list[str]:
+        return [*(f"event {id}" for id in sorted(ids)), *(f"manifest {number}" for number in sorted(numbers))]
+
+    return (listed(events - dropped.events, manifests - dropped.manifests.keys()),
+            listed(dropped.to_be_named - events, dropped.manifests.keys() - manifests))

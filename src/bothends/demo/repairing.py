@@ -1,0 +1,114 @@
+"""Acts as the operator of a run whose broker has lost events: watches the consumers, and repairs with commands alone."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Mapping
+
+from bothends.demo import names
+from bothends.demo.comparisons import Compared, compared
+from bothends.demo.deployment import Deployment
+from bothends.demo.processes import Fleet
+from bothends.demo.report import Display
+
+__all__ = ["GaveUp", "Operator"]
+
+PATIENCE_S = 240.0
+"""Seconds without any change after which a wait is given up: twice the time within which a loss must be named."""
+_LOOK_S, _TELL_S, _COMMAND_S = 0.5, 10.0, 900.0
+
+
+class GaveUp(Exception):
+    """What was waited for has not happened."""
+
+
+class Operator:
+    """``due`` is the number of effects that the run must end with. ``effects`` counts those that are there."""
+
+    def __init__(
+        self, deployment: Deployment, fleet: Fleet, environ: Mapping[str, str], report: Display, due: int,
+        effects: Callable[[], int],
+    ) -> None:
+        self._deployment, self._fleet, self._report, self._due, self._effects = deployment, fleet, report, due, effects
+        self._environ = {**environ, "BOTHENDS_APP": names.APP}
+        self.commands: list[str] = []
+        """Those that have changed something."""
+        self.named: dict[str, set[str]] = {consumer: set() for consumer in names.CONSUMERS}
+        """The events that each consumer has ever been seen to name as missing."""
+        self.named_manifests: dict[str, set[int]] = {consumer: set() for consumer in names.CONSUMERS}
+        self.late: dict[str, set[str]] = {consumer: set() for consumer in names.CONSUMERS}
+        self._states: dict[str, Compared] = {}
+
+    def look(self) -> dict[str, Compared]:
+        self._states = compared(self._deployment)
+        for consumer, state in self._states.items():
+            self.named[consumer] |= state.missing
+            self.named_manifests[consumer] |= state.manifests_missing
+            self.late[consumer] |= state.late
+        return self._states
+
+    def until(self, what: str, done: Callable[[], bool]) -> None:
+        """Keeps the processes running and shows progress, until ``done``. Raises GaveUp."""
+        began = moved_at = told_at = time.monotonic()
+        before: object = None
+        while not done():
+            self._fleet.tend()
+            effects, now = self._effects(), time.monotonic()
+            self._report.progress(effects / self._due)
+            missing = sum(len(state.missing) for state in self._states.values())
+            if (effects, missing) != before:
+                before, moved_at = (effects, missing), now
+            elif now - moved_at > PATIENCE_S:
+                raise GaveUp(f"nothing has moved for {PATIENCE_S:.0f} s while waiting until {what}")
+            if now - told_at >= _TELL_S:
+                told_at = now
+                self._report.note(f"{now - began:3.0f} s  {effects:,} of {self._due:,} effects, {missing:,} named as missing")
+            time.sleep(_LOOK_S)
+
+    def ask(self, command: str) -> subprocess.CompletedProcess[str]:
+        """Runs a command line that begins with ``bothends``."""
+        try:
+            return subprocess.run(
+                [sys.executable, "-m", *shlex.split(command)], env=self._environ, cwd=self._deployment.folder,
+                stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=_COMMAND_S)
+        except subprocess.TimeoutExpired as error:
+            raise GaveUp(f"`{command}` has not ended within {_COMMAND_S:.0f} s") from error
+
+    def _output_of(self, command: str) -> list[str]:
+        self._report.command(command)
+        done = self.ask(command)
+        if done.returncode:
+            raise GaveUp(f"`{command}` ended with status {done.returncode}: {(done.stdout + done.stderr)[-2000:]}")
+        return done.stdout.splitlines()
+
+    def do(self, command: str) -> list[str]:
+        """Runs a command, answers its question with yes, and returns its lines. Raises GaveUp if it fails."""
+        self.commands.append(command)
+        return self._output_of(f"{command} --yes")
+
+    def resend_missing(self) -> None:
+        """Runs the commands that ``bothends missing list`` prints."""
+        for line in self._output_of("bothends missing list"):
+            if line.startswith("  bothends outbox resend "):
+                self.do(line.strip())
+
+    def repair(self) -> None:
+        """Resends what consumers name, once, and redrives the late events, until all is handled and verified. Raises GaveUp."""
+        asked: set[tuple[str, object]] = set()
+
+        def is_whole() -> bool:
+            all_handled = self._effects() >= self._due  # first: then all events exist, also those that handlers add
+            states = self.look()
+            lacking = {(name, one) for name, state in states.items() for one in (*state.missing, *state.manifests_missing)}
+            if lacking - asked:
+                asked.update(lacking)
+                self.resend_missing()
+            for consumer, state in states.items():
+                if state.late_open and not lacking:
+                    self.do(f"bothends dead redrive --consumer {consumer} --dead-reason late")
+            return all_handled and all(state.verified for state in states.values())
+
+        self.until("all is handled and verified", is_whole)
