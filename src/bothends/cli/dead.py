@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -44,6 +45,9 @@ _PATIENCE_S = 5.0
 """Seconds without progress after which a redrive without ``--wait`` leaves its job to the workers."""
 _SHOWN = 5
 """Largest number of dead letters whose errors are shown after a redrive."""
+_RESENT = {
+    "late": "came late by a resend, and would run out of order (--skip-overtaken leaves these out)",
+    "maybe_handled": "may have been handled before a resend, and would take effect twice"}
 
 
 @app.command("list")
@@ -329,8 +333,10 @@ def _redrive(
         line += f", {surely} overtaken (later events of the key have been handled)"
     if parts.unsure:
         line += f", {parts.unsure} perhaps overtaken (the broker did not answer, or later events have expired or are too many)"
+    reasons = Counter(letter.reason for letter in chosen)
+    line += "".join(f". {reasons[reason]} {text}" for reason, text in _RESENT.items() if reasons[reason])
     counts = {"total": len(chosen), "ready": len(parts.ready), "overtaken": len(parts.overtaken), "unsure": parts.unsure,
-              "overtaken_ids": [letter.id for letter in parts.overtaken]}
+              "overtaken_ids": [letter.id for letter in parts.overtaken], **{reason: reasons[reason] for reason in _RESENT}}
     if dry_run:
         as_json({**counts, "dry_run": True}) if json else say(line)
         return

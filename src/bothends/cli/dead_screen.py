@@ -17,6 +17,13 @@ _BODY_MAX = 4_000
 """Largest number of a body's characters that are shown; `--json` has all."""
 _KEY_MIN = 40
 """Columns reserved for the key, so that a UUID is never cut. The event's type gets the rest."""
+_RESENT = {
+    "late": (("It was lost and resent, and has not run.", "Later events of its key may have been handled before it came."),
+             "it may run after them:", "they have replaced it:"),
+    "maybe_handled": (("It was resent, and the inbox cannot tell whether it was handled before.",
+                       "Look for its effect: a redrive would repeat it."), "the effect is missing:", "the effect is there:"),
+}
+"""For the reasons of resent events: what has happened, when to redrive, and when to discard."""
 _cause = itemgetter("consumer", "fingerprint")
 
 
@@ -111,6 +118,11 @@ def print_letter(
             f"it did:              {redrive}=done:JSON",
             "                     (JSON: what it returned; null for nothing)",
             f"copies do no harm:   {redrive}=repeat"])
+    elif letter["state"] == "open" and letter["reason"] in _RESENT:
+        why, run, leave = _RESENT[letter["reason"]]
+        _print_steps([
+            *why, f"{run:<27}bothends dead redrive {letter['id']}{options}",
+            f"{leave:<27}bothends dead discard {letter['id']}{options}"])
     elif letter["state"] == "open":
         killed = letter["reason"] == "worker_lost"  # the cause is its own handler, or a process that was killed from outside
         _print_steps([
