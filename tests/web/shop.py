@@ -4,13 +4,16 @@ import itertools
 import json
 import socket
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
+import msgspec
 import uvicorn
 from starlette.testclient import TestClient
 
@@ -19,7 +22,7 @@ from bothends.admin import dead, redrive_jobs
 from bothends.admin.audit import Actor
 from bothends.app import of
 from bothends.brokers import open_broker
-from bothends.stores import Store
+from bothends.stores import Store, kept
 from bothends.stores.rows import pack_headers
 from bothends.web.access import Access, User
 from bothends.web.backend import Backend
@@ -41,7 +44,8 @@ TRACEBACK = """Traceback (most recent call last):
     raise error
 ValueError: no"""
 BODY = b'{"order_id":"k1","sku":"a","price":1.10,"big":12345678901234567890123,"email":"eve@example.com"}'
-TABLES = ("audit", "dead_letters", "parked", "blocked_keys", "held", "consumers", "redrive_jobs", "dead_holds")
+TABLES = ("audit", "dead_letters", "parked", "blocked_keys", "held", "consumers", "redrive_jobs", "dead_holds", "outbox",
+          "sources", "manifests")
 
 
 @event("order.created", key="order_id", topic="orders.events")
@@ -54,7 +58,8 @@ class OrderCreated:
 class Shop:
     def __init__(self, store: Store, folder: Path) -> None:
         self.shelf = Shelf(store, store.connect())
-        self.service = Service("inventory", database=store.url, broker=f"embedded:///{folder}/events.db")
+        self.service = Service("inventory", database=store.url, broker=f"embedded:///{folder}/events.db",
+                               outbox_keep=timedelta(days=7))
         self.stock = self.service.consumer("stock", owner="team-stock", runbook="https://wiki.example/stock")
         self.handled: list[OrderCreated] = []
 
@@ -71,10 +76,14 @@ class Shop:
         self.dashboard = Dashboard(self.backend, self.access)
         self.values: dict[str, Any] = {
             **CAUSE, "service": "inventory", "id": 1, "key": "k1", "q": "m1", "until": "3d", "reason": "why", "count": 2,
-            "body": '{"order_id":"k1","sku":"b"}', "what": "retry", "ids": [1], "then": "redrive"}
+            "body": '{"order_id":"k1","sku":"b"}', "what": "retry", "ids": [1], "then": "redrive", "consumers": [STOCK],
+            "event_ids": ["lost1"]}
+        self.of_resend = {"until": "1s", "seen": f"0.{time.time() * 1000:.0f}"}
+        """These names mean something else on other routes."""
 
     def trouble(self) -> None:
-        """Dead letters 1 (holds k1) and 2 of one cause, 3 of job 1, 4 with an unknown outcome; k5 retries; a refused event."""
+        """Dead letters 1 (holds k1) and 2 of one cause, 3 of job 1, 4 with an unknown outcome; k5 retries; a refused event;
+        a lost one."""
         shelf = self.shelf
         self.letter("m1", b"k1", age_s=7300)
         self.letter("m2", b"k2", age_s=300)
@@ -91,6 +100,27 @@ class Shop:
         shelf.relay("relay-1", left_s=3600)
         shelf.run(redrive_jobs.start(shelf.admin, dead.Filter(ids=[3]), Actor("bob")))
         self.values["seen"] = shelf.run(dead.seen_now(shelf.admin))
+        self.loss("lost1")
+
+    def loss(self, *ids: str) -> None:
+        """The service has kept these events of the key k1, and its consumer has found that they never came."""
+        shelf, at_s, by_type = self.shelf, time.time() - 600, {"order.created": ids}
+        events = [[id_.encode(), "inventory", "order.created", "orders.events", b"k1", BODY, "application/json",
+                   b"2026-01-01T00:00:00Z", 1, None, None] for id_ in ids]
+        shelf.run(kept.set_keep(shelf.admin, "inventory", kept.Keep(86_400, on=True)))
+        for text in (
+            "kept (source, topic, at, count, size, manifest, pages, ids, events) "
+            "values ('inventory', 'orders.events', :at, :count, 0, 1, 1, :ids, :events)",
+            "kept_topics (source, topic, outbox, began, listed, added, listed_at, busy_at) "
+            "values ('inventory', 'orders.events', 'o', :at, 1, 1, :at, :at)",
+            "sources (consumer, topic, source, outbox, epoch, began, number, since, until, quiet_since, checked_at) "
+            "values (:consumer, 'orders.events', 'inventory', 'o', 'e', :at, 1, :at, :at, {unix}, {unix})",
+            "manifests (consumer, origin, number, since, count, missing, pages) "
+            "select :consumer, max(id), 1, :at, :count, true, :pages from {s}.sources",
+        ):
+            shelf.sql("insert into {s}." + text, consumer=shelf.consumer(), at=at_s, count=len(ids),
+                      ids=msgspec.json.encode(by_type), events=msgspec.msgpack.encode(events),
+                      pages=msgspec.json.encode([[at_s, by_type]]))
 
     def letter(self, id_: str, key: bytes, body: bytes | None = BODY, **more: Any) -> int:
         number = self.shelf.letter(id_, key, body=body, **more)
@@ -112,10 +142,12 @@ class Shop:
             "blocked_keys set topic = :t, key = :b where state = 'held'", "consumers set owner = :t, name = name || :t",
             "held set id = :t, type = :t, topic = :t, key = :b, error = :t", "relays set name = :t, detail = :t",
             "audit set by = :t, reason = :t, target = :t", "redrive_jobs set by = :t, reason = :t",
+            "sources set source = :t, gaps = '[[2, 3, 0]]'", "manifests set pages = :pages",
         ):
             self.shelf.sql("update {s}." + change, t=EVIL, b=EVIL.encode(), body=json.dumps({EVIL: EVIL}).encode(),
-                           headers=pack_headers([(EVIL, EVIL.encode()), ("\udcff", b"\xff")]), history=history)
-        self.values |= {"consumer": STOCK + EVIL, "key": EVIL, "q": EVIL}
+                           headers=pack_headers([(EVIL, EVIL.encode()), ("\udcff", b"\xff")]), history=history,
+                           pages=json.dumps([[0, {EVIL: [EVIL]}]]).encode())
+        self.values |= {"consumer": STOCK + EVIL, "key": EVIL, "q": EVIL, "event_ids": ["lost1", EVIL]}
 
     def client(self, token: str | None = OPERATOR) -> TestClient:
         headers = {"sec-fetch-site": "same-origin"} | ({"authorization": f"Bearer {token}"} if token else {})
@@ -123,8 +155,9 @@ class Shop:
 
     def fields(self, route: Route) -> dict[str, Any]:
         """Returns values with which the route works."""
-        return {name: self.values[name] for name in route.takes.__struct_fields__
-                if name in self.values and f"{{{name}}}" not in route.path}
+        values = self.values | (self.of_resend if route.path.endswith("/resend") else {})
+        return {name: values[name] for name in route.takes.__struct_fields__
+                if name in values and f"{{{name}}}" not in route.path}
 
     def address(self, route: Route) -> str:
         return f"{route.path.format(**self.values)}?{urlencode(self.fields(route), doseq=True)}"

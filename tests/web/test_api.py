@@ -57,6 +57,8 @@ def test_every_act_names_its_operator_and_a_second_press_changes_nothing(shop: S
         shop.send(client, next(one for one in ROUTES if one.work.__name__ == undone))
     shown = f"/api/key?consumer={STOCK}&key=k1" if "/key/" in route.path else LETTER
     shop.values |= {"version": client.get(shown).json()["version"], "until": str(date.today() + timedelta(5))}
+    if "/missing/" in route.path:
+        shop.values["version"] = client.get("/api/missing").json()["consumers"][0]["version"]
     acts = shop.acts()
     first = as_documented(route, shop.send(client, route))
     assert (first["changed"], len(shop.acts()) > len(acts)) == (True, True)
@@ -195,14 +197,15 @@ def test_messages_of_another_application_in_the_database_are_out_of_reach(shop: 
 @one_store
 def test_pages_of_an_application_that_has_never_run(new_shop: Shop) -> None:
     assert "All is well" in new_shop.client().get("/").text
-    assert {new_shop.send(new_shop.client(), route).status_code for route in VIEWS} == {200, 404}
+    assert {new_shop.send(new_shop.client(), route).status_code for route in VIEWS if route.path != "/api/resend"} == {200, 404}
+    assert "has kept no published events" in new_shop.client().get("/api/resend?all_consumers=true").text
 
 
 @one_store
 def test_a_database_that_is_away_never_looks_like_all_is_well(shop: Shop, monkeypatch: pytest.MonkeyPatch, nobody: str) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://me:hunter2@{nobody}/shop")
     client = shop.client()
-    for path in ("/", "/causes", "/keys", "/consumers", "/outbox", "/audit", "/settings"):
+    for path in ("/", "/causes", "/keys", "/consumers", "/outbox", "/missing", "/audit", "/settings"):
         text = client.get(path).text
         assert "cannot be read" in text
         assert not re.search('All is well|class="empty"|hunter2', text)

@@ -90,7 +90,7 @@ def test_every_page_is_readable(shop: Shop) -> None:
             expect(card).to_contain_text(answer)
         page.keyboard.press("Tab")
         expect(page.get_by_role("link", name="Skip to the content")).to_be_focused()
-        for address in [*map(shop.address, PAGES), "/message?q=k1", "/dead-letters/inventory/4", "/nowhere"]:
+        for address in [*map(shop.address, PAGES), "/message?q=k1", "/dead-letters/inventory/4", "/resend", "/nowhere"]:
             assert page.goto(address).ok or address == "/nowhere"
             look(page)
 
@@ -141,6 +141,22 @@ def act_on_dead_letters(page: Page) -> None:
     edit(page)
 
 
+def act_on_missing_events(page: Page) -> None:
+    press(page, "Now", "Repair…", "Resend the events…", "Resend")
+    expect(page.get_by_role("status")).to_contain_text("1 event")
+    press(page, "Resend other events…")
+    page.get_by_label("Ordering keys").fill("k 0\nk1\n")
+    press(page, "Dry run")
+    expect(page.get_by_role("alert")).to_contain_text("either for named consumers or for all")
+    page.get_by_label("Or for all consumers").check()
+    press(page, "Dry run")
+    expect(page.locator(".command")).to_contain_text("--key 'k 0' --key k1 --all-consumers")
+    press(page, "Resend")
+    page.get_by_text("Dismiss…").click()
+    press(page, "Dismiss")
+    expect(page.get_by_role("heading", name="No event is known to be missing")).to_be_visible()
+
+
 def edit(page: Page) -> None:
     press(page, "Edit the body…")
     page.get_by_role("textbox", name="Body").fill('{"order_id": "k",\n"sku": "ü"}')
@@ -165,14 +181,16 @@ def test_every_act(shop: Shop, options: dict[str, Any]) -> None:
         page.get_by_text("Skip…").click()
         press(page, "Skip it", "Consumers")
         page.get_by_text("Pause…").click()
-        press(page, "Pause", "Now", "Resume", "Outbox", "Retry now", "Sign out")
+        press(page, "Pause", "Now", "Resume", "Outbox", "Retry now")
+        act_on_missing_events(page)
+        press(page, "Sign out")
         expect(page.get_by_role("heading")).to_have_text("Sign in")
     for route in (route for route in ROUTES if (route.method, route.format) == ("POST", "html")):
         assert any(map(compile_path(route.path)[0].match, posted)), f"no test presses the button of {route.path}"
     assert shop.acts() == [
         "dead hold", "dead release", "dead redrive", "dead cancel", "dead discard", "dead redrive", "dead edit",
         "dead redrive", "dead redrive", "keys retry", "keys replace", "keys skip", "consumers pause", "consumers resume",
-        "outbox retry"]
+        "outbox retry", "outbox resend", "outbox resend", "missing dismiss"]
     assert shop.shelf.one("select body from {s}.parked where id = 'm3'") == '{"order_id":"k","sku":"ü"}'.encode()
 
 

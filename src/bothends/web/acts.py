@@ -6,15 +6,15 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from bothends.admin import causes, consumers, dead, keys, outbox, redrive_jobs
-from bothends.admin.audit import NotThere, Refused
+from bothends.admin import causes, consumers, dead, keys, missing, outbox, redrive_jobs
+from bothends.admin.audit import NotThere, Refused, consumer_row
 from bothends.admin.redrive import decision
 from bothends.admin.redrive import redrive as redrive_letter
 from bothends.admin.text import amount, parse
 from bothends.errors import ConfigError
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.web import inputs, views
+from bothends.web import inputs, resending, views
 from bothends.web.backend import Visit
 from bothends.web.bodies import Edited, edited
 
@@ -194,3 +194,33 @@ def repair_outbox(visit: Visit, asked: inputs.OutboxAct) -> Done:
     except NotThere:
         return Done(f"Event {asked.id} does not wait any more.", "/outbox", False)
     return Done(f"A relay will {asked.what} event {asked.id}.", "/outbox", changed)
+
+
+def resend(visit: Visit, asked: inputs.ResendAct) -> Done:
+    """Publishes kept events again, as `GET /api/resend` has shown. `problem` names the ids and manifests that are not kept.
+
+    Above a limit the answer is 409, with the `command` that does the same.
+    """
+    if (report := resending.send(visit, asked)) is None:
+        return Done("This service has had a resend since your dry run, perhaps by your first press. Nothing more was done.",
+                    "/audit", False)
+    manifests, not_kept = sum(one["manifests"] for one in report["topics"]), ", ".join(report["not_kept"])
+    said = f"Added to the outbox, for its relays: {amount(report['events'], 'event')} and {amount(manifests, 'manifest')}."
+    return Done(said, "/missing", problem=f"not kept: {not_kept}" if not_kept else None)
+
+
+def dismiss(visit: Visit, asked: inputs.Dismiss) -> Done:
+    """Gives up a consumer's missing events and manifests, and expects no more manifests of sources that are silent."""
+    database, name = visit.consumer(asked.consumer)
+    admin = database.store.admin
+
+    def if_as_seen() -> Steps[Done]:
+        row = yield from consumer_row(admin, name)
+        now = yield from missing.verification(admin, name, row.topics, visit.console.declared(name))
+        if asked.version and asked.version != views.missing_version(now["verified"]):
+            return Done(f"What {name} misses {_CHANGED}", "/missing", False)
+        counts = yield from missing.dismiss(admin, name, visit.actor(asked.reason))
+        return Done(f"Dismissed: {amount(counts['events'], 'event')}, {amount(counts['manifests'], 'manifest')}, "
+                    f"{amount(counts['silent_sources'], 'silent source')}.", "/missing", any(counts.values()))
+
+    return database.transact(if_as_seen)

@@ -167,6 +167,65 @@ class Outboxes(TypedDict):
     refused: Rows
 
 
+class MissingEvent(TypedDict):
+    id: str
+    type: str
+    topic: str
+    source: str
+    published: str
+    manifest: int
+
+
+class Repair(TypedDict):
+    command: str
+    resend: dict[str, Any] | None
+
+
+class Repairs(TypedDict):
+    events: Repair | None
+    manifests: Repair | None
+
+
+class Verified(TypedDict):
+    topic: str
+    source: str
+    since: str
+    until: str
+    missing: int
+    missing_since: str | None
+    overdue: bool
+    manifests_missing: int
+    unverified: int
+    repairs: Repairs
+
+
+class MissingAtConsumer(TypedDict):
+    consumer: str
+    version: str
+    missing: int | None
+    events: list[MissingEvent]
+    verified: list[Verified]
+    not_verified: list[str]
+
+
+class Missing(TypedDict):
+    consumers: list[MissingAtConsumer]
+    missing: int | None
+    manifests_missing: int | None
+    keeping: list[str]
+    away: list[str]
+
+
+class ResendPlan(TypedDict):
+    seen: str
+    events: int | None
+    topics: Rows
+    not_kept: list[str]
+    notes: list[str]
+    command: str
+    refused: str | None
+
+
 class Audit(TypedDict):
     audit: Rows
     next: dict[str, int]

@@ -7,7 +7,7 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -26,7 +26,7 @@ from bothends.admin.requests import command_findings
 from bothends.app import App
 from bothends.web.access import User
 
-__all__ = ["Backend", "Visit"]
+__all__ = ["Backend", "Visit", "missing_of"]
 
 T = TypeVar("T")
 QUERY_S = 5.0
@@ -93,7 +93,8 @@ class Backend:
         return numbers | {
             "findings": [one._asdict() for one in findings(numbers) + command_findings(console, None, away)],
             "forecasts": [one._asdict() for one in outlook.forecasts(console, numbers, self._history)],
-            "totals": totals, "curves": {name: self._history.curve(name) for name in totals}}
+            "totals": totals | {"missing": None if away else missing_of(numbers["consumers"])},
+            "curves": {name: self._history.curve(name) for name in totals}}
 
     def changed(self) -> None:
         self._changes += 1
@@ -101,6 +102,12 @@ class Backend:
     def close(self) -> None:
         self._threads.shutdown(cancel_futures=True)
         self._close()
+
+
+def missing_of(consumers: Iterable[Mapping[str, Any]], field: str = "missing") -> int | None:
+    """Returns how many events, or with another ``field`` manifests, these consumers miss. None if they verify nothing."""
+    counts: list[int] = [one[field] for consumer in consumers for one in consumer["verified"]]
+    return sum(counts) if counts else None
 
 
 def _close(consoles: deque[Console]) -> None:

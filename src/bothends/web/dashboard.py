@@ -25,6 +25,7 @@ from bothends.web import inputs, showing
 from bothends.web.access import SESSION_S, Access, User, cookie_name, is_own
 from bothends.web.acts import Done
 from bothends.web.backend import Backend, Visit
+from bothends.web.resending import TooLarge
 from bothends.web.routes import ROUTES, Route, document
 
 __all__ = ["Dashboard"]
@@ -40,6 +41,7 @@ _SAID = "bothends-said"
 """The cookie that carries the result of an act to the next page. A link could not put false words there."""
 _CSRF = "csrfmiddlewaretoken"
 """The field in which Django, as the host, looks for its token."""
+_CODES: dict[type, int] = {NotThere: 404, Refused: 409, TooLarge: 409, TooSlow: 503, MissingExtra: 501}
 _PAGES = {route.path: route for route in ROUTES if route.template}
 Endpoint = Callable[[Request], Awaitable[Response]]
 
@@ -130,12 +132,13 @@ class Dashboard:
     def _error(self, request: Request, error: Exception) -> Response:
         code, text = _explained(error)
         what, _, fix = hint(text).partition("; ")
+        more = {"command": error.command} if isinstance(error, TooLarge) else {}
         if _path(request).startswith(("/api/", "/metrics")):
-            response = _json({"error": what, "fix": fix}, code)
+            response = _json({"error": what, "fix": fix, **more}, code)
         elif code == 401:
             response = self._login_page(request, wrong=False, then=None if request.method == "GET" else "/")
         else:
-            response = self._html(request, "error", code, number=code, what=what, fix=fix)
+            response = self._html(request, "error", code, number=code, what=what, fix=fix, **more)
         if code == 401:
             response.headers["www-authenticate"] = "Bearer"
         if isinstance(error, HTTPException):
@@ -191,7 +194,7 @@ def _explained(error: Exception) -> tuple[int, str]:
         return 400, "the request was cut off; send it again"
     if isinstance(error, BothendsError):
         away = error.blame in (Blame.DATABASE, Blame.BROKER, Blame.TOPIC)
-        return {NotThere: 404, Refused: 409, TooSlow: 503, MissingExtra: 501}.get(type(error), 503 if away else 400), str(error)
+        return _CODES.get(type(error), 503 if away else 400), str(error)
     _log.error("request_failed", exc_info=error)
     if sqlstate_of(error) == "42501":  # insufficient privilege
         return 500, "the dashboard's role lacks a right in the database; `bothends schema sql --grants relay=ROLE` prints them"

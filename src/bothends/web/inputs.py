@@ -11,10 +11,12 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 
 from bothends.admin.redrive_jobs import JOB_MAX
+from bothends.relay.resending import RATE
 
 I = TypeVar("I", bound=Struct)  # noqa: E741
 REQUEST_MAX = 1_000_000
 IDS_MAX = 500
+NAMED_MAX = 100
 _NO_NUL = r"^[^\x00]*$"
 
 Name = Annotated[str, Meta(min_length=1, max_length=1000, pattern=_NO_NUL)]
@@ -25,6 +27,7 @@ Reason = Annotated[Text, Meta(description="Why; kept in the audit row.")]
 Key = Annotated[str, Meta(max_length=10_000, description="Text, or base64:... for bytes that are not text.")]
 Limit = Annotated[int, Meta(ge=1, le=IDS_MAX)]
 Version = Annotated[Text, Meta(description="The `version` that you saw. If it has changed since, nothing is done.")]
+Time = Annotated[Name, Meta(description="A time with its zone, or a duration before now such as 2h.")]
 Body = Annotated[str, Meta(description="The new body. Leave `[redacted N]` as it is, to keep the hidden value.")]
 
 
@@ -132,6 +135,33 @@ class OutboxAct(NumberedAct, kw_only=True):
     what: Literal["retry", "skip", "discard"]
 
 
+class Dismiss(ConsumerAct):
+    version: Version = ""
+
+
+class Resend(Input):
+    service: Annotated[Name, Meta(description="The events' publisher; needed if there are several.")] | None = None
+    topic: Name | None = None
+    since: Time | None = None
+    until: Time | None = None
+    keys: Annotated[list[Key], Meta(max_length=NAMED_MAX)] = msgspec.field(default_factory=list)
+    event_ids: Annotated[list[Name], Meta(max_length=NAMED_MAX)] = msgspec.field(default_factory=list)
+    manifests: Annotated[Name, Meta(description="Numbers of manifests of `topic`, such as 5-7,9.")] | None = None
+    consumers: Annotated[list[Name], Meta(max_length=NAMED_MAX, description="Full names. Others drop the copies.")] = (
+        msgspec.field(default_factory=list))
+    all_consumers: bool = False
+    rate: Annotated[float, Meta(ge=1, le=1_000_000, description="At most so many per second.")] = RATE
+
+
+class ResendForm(Resend):
+    dry_run: bool = False
+
+
+class ResendAct(Resend, kw_only=True):
+    seen: Annotated[Name, Meta(description="From `GET /api/resend`. Durations count back from that moment.")]
+    reason: Reason = ""
+
+
 async def values_of(request: Request, *, api: bool) -> dict[str, Any]:
     """Reads the query of a GET, the JSON of the API, or a form."""
     if request.method != "POST":
@@ -160,6 +190,8 @@ def _form(text: bytes) -> dict[str, Any]:
     for name, value in pairs:
         if name == "ids":
             values.setdefault(name, []).extend(value.split())
+        elif name in ("keys", "event_ids", "consumers"):  # spaces belong to a key or an id
+            values.setdefault(name, []).extend(filter(None, value.replace("\r\n", "\n").split("\n")))
         elif name.startswith("effect."):
             result = fields.get(name.replace("effect", "result", 1), "") if value.endswith("=done:") else ""
             values.setdefault("effects", []).append(value + result)

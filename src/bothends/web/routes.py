@@ -82,6 +82,11 @@ ROUTES = [
     *_act("/consumer/resume", acts.resume),
     *_view("/outbox", views.outbox, "outbox", answers.Outboxes),
     *_act("/outbox/{service}/{id}", acts.repair_outbox),
+    *_view("/missing", views.missing, "missing", answers.Missing),
+    *_act("/missing/dismiss", acts.dismiss),
+    Route("GET", "/resend", views.resend_form, "html", "resend"),
+    Route("GET", "/api/resend", views.resend_plan, "json", answer=answers.ResendPlan),
+    *_act("/resend", acts.resend),
     *_view("/audit", views.audit, "audit", answers.Audit),
     *_view("/settings", views.settings, "settings", answers.Settings),
     Route("GET", "/metrics", views.metrics, "prometheus"),
@@ -91,7 +96,7 @@ ROUTES = [
 _ERRORS = {
     "400": "A value is wrong.", "401": "The token is missing or wrong.",
     "403": "A viewer has asked for a change, or another site has.", "404": "It does not exist.",
-    "409": "It would break a guarantee.", "503": "A database or broker does not answer in time.",
+    "409": "It would break a guarantee, or is too large for a request.", "503": "A database or broker does not answer in time.",
 }
 
 

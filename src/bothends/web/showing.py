@@ -47,7 +47,7 @@ def static_files() -> dict[str, File]:
 
 def render(template: str, root: str, values: Mapping[str, Any]) -> str:
     def url(path: str, **query: object) -> str:
-        given = urlencode({name: value for name, value in query.items() if value is not None}, errors="replace")
+        given = urlencode({name: value for name, value in query.items() if value is not None}, doseq=True, errors="replace")
         return f"{root}{path}{'?' if given else ''}{given}"
 
     return _templates().get_template(f"{template}.html").render(

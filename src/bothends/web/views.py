@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import zlib
 from contextlib import suppress
 from typing import Any
 
 from bothends.admin import causes as admin_causes
 from bothends.admin import dead, redrive_jobs, trace
 from bothends.admin import keys as admin_keys
+from bothends.admin import missing as admin_missing
 from bothends.admin import outbox as admin_outbox
 from bothends.admin.audit import NotThere, TooSlow, audit_rows
 from bothends.admin.console import Database
@@ -16,8 +18,9 @@ from bothends.admin.consumers import workers
 from bothends.admin.redrive import sorting
 from bothends.admin.text import parse
 from bothends.config.resolving import shown, unknown_variables
-from bothends.web import inputs
-from bothends.web.backend import Visit
+from bothends.errors import ConfigError, hint
+from bothends.web import inputs, resending
+from bothends.web.backend import Visit, missing_of
 from bothends.web.bodies import body_of, editable
 
 Data = dict[str, Any]
@@ -220,6 +223,58 @@ def outbox(visit: Visit, _: inputs.Input) -> Data:
         rows = holding | {row["seq"]: row for row in database.ask(admin_outbox.dead(database.store.admin))}
         refused += [{"service": database.name, "holds_key": seq in holding, **row} for seq, row in sorted(rows.items())]
     return {"outboxes": visit.status()["outboxes"], "refused": refused}
+
+
+def missing(visit: Visit, asked: inputs.Listing) -> Data:
+    """The events that never reached each consumer, the commands that send them again, and up to when all is verified.
+
+    `limit` is for each consumer. `missing` is null if nothing is verified, or a database does not answer. `keeping` names the
+    services with `outbox_keep`. A repair's `resend` has the values for `GET /api/resend`, or null if that cannot do it.
+    """
+    name, away = asked.consumer and visit.consumer(asked.consumer)[1], visit.away()
+    rows = [row for row in visit.status()["consumers"] if name in (None, row["consumer"]) and row["topics"]]
+    return {"consumers": [_missing_at(visit, row, asked.limit) for row in rows], "keeping": _keeping(visit), "away": away,
+            **{field: None if away else missing_of(rows, field) for field in ("missing", "manifests_missing")}}
+
+
+def _missing_at(visit: Visit, row: Data, limit: int) -> Data:
+    events: list[Data] = []
+    if count := missing_of([row]):
+        database, name = visit.consumer(row["consumer"])
+        events = database.ask(admin_missing.events(database.store.admin, name, limit))
+    verified = [one | {"repairs": {
+        kind: command and resending.repair(visit.console.app, one["source"], command)
+        for kind, command in (("events", one["repair"]), ("manifests", one["manifests_repair"]))}} for one in row["verified"]]
+    return {name: row[name] for name in ("consumer", "owner", "runbook", "has_effects", "not_verified")} | {
+        "missing": count, "events": events, "verified": verified, "version": missing_version(verified),
+        "findings": [{"what": what, "fix": fix, "kind": kind} for what, fix, kind, _ in admin_missing.problems(row)]}
+
+
+def missing_version(verified: list[Data]) -> str:
+    """Names what a consumer misses. A dismissal must not give up what was found after the page was read."""
+    return f"{zlib.crc32(repr([(one['missing'], one['repair'], one['manifests_repair']) for one in verified]).encode()):08x}"
+
+
+def _keeping(visit: Visit) -> list[str]:
+    return [one.name for one in visit.console.app.services if one.outbox_keep is not None]
+
+
+def resend_plan(visit: Visit, asked: inputs.Resend) -> Data:
+    """What a resend of kept events would do. Give the same values and `seen` to `POST /api/resend`.
+
+    Name `consumers`, or set `all_consumers`. If it is too large for a request, `refused` says why: run `command` instead.
+    """
+    return resending.plan(visit, asked)
+
+
+def resend_form(visit: Visit, asked: inputs.ResendForm) -> Data:
+    """Shows a wrong value beside the form, which keeps what was typed."""
+    found: Data = {"services": [one.name for one in visit.console.app.services], "keeping": _keeping(visit)}
+    try:
+        chosen = asked.dry_run or asked.consumers or asked.all_consumers
+        return found | {"plan": resending.plan(visit, asked) if chosen else None, "problem": None}
+    except (ConfigError, NotThere) as error:
+        return found | {"plan": None, "problem": hint(str(error))}
 
 
 def audit(visit: Visit, asked: inputs.AuditPage) -> Data:

@@ -1,0 +1,195 @@
+"""Plans and carries out a resend that fits into one request. For a larger one it gives the command that does the same."""
+
+from __future__ import annotations
+
+import math
+import re
+import shlex
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from bothends.admin.audit import Refused, TooSlow
+from bothends.admin.console import Database
+from bothends.admin.text import parse, shown
+from bothends.admin.time_limit import limited
+from bothends.app import App
+from bothends.config.durations import seconds_of
+from bothends.errors import ConfigError, hint
+from bothends.relay import resend_request
+from bothends.relay.choosing import Chosen
+from bothends.relay.resending import RATE, Sending, resend
+from bothends.stores.contract import AdminSteps
+from bothends.stores.steps import Steps, run
+from bothends.web import inputs
+from bothends.web.backend import Visit
+
+__all__ = ["TooLarge", "plan", "repair", "send"]
+
+T = TypeVar("T")
+SEARCHED_MAX, SENT_MAX = 50_000, 10_000
+"""Most kept events that one request reads, and most events and manifests that it sends."""
+SENDING_S, CUT_OFF_S = 10.0, 20.0
+"""Seconds that the rate may need, and after which a request stops sending. Servers and proxies often end one after 30."""
+_COMMAND = "bothends outbox resend"
+_FIELDS = {"--topic": "topic", "--manifests": "manifests", "--id": "event_ids", "--for": "consumers"}
+
+
+class TooLarge(Refused):
+    """The resend does not fit into a request. ``command`` has users' text, so it is no part of the message."""
+
+    def __init__(self, why: str, command: str) -> None:
+        super().__init__(f"{why}; run this command instead")
+        self.why, self.command = why, command
+
+
+class _Seen(NamedTuple):
+    """The moment of a dry run: the latest audit row, and the database's Unix time in milliseconds."""
+
+    audit: int
+    at_ms: int
+
+
+def repair(app: App, source: str, command: str) -> dict[str, Any]:
+    """Returns a command that ``health`` prints, and as ``resend`` the same choice for the dashboard. That is None unless
+    exactly one outbox of this application has the source."""
+    arguments = command.removeprefix(_COMMAND)
+    outboxes = {(app.settings[one.name].database_url, one.schema): one.name for one in app.services if one.source == source}
+    fields: dict[str, Any] = {"service": next(iter(outboxes.values()), None), "event_ids": [], "consumers": []}
+    words = shlex.split(arguments)
+    for option, value in zip(words[::2], words[1::2], strict=True):
+        if name := _FIELDS.get(option):
+            fields[name] = [*fields[name], value] if name in fields else value
+    return {"command": hint(_COMMAND) + arguments, "resend": fields if len(outboxes) == 1 else None}
+
+
+def plan(visit: Visit, asked: inputs.Resend) -> dict[str, Any]:
+    """Returns the report of a dry run. Above a limit it has the reason as ``refused``, and perhaps no numbers."""
+    sending, database = _sending(asked), _database(visit, asked)
+    seen = database.ask(_now(database.store.admin))
+    found: dict[str, Any] = {
+        "events": None, "topics": [], "for": sending.to, "not_kept": [], "notes": [], "command": _command(asked, sending),
+        "seen": f"{seen.audit}.{seen.at_ms}", "refused": None}
+    try:
+        with _chosen(visit, asked, sending, seen) as chosen:
+            found |= resend_request.report(visit.console, [chosen], sending)
+            _check_size(found, sending, found["command"])
+    except TooLarge as error:
+        found["refused"] = error.why
+    return found
+
+
+def send(visit: Visit, asked: inputs.ResendAct) -> dict[str, Any] | None:
+    """Sends what the dry run ``asked.seen`` has shown, and returns its report. Returns None, and sends nothing, if the service
+    has had a resend since. Raises TooLarge above a limit."""
+    if not re.fullmatch(r"[0-9]{1,18}\.[0-9]{1,13}", asked.seen):
+        raise ConfigError("seen is not that of a dry run; take it from `GET /api/resend`")
+    sending, database, seen = _sending(asked), _database(visit, asked), _Seen(*map(int, asked.seen.split(".")))
+    command, count = _command(asked, sending), 0
+    with _chosen(visit, asked, sending, seen) as chosen:
+        report = resend_request.report(visit.console, [chosen], sending)
+        _check_size(report, sending, command)
+        if database.ask(_resent_since(database.store.admin, chosen.choice.source, seen)):
+            return None
+
+        def sent(more: int) -> None:
+            nonlocal count
+            count += more
+
+        try:
+            _within(CUT_OFF_S, database, sent,
+                    partial(resend, database.store, database.connection, chosen, sending, visit.actor(asked.reason)))
+        except TooSlow as error:
+            visit.backend.changed()
+            raise TooLarge(f"it was stopped after {CUT_OFF_S:g} s, with {count:,} of {report['events']:,} events sent",
+                           command) from error
+    return report
+
+
+def _sending(asked: inputs.Resend) -> Sending:
+    if bool(asked.consumers) == asked.all_consumers:
+        raise ConfigError("a resend is either for named consumers or for all; choose one of the two")
+    return Sending(resend_request.addressees(asked.consumers, everyone=asked.all_consumers), asked.rate)
+
+
+def _database(visit: Visit, asked: inputs.Resend) -> Database:
+    if asked.service is None and len(visit.console.app.services) > 1:
+        raise ConfigError("the application has several services; name the one that has published the events")
+    return visit.console.databases(asked.service)[0]
+
+
+def _command(asked: inputs.Resend, sending: Sending) -> str:
+    given = [
+        ("--service", asked.service), ("--topic", asked.topic), ("--since", asked.since), ("--until", asked.until),
+        ("--manifests", asked.manifests), *(("--key", shown(parse(key))) for key in asked.keys),
+        *(("--id", id_) for id_ in asked.event_ids), *(("--for", name) for name in sending.to or ()),
+        ("--rate", None if asked.rate == RATE else f"{asked.rate:.15g}")]
+    words = [word for option, value in given if value is not None for word in (option, value)]
+    if not all(map(str.isprintable, words)):  # a terminal would act on them when the command is pasted
+        raise ConfigError("a value has a control character; remove it, or choose the event by its key or time")
+    return f"{hint(_COMMAND)} {shlex.join(words + ['--all-consumers'] * (sending.to is None))}"
+
+
+@contextmanager
+def _chosen(visit: Visit, asked: inputs.Resend, sending: Sending, seen: _Seen) -> Iterator[Chosen]:
+    """Counts durations back from the dry run, and leaves out later events, so that it and the resend choose the same."""
+    database, command, count = _database(visit, asked), _command(asked, sending), 0
+
+    def at(text: str | None) -> str | None:
+        if text is None or (ago_s := seconds_of(text)) is None:
+            return text
+        return datetime.fromtimestamp(max(0.0, seen.at_ms / 1000 - ago_s), UTC).isoformat()
+
+    def searched(more: int) -> None:
+        nonlocal count
+        if (count := count + more) > SEARCHED_MAX:
+            raise TooLarge(f"more than {SEARCHED_MAX:,} kept events would have to be searched", command)
+
+    wanted = resend_request.Wanted(
+        asked.service, topic=asked.topic, since=at(asked.since), until=at(asked.until or "0s"), keys=asked.keys,
+        ids=asked.event_ids, manifests=asked.manifests)
+    try:
+        [(_, chosen)] = _within(database.limit_s, database, searched, partial(resend_request.find, visit.console, wanted))
+    except TooSlow as error:
+        raise TooLarge(f"the search has taken more than {database.limit_s:g} s", command) from error
+    with closing(chosen):
+        yield chosen
+
+
+def _check_size(report: dict[str, Any], sending: Sending, command: str) -> None:
+    count = report["events"] + sum(one["manifests"] for one in report["topics"])
+    if count > SENT_MAX:
+        raise TooLarge(f"these are {count:,} events and manifests, and the dashboard sends at most {SENT_MAX:,}", command)
+    if count / sending.rate > SENDING_S:
+        raise TooLarge(f"at this rate it takes {math.ceil(count / sending.rate)} s, and the dashboard sends for at most "
+                       f"{SENDING_S:g} s", command)
+
+
+def _within(limit_s: float, database: Database, step: Callable[[int], None], work: Callable[[Callable[[int], None]], T]) -> T:
+    """Calls ``work``, which reports to ``step``. Raises TooSlow after ``limit_s``: at a step, or by cancelling a statement."""
+    end = time.monotonic() + limit_s
+
+    def timed(count: int) -> None:
+        step(count)
+        if time.monotonic() > end:
+            raise TooSlow(f"it has taken more than {limit_s:g} s")
+
+    def steps() -> Steps[T]:
+        yield from ()
+        return work(timed)
+
+    return run(limited(steps(), database.connection, limit_s), database.connection)
+
+
+def _now(admin: AdminSteps) -> Steps[_Seen]:
+    [(audit, now_s)] = (yield admin.sql("select coalesce(max(id), 0), {unix} from {s}.audit")).rows
+    return _Seen(audit, math.ceil(now_s * 1000))
+
+
+def _resent_since(admin: AdminSteps, source: str, seen: _Seen) -> Steps[bool]:
+    found = yield admin.sql("select 1 from {s}.audit where id > :seen and verb = 'outbox resend' and target = :source limit 1",
+                            seen=seen.audit, source=source)
+    return bool(found.rows)
