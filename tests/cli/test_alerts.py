@@ -171,3 +171,19 @@ def test_the_process_sends_without_a_scrape_and_without_a_relay(
             process.terminate()
         log = process.communicate(timeout=HANG_S)[0]
     assert (process.returncode, "alert_firing" in log, "s3cret" in log) == (0, True, False)
+
+
+def test_missing_events_are_told_at_once_for_each_source_and_an_id_mentions_nobody(watch: Watch) -> None:
+    def source(name: str, **more: Any) -> dict[str, Any]:
+        return {"topic": "t", "source": name, "missing": 1, "overdue": False, "missing_since": "2026-01-01T00:00:00Z",
+                "missing_age_s": 5, "age_s": 5, "repair": "bothends outbox resend --id a1", "manifests_missing": 0,
+                "ended": True} | more
+
+    sources = [source("a"), source("b", repair="bothends outbox resend --id '<!channel>'"),
+               source("c", missing=0, manifests_missing=1, manifests_repair="bothends outbox resend --manifests 3")]
+    assert watch.after(0, verified=sources) == [f"firing inventory.stock/events_missing/t/{name}" for name in "ab"]
+    first, second = watch.receiver.got
+    assert ("`bothends outbox resend --id a1`" in first["text"], first["owner"]) == (True, "team-stock")
+    assert ("<" in second["text"], "`bothends missing list --consumer inventory.stock`" in second["text"]) == (False, True)
+    assert watch.after(60, verified=sources[1:]) == [
+        "firing inventory.stock/manifests_missing/t/c", "resolved inventory.stock/events_missing/t/a"]

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
+from bothends.admin import missing
 from bothends.admin.health import HealthFinding, findings
 from bothends.admin.text import amount
 from bothends.admin.webhook import Webhook
@@ -27,6 +28,8 @@ _BACKLOG_S = 10.0
 """An outbox counts as behind only if its oldest event has waited longer than this many seconds."""
 _PLAIN = str.maketrans("<>@", "‹›＠")
 """Keeps the text of an error from becoming a mention or a disguised link in a chat."""
+_OF_SOURCES = ("events_missing", "manifests_missing", "not_verified")
+"""Kinds of which a consumer may have one finding for each topic and source."""
 _log = logs.get("alerts")
 
 
@@ -94,6 +97,8 @@ class Alerts:
     def _found(self, numbers: Mapping[str, Any]) -> Iterator[_Alert]:
         for finding in findings(numbers):
             settings = self._settings(finding.where)
+            if finding.kind in _OF_SOURCES:
+                continue
             if finding.kind != "dead_letters":
                 yield _Alert(finding, settings.alert_after_s)
             elif (age_s := finding.since_s or 0) >= settings.alert_dead_age_s:
@@ -103,6 +108,7 @@ class Alerts:
             yield from () if "error" in outbox else _of_outbox(outbox, self._settings(outbox["name"]))
         for consumer in numbers["consumers"]:
             yield from _of_consumer(consumer, self._settings(consumer["consumer"]))
+            yield from _of_sources(consumer, self._settings(consumer["consumer"]))
 
     def _tell(self, alert: _Alert, state: str, since_s: float) -> None:
         one = alert.finding
@@ -141,6 +147,17 @@ def _of_consumer(one: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]
         after_s = settings.alert_drain_s if one["drain_s"] is None else settings.alert_after_s
         fix = "start more workers, or see why the handlers are slow"
         yield _Alert(HealthFinding(name, what, fix, "slow_drain", None, *whose), after_s)
+
+
+def _of_sources(one: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]:
+    """Missing events fire at once, since the worker has waited for them already. A manifest may only have been overtaken."""
+    name = one["consumer"]
+    for source in one["verified"]:
+        for what, fix, kind, since_s in missing.problems({**one, "verified": [source]}):
+            plain = fix == fix.translate(_PLAIN)  # ids are in it, and a command that was made harmless would not work
+            do = fix if plain else f"`bothends missing list --consumer {name}` has the details"
+            yield _Alert(HealthFinding(name, what, do, kind, since_s, one["owner"], one["runbook"] or ""),
+                         0 if kind == "events_missing" else settings.alert_after_s, f"{source['topic']}/{source['source']}")
 
 
 def _slow(waiting: int | None, drain_s: float | None, settings: Settings) -> str:
