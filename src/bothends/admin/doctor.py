@@ -5,29 +5,47 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
+from typing import NamedTuple
 
-from bothends.admin import queues
+from bothends.admin import missing, queues
 from bothends.admin.console import Console, Database
 from bothends.admin.purge import keep_of
-from bothends.admin.topics import in_use, needs_broker
+from bothends.admin.topics import in_use, known_events, needs_broker
+from bothends.app import App
 from bothends.brokers.contract import Broker
+from bothends.codecs import manifests
 from bothends.config.resolving import unknown_variables
 from bothends.config.urls import mask
 from bothends.core.error_texts import text_of
 from bothends.core.risks import Risk
 from bothends.errors import BothendsError, ConfigError, RegistryError
 from bothends.events import queue_of
+from bothends.jobs import JobRun
 from bothends.registry import Registry
-from bothends.service import Consumer
+from bothends.service import Consumer, Service
 from bothends.stores import drift, schema
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import fault_of, sqlstate_of
 from bothends.stores.steps import Steps
 from bothends.versions import chain, check_upcasters
 
-__all__ = ["examine"]
+__all__ = ["Advice", "advise", "examine"]
 
 Examined = dict[str, list[Risk]]
+_LOSSES = frozenset({
+    "asynchronous-standby", "compaction", "dropped", "durability", "eviction", "expiration", "fsync", "full-page-writes",
+    "hidden-retention", "min-insync-replicas", "persistence", "producer-clock", "queue_limit", "queue_size", "replicas",
+    "retention", "retention-bytes", "servicebus-auto-delete", "servicebus-dead-letters", "servicebus-express",
+    "sqs-message-size", "sqs-queue-policy", "synchronous-commit", "unclean-election"})
+"""The rules by which a broker, a topic or a queue can lose what was confirmed."""
+
+
+class Advice(NamedTuple):
+    """A way to live with risks that stay. It fails no run."""
+
+    rule: str
+    what: str
+    fix: str
 
 
 def examine(console: Console, service: str | None, outage_s: float) -> Examined:
@@ -60,7 +78,47 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
             risks += _of_consumer(consumer, brokers.get(consumer.service.name))
             if (its := brokers.get(consumer.service.name)) is not None:
                 risks += queues.risks(consumer, partial(console.group, consumer), its, outage_s)
+                risks += _of_manifest_queues(console, consumer)
     return {where: list(dict.fromkeys(risks)) for where, risks in found.items()}
+
+
+def advise(console: Console, service: str | None, examined: Examined) -> list[Advice]:
+    """Recommends ``outbox_keep``, once, if a broker can lose events that nobody keeps."""
+    rules = sorted({risk.rule for where, risks in examined.items() if where.startswith(("broker ", "topic ", "consumer "))
+                    for risk in risks} & _LOSSES)
+    if not rules:
+        return []
+    whom = ", ".join(one.name for one in console.app.chosen(service) if _could_keep(one) and _publishes(console.app, one))
+    if not whom and not (all(map(_could_keep, console.app.services)) and _lacks_manifests(console, service)):
+        return []
+    return [Advice(
+        "outbox-keep", f"the broker may lose events that it has confirmed ({', '.join(rules)}), and no copy of them is kept",
+        f"add outbox_keep=timedelta(days=7) to the Service {f'of {whom}' if whom else 'that publishes them'}, and run "
+        "`bothends topics create`: consumers then name each lost event, and you can send it again")]
+
+
+def _could_keep(service: Service) -> bool:
+    return service.outbox_keep is None and not service.outbox._debezium
+
+
+def _publishes(app: App, service: Service) -> bool:
+    """Returns False if the code does not show it: the service may still add the events that it handles. Services of
+    one module know the same events, which then count for those that keep events or have no consumer."""
+    others = {event.type for one in app.services if one.outbox_keep or not one.consumers for event in known_events(one)}
+    known = {event.type for event in known_events(service) if event.cls is not JobRun}
+    handled = {event.type for consumer in service.consumers.values() for handler in consumer.handlers.values()
+               for event in chain(handler.event, "up")}
+    return not service.consumers or bool(known - handled - others)
+
+
+def _lacks_manifests(console: Console, service: str | None) -> bool:
+    """Returns whether a consumer could verify its events, and none is known to get manifests."""
+    if not any(map(missing.manifest_topics, console.app.declared(service))):
+        return False
+    verified = []
+    with _about({}, ""):  # `examine` has reported a database that cannot be read
+        verified = missing.overview(console, None, service, 0)["verified"]
+    return not verified
 
 
 @contextmanager
@@ -95,10 +153,10 @@ def _of_database(database: Database) -> Iterator[Risk]:
         yield Risk("warning", "schema-version", f"the tables have version {found.version}, and bothends knows {found.latest}",
                    "upgrade bothends; until then it runs on them, but cannot check them for changes")
         return
-    missing = database.ask(drift.missing(database.store.admin))
-    for line in missing:
+    changes = database.ask(drift.missing(database.store.admin))
+    for line in changes:
         yield Risk("error", "schema-drift", line, "undo the change; `bothends schema sql` prints the original statements")
-    if not missing:
+    if not changes:
         yield from database.ask(_miscounted(database.store.admin))
 
 
@@ -129,7 +187,8 @@ def _of_registry(registry: Registry) -> Iterator[Risk]:
 def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[Risk]:
     state = broker.topic(topic)
     if state.state == "missing":
-        yield Risk("error", "topic", "it does not exist", "run `bothends topics create`")
+        so = ", so outbox_keep= cannot send its manifests, and nothing is verified" if topic.endswith(manifests.SUFFIX) else ""
+        yield Risk("error", "topic", f"it does not exist{so}", "run `bothends topics create`")
     elif state.state != "ok":
         yield Risk("error", "topic", f"it cannot be used: {state.detail}", "check its brokers and your access rights")
     elif queue_of(topic) is None:
@@ -139,6 +198,15 @@ def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[Risk]:
                        f"it keeps events for {keep_s / 3600:.3g} h, so a consumer that is down for longer loses them",
                        f"raise its retention to {outage_s / 3600:g} h, or name the longest outage you expect with --outage")
         yield from broker.risks(topic)
+
+
+def _of_manifest_queues(console: Console, consumer: Consumer) -> Iterator[Risk]:
+    for own in queues.manifest_queues(console, consumer.service.name):
+        if own.consumer is consumer and ((state := own.queues.state(own.group, own.topic)) is None or state.broken):
+            what = f"it has no queue for {own.topic}" if state is None else f"{state.name} is broken ({state.broken})"
+            # Its events still arrive, and another application may have turned the manifests on.
+            yield Risk("warning", "manifest-queue", f"{what}, so it would not notice a lost event",
+                       "run `bothends topics create`" if state is None else "`bothends topics resources` shows what it needs")
 
 
 def _of_consumer(consumer: Consumer, broker: Broker | None) -> Iterator[Risk]:

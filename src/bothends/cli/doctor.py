@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from bothends.admin.console import console
-from bothends.admin.doctor import examine
+from bothends.admin.doctor import advise, examine
 from bothends.admin.text import amount, size
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import WrongUse, as_json, copyable, duration, paint, say
@@ -32,18 +32,22 @@ def doctor(
     outage_s, ignored = _seconds("--outage", outage), ignore or []
     with console(app or app_option) as found:
         examined = examine(found, service, outage_s)
+        advice = [one._replace(fix=copyable(one.fix, app or app_option)) for one in advise(found, service, examined)
+                  if one.rule not in ignored]
     counts = Counter("ignored" if risk.rule in ignored else risk.level for risks in examined.values() for risk in risks)
     shown = {where: [risk._replace(fix=copyable(risk.fix, app or app_option)) for risk in risks if risk.rule not in ignored]
              for where, risks in examined.items()}
     ok = not counts["error"] and not (strict and counts["warning"])
     if json:
-        as_json({"ok": ok, "examined": list(shown), "ignored": counts["ignored"],
+        as_json({"ok": ok, "examined": list(shown), "ignored": counts["ignored"], "advice": [one._asdict() for one in advice],
                  "risks": [{"where": where, **risk._asdict()} for where, risks in shown.items() for risk in risks]})
     else:
         for where, risks in shown.items():
             paint("[bold]{}[/]" if risks else "{}: [green]ok[/]", where)
             for risk in risks:
                 paint(f"  [{_COLOURS[risk.level]}]{risk.level}[/] ({{}}): {{}}\n    do: {{}}", risk.rule, risk.what, risk.fix)
+        for one in advice:
+            paint("[blue]advice[/] ({}): {}\n    do: {}", *one)
         rest = [f"{counts[kind]} {kind}" for kind in ("unknown", "ignored") if counts[kind]]
         say(", ".join([amount(counts["error"], "error"), amount(counts["warning"], "warning"), *rest]))
     raise typer.Exit(0 if ok else 1)

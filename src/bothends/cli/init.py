@@ -34,6 +34,7 @@ _SHOP = '''\
 
 import sqlite3
 from dataclasses import dataclass
+from datetime import timedelta
 
 from bothends import Context, Service, event
 
@@ -51,7 +52,8 @@ class OrderPlaced:
     quantity: int
 
 
-shop = Service("shop")
+# With outbox_keep, `bothends health` names each event that the broker loses, and how to send it again.
+shop = Service("shop", outbox_keep=timedelta(days=7))
 stock = shop.consumer("stock", owner="you")
 
 
