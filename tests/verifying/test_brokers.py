@@ -11,7 +11,7 @@ from tests.conftest import fresh_database
 from tests.waiting import until
 
 _OPTIONS = {"sqs": "wait_s=1", "pubsub": "wait_s=0.3", "servicebus": "wait_s=0.2", "mqtt": "probe=0"}
-_SERVERS = ("kafka", "rabbitmq", "redis", "postgresql", *_OPTIONS)
+_SERVERS = ("kafka", "amqp", "redis", "postgresql", *_OPTIONS)
 
 
 @pytest.fixture(params=["embedded", *(pytest.param(name, marks=pytest.mark.needs(name)) for name in _SERVERS)])
@@ -21,7 +21,7 @@ def broker_url(request, tmp_path, monkeypatch):
     with ExitStack() as stack:
         url = f"embedded:///{tmp_path}/events.db"
         if request.param != "embedded":
-            url = request.getfixturevalue(f"{request.param.replace('rabbitmq', 'amqp')}_url")
+            url = request.getfixturevalue(f"{request.param}_url")
         if request.param == "postgresql":
             url = stack.enter_context(fresh_database(url))
         yield with_options(url, _OPTIONS[request.param]) if request.param in _OPTIONS else url

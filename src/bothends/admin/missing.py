@@ -77,28 +77,33 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
     [(now_s, open_since, missing_since, missing)] = totals.rows
     gaps = [gap for one in family for gap in one.gaps]
     until = min(time for time in (latest.until, open_since, *(gap.since for gap in gaps)) if time is not None)
-    command = f"bothends outbox resend --source {shlex.quote(latest.source)} --topic {latest.topic}"
-    to, repair = f"--for {shlex.quote(group)}", None
+    numbers, ids = [gap[:2] for gap in gaps], list[str]()
     if missing:
-        few = missing <= _IDS_SHOWN
+        few = missing <= _IDS_SHOWN and not gaps
         found = yield admin.sql(
             f"select number, {'pages' if few else 'null'} {rows} and missing = true order by id limit :most",
             consumer=consumer, origins=origins, most=_MANIFESTS_MAX)
+        numbers += [(number, number) for number, _ in found.rows]
         ids = [id for _, pages in found.rows if few for _, _, id in _events(manifests.decode_pages(pages))]
-        repair = (f"{command} --manifests {text_of((number, number) for number, _ in found.rows)}"
-                  + "".join(f" --id {shlex.quote(id)}" for id in dict.fromkeys(ids) if all(map(_can_be_typed, ids)))
-                  + f" {to}") if found.rows else None
+    repair = _command(latest, numbers, ids, group) if numbers else None
     return {
         "topic": latest.topic, "source": latest.source, "since": rfc3339(min(one.since for one in family)),
         "until": rfc3339(until), "age_s": round(max(0.0, now_s - until), 1), "ended": latest.ended,
         "missing": missing, "missing_since": missing_since and rfc3339(missing_since),
         "missing_age_s": missing_since and round(max(0.0, now_s - missing_since), 1), "repair": repair,
         "manifests_missing": sum(gap.last - gap.first + 1 for gap in gaps),
-        "manifests_repair": f"{command} --manifests {text_of(gap[:2] for gap in gaps)} {to}" if gaps else None,
+        "manifests_repair": repair if gaps else None,
         "unverified": sum(one.unverified for one in family),
         "silent_s": round(max(0.0, latest.checked_at - max(one.quiet_since for one in family)), 1),
         "checked_age_s": round(max(0.0, now_s - latest.checked_at), 1),
     }
+
+
+def _command(of: Source, numbers: Sequence[tuple[int, int]], ids: Sequence[str], group: str) -> str:
+    """Returns one command for missing events and manifests: after a second one, earlier events could be late."""
+    named = [word for id in dict.fromkeys(ids) for word in ("--id", id)] if all(map(_can_be_typed, ids)) else []
+    return shlex.join(["bothends", "outbox", "resend", "--source", of.source, "--topic", of.topic, "--manifests",
+                       text_of(numbers), *named, "--for", group])
 
 
 def _can_be_typed(id: str) -> bool:
@@ -126,7 +131,7 @@ def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | Non
         if one["manifests_missing"]:
             found.append((
                 f"{amount(one['manifests_missing'], 'manifest')} {of} never came, so events may be lost",
-                f"{there}: `{one['manifests_repair']}`", "manifests_missing", one["age_s"]))
+                f"{there}: `{one['repair']}`", "manifests_missing", one["age_s"]))
         if one["ended"] or not status["worker_alive"]:
             continue
         if one["silent_s"] > SILENT_S:
@@ -172,7 +177,7 @@ def overview(console: Console, consumer: str | None, service: str | None, limit:
     return {
         "events": found, "missing": sum(one["missing"] for one in verified),
         "manifests_missing": sum(one["manifests_missing"] for one in verified),
-        "repairs": [command for one in verified for command in (one["repair"], one["manifests_repair"]) if command],
+        "repairs": [one["repair"] for one in verified if one["repair"]],
         "verified": verified}
 
 

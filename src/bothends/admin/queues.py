@@ -52,8 +52,9 @@ def consumer_queues(console: Console, service: str | None) -> Iterator[ConsumerQ
 def manifest_queues(console: Console, service: str | None) -> Iterator[ConsumerQueue]:
     """Yields each consumer's queues for manifests: of the topics for which this application sends some, or the broker has
     some."""
-    sent = {topic for one in console.app.chosen(service) if one.outbox_keep is not None for topic in declared(one)}
-    for own in consumer_queues(console, service):
+    planned = list(consumer_queues(console, service))
+    sent = {topic for one in console.app.chosen(service) if planned and one.outbox_keep is not None for topic in declared(one)}
+    for own in planned:
         if (topic := topic_for(own.topic)) in manifest_topics(own.consumer) and (
                 topic in sent or _has(console.answering_broker(own.consumer.service), topic)):
             yield own._replace(group=group_for(own.group), topic=topic)

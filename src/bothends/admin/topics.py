@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -281,7 +281,17 @@ def _files(name: str, file: Path) -> dict[str, Path]:
 
 def _read(name: str, path: Path) -> _File:
     try:
-        tree = ast.parse(path.read_text() if path.stat().st_size <= _SIZE_MAX else "")
+        found = path.stat()
+    except OSError:
+        return _File([], set())
+    return _parsed(name, path, found.st_size, found.st_mtime_ns)
+
+
+@lru_cache(maxsize=_FILES_MAX)
+def _parsed(name: str, path: Path, size: int, changed_ns: int) -> _File:
+    """Parses a file once, however many services and steps of a command ask."""
+    try:
+        tree = ast.parse(path.read_text() if size <= _SIZE_MAX else "")
     except (OSError, ValueError, SyntaxError, RecursionError):
         return _File([], set())  # a file that cannot be parsed cannot be imported either
     package = name.split(".") if path.name == "__init__.py" else name.split(".")[:-1]
