@@ -17,7 +17,7 @@ DEMO_EXTRAS := postgresql,kafka,redis,rabbitmq,sqs,pubsub,servicebus,mqtt,web
 PG ?= 15
 MINUTES ?= 10
 CASES := kills freezes overlap outage handlers failing-key drop delay half-close stop leader full-disk clock slot server \
-	promote requests loops imports documents
+	promote requests loops imports documents redis-flushed topic-deleted mosquitto-killed
 
 .PHONY: help env demo marketplace test test-all prepared versions newest models lint types imports docs pictures check bench bench-peers prove soak services services-down release lock clean
 
@@ -112,10 +112,11 @@ prove: $(STAMP) ## one process test, one JSON line: CASE=kills (without CASE: li
 	$(SERVICES)
 	$(BIN)/python -m tests.acceptance.prove $(CASE) --pg $(PG) $(if $(SOURCE),--source $(SOURCE)) $(ARGS)
 
-soak: $(STAMP) ## faults drawn from a seed under load, then the audit: MINUTES=10 [SEED=N] [PG=15|18]
+soak: $(STAMP) ## faults drawn from a seed under load, then the audit: MINUTES=10 [SEED=N] [PG=15|18] [OUTBOX_KEEP=1]
 	@$(SERVICES)
 	seconds=$$(awk 'BEGIN { print $(MINUTES) * 60 }')
-	$(BIN)/python -m tests.acceptance.prove soak --pg $(PG) --seconds "$$seconds" $(if $(SEED),--seed $(SEED)) $(ARGS)
+	$(BIN)/python -m tests.acceptance.prove soak --pg $(PG) --seconds "$$seconds" $(if $(SEED),--seed $(SEED)) \
+		$(if $(OUTBOX_KEEP),--outbox-keep) $(ARGS)
 
 services: $(STAMP) ## start PostgreSQL 15 and 18, the brokers or their emulators, and a schema registry; print their URLs
 	@scripts/services up

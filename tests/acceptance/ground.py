@@ -21,6 +21,7 @@ from psycopg.sql import SQL, Identifier
 from bothends.admin.status import consumer_status, outbox_status
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
+from bothends.codecs import manifests
 from bothends.demo.deployment import moved
 from bothends.demo.processes import Fleet, Process
 from bothends.demo.proxies import Address
@@ -198,6 +199,9 @@ def ground(
             db.execute("insert into state (key) select 'k' || g from generate_series(0, %s) g", (keys - 1,))
             admin = open_broker(real_broker)
             admin.create_topic(topic, PARTITIONS)
+            keeps = [manifests.topic_for(topic)] if environ.get("PROVE_OUTBOX_KEEP") else []
+            for name in keeps:
+                admin.create_topic(name, 1)
             fleet = Fleet(folder)
             here = Ground(
                 url=url, broker=broker or real_broker, topic=topic, folder=folder, fleet=fleet, db=db, admin=admin, told=told,
@@ -214,7 +218,7 @@ def ground(
                 yield here
             finally:
                 here.stop(list(fleet.processes.values()))
-                for name in (topic, f"{topic}.elsewhere"):
+                for name in (topic, f"{topic}.elsewhere", *keeps):
                     with contextlib.suppress(Exception):  # the world is being torn down; the topic may not exist
                         admin.delete_topic(name)
                 admin.close()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import importlib
 import json
+import signal
 import sys
 import time
 
@@ -14,7 +15,8 @@ CASES = {
     "stop": "soak:stop", "leader": "leader", "full-disk": "full_disk",
     "loops": "loops", "imports": "imports", "documents": "documents",
     "clock": "clock", "slot": "slot", "server": "server", "promote": "promote",
-    "requests": "requests",
+    "requests": "requests", "redis-flushed": "lost_broker:redis_flushed", "topic-deleted": "lost_broker:topic_deleted",
+    "mosquitto-killed": "lost_broker:mosquitto_killed",
 }
 """Where each case is: its module's ``prove``, or the function that is named behind a colon."""
 
@@ -26,15 +28,17 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, help="length of the load, where the case has one")
     parser.add_argument("--seed", type=int, help="of a soak: which faults are drawn")
     parser.add_argument("--source", choices=("wal", "message"), help="what relays read, where the case has a choice")
+    parser.add_argument("--outbox-keep", action="store_const", const=True, help="of a soak: keep events; an alarm fails it")
     options = parser.parse_args()
     module, _, function = CASES[options.case].partition(":")
     prove = getattr(importlib.import_module(f"tests.acceptance.{module}"), function or "prove")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # as Ctrl-C: servers are stopped, databases dropped
     began = time.monotonic()
 
     def tell(line: str) -> None:
         print(f"{time.monotonic() - began:6.1f} s  {line}", file=sys.stderr, flush=True)
 
-    given = {"seconds": options.seconds, "seed": options.seed, "source": options.source}
+    given = {"seconds": options.seconds, "seed": options.seed, "source": options.source, "outbox_keep": options.outbox_keep}
     found = prove(options.pg, tell, **{name: value for name, value in given.items() if value is not None})
     print(json.dumps({"case": options.case, "pg": options.pg, "seconds": round(time.monotonic() - began, 1), **found}))
     return 0 if found["ok"] else 1

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import time
 from dataclasses import dataclass
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -45,7 +46,10 @@ class SentElsewhere:
 
 
 attempts = os.environ.get("PROVE_ATTEMPTS", "none")
-service = Service("prove", publish=Retry(attempts=5, first_s=0.2, cap_s=1, then="hold"))
+service = Service(
+    "prove", publish=Retry(attempts=5, first_s=0.2, cap_s=1, then="hold"),
+    outbox_keep=timedelta(days=1) if os.environ.get("PROVE_OUTBOX_KEEP") else None,
+)
 ledger = service.consumer(
     "ledger",
     topic=TOPIC,

@@ -20,6 +20,7 @@ from bothends.demo.deployment import address_of, moved
 from bothends.demo.processes import Process, children_of
 from bothends.demo.proxies import Proxies
 from bothends.demo.settling import Waiting
+from tests.acceptance.alarms import Alarms
 from tests.acceptance.audit import audit, clean
 from tests.acceptance.drawing import EVERYTHING, Kind, Packs, schedule
 from tests.acceptance.ground import Ground, ground, server_url
@@ -38,23 +39,26 @@ _STALL = """
 
 
 def prove(
-    pg: int, tell: Callable[[str], None], seconds: float = 600.0, seed: int | None = None, packs: Packs = EVERYTHING
+    pg: int, tell: Callable[[str], None], seconds: float = 600.0, seed: int | None = None, packs: Packs = EVERYTHING,
+    *, outbox_keep: bool = False,
 ) -> dict[str, Any]:
+    """With ``outbox_keep`` both ends are compared, and any alarm fails the run."""
     seed = random.SystemRandom().randrange(1_000_000) if seed is None else seed
     faults = schedule(seed, seconds, packs)
     tell(f"seed {seed}: {len(faults)} faults in {seconds:.0f} s")
-    with world(pg, tell, keys=KEYS) as (here, proxies):
+    with world(pg, tell, keys=KEYS, PROVE_OUTBOX_KEEP="1" if outbox_keep else "") as (here, proxies):
         victims = [*here.relays(RELAYS), *here.workers(WORKERS)]
         writers = load(here)
         here.until("effects come", lambda: int(here.ask("select count(*) from effects_log")) > 0)
         tormentor = Tormentor(faults, [*victims, *writers], proxies, seed, tell)
-        watch = Watch(here)
+        alarms = Alarms(here, tell) if outbox_keep else None
+        watch = Watch(here, alarms)
         try:
             torment(here, tormentor, watch, seconds, tell)
         finally:
             tormentor.close()
         missed = Counter(fault.name for fault in faults).keys() - tormentor.done.keys()
-        result = finish(here, writers, tell)
+        result = finish(here, writers, tell, alarms=alarms)
         return result | {
             "seed": seed, "faults": tormentor.done.total(), "faults_by_kind": dict(sorted(tormentor.done.items())),
             "attempts_spent": result["attempts_spent"] + watch.attempts,
@@ -111,7 +115,9 @@ def load(here: Ground) -> list[Process]:
     return writers
 
 
-def finish(here: Ground, writers: list[Process], tell: Callable[[str], None], *, failing: bool = False) -> dict[str, Any]:
+def finish(
+    here: Ground, writers: list[Process], tell: Callable[[str], None], *, failing: bool = False, alarms: Alarms | None = None,
+) -> dict[str, Any]:
     """No more faults: writers stop, everything comes to rest, and the audit. ``failing``: some handlers fail on purpose."""
     here.stop(writers)
     tell("the last fault is over, nothing more is written; waiting until all is quiet")
@@ -120,6 +126,8 @@ def finish(here: Ground, writers: list[Process], tell: Callable[[str], None], *,
 
     def is_quiet() -> bool:
         nonlocal last
+        if alarms is not None:
+            alarms.look()
         if not here.settled():
             return False
         last = here.waiting()
@@ -128,27 +136,33 @@ def finish(here: Ground, writers: list[Process], tell: Callable[[str], None], *,
     with contextlib.suppress(TimeoutError):  # the audit says what is missing
         here.until("everything is quiet", is_quiet, timeout_s=QUIET_S)
     quiet_s, last = time.monotonic() - began, here.waiting()
+    if alarms is not None:
+        with contextlib.suppress(TimeoutError):  # ``verified`` says so
+            here.until("everything is verified", alarms.is_verified, timeout_s=QUIET_S)
     here.stop([process for process in here.fleet.processes.values() if process.wanted])
     found, charged = audit(here), here.failed_runs()
     for line in [] if failing else charged[:10]:
         tell(f"charged: {line}")
-    return found | {
+    found |= {
         "dead": last.dead, "parked": last.parked, "still_under_way": last.outbox + last.lag, "attempts_spent": len(charged),
         "quiet_s": round(quiet_s, 1), "longest_stall_s": round(float(here.ask(_STALL)), 1),
         "ok": clean(found) and last.settled and not last.dead and (failing or not charged),
     }
+    return found if alarms is None else alarms.judged(found)
 
 
 class Watch:
     """Looks each second: memory, attempts that were charged, and how far the work is."""
 
-    def __init__(self, here: Ground) -> None:
-        self._here = here
+    def __init__(self, here: Ground, alarms: Alarms | None = None) -> None:
+        self._here, self._alarms = here, alarms
         self._rss_max_kb: dict[str, int] = {}
         self.written = self.effects = self.attempts = 0
 
     def look(self) -> None:
         here = self._here
+        if self._alarms is not None:
+            self._alarms.look()
         self.written, self.effects = here.db.execute(
             "select (select count(*) from written), (select count(*) from effects_log)").fetchall()[0]
         self.attempts = max(self.attempts, here.outbox_attempts()[0])
