@@ -67,7 +67,7 @@ def test_lost_events_are_listed_and_three_presses_bring_them_back(ends, dashboar
     assert client.get("/api/status").json()["totals"]["missing"] == 2
     page = follow(client, client.get("/"), "Repair…")
     assert (ends.verified()["repair"] in html.unescape(page.text), "<img src=x" in page.text) == (True, False)
-    preview = follow(client, page, "Resend the events…")
+    preview = follow(client, page, "Resend them…")
     assert ("Resend 2 events?" in preview.text, "<img src=x" in preview.text, resends(ends)) == (True, False, [])
     assert "2 events" in confirm(client, preview, reason="failover").text
     assert "Nothing more was done" in confirm(client, preview).text
@@ -84,7 +84,7 @@ def test_a_lost_manifest_is_sent_again(ends, dashboard):
     ends.compared()
     client = dashboard()
     assert client.get("/api/missing").json()["manifests_missing"] == 1
-    confirm(client, follow(client, client.get("/missing"), "Resend the manifests…"))
+    confirm(client, follow(client, client.get("/missing"), "Resend them…"))
     ends.whole()
     assert ends.effects() == ["a1", "b1"]
 
@@ -93,7 +93,7 @@ def test_the_events_of_another_application_have_only_a_command_and_can_be_dismis
     lose(ends, "a1", lost=True)
     client = dashboard(ends.app.stock)
     [seen] = client.get("/api/missing").json()["consumers"]
-    assert seen["verified"][0]["repairs"]["events"] == {"command": ends.verified()["repair"], "resend": None}
+    assert seen["verified"][0]["fix"] == {"command": ends.verified()["repair"], "resend": None}
     page = client.get("/missing").text
     assert ("in the application that publishes as shop" in page, "/resend" in page) == (True, False)
     assert "has kept no published events" in client.get("/api/resend?all_consumers=true").json()["error"]

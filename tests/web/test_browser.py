@@ -142,7 +142,7 @@ def act_on_dead_letters(page: Page) -> None:
 
 
 def act_on_missing_events(page: Page) -> None:
-    press(page, "Now", "Repair…", "Resend the events…", "Resend")
+    press(page, "Now", "Repair…", "Resend them…", "Resend")
     expect(page.get_by_role("status")).to_contain_text("1 event")
     press(page, "Resend other events…")
     page.get_by_label("Ordering keys").fill("k 0\nk1\n")

@@ -181,11 +181,6 @@ class Repair(TypedDict):
     resend: dict[str, Any] | None
 
 
-class Repairs(TypedDict):
-    events: Repair | None
-    manifests: Repair | None
-
-
 class Verified(TypedDict):
     topic: str
     source: str
@@ -196,7 +191,7 @@ class Verified(TypedDict):
     overdue: bool
     manifests_missing: int
     unverified: int
-    repairs: Repairs
+    fix: Repair | None
 
 
 class MissingAtConsumer(TypedDict):

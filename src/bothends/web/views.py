@@ -229,7 +229,7 @@ def missing(visit: Visit, asked: inputs.Listing) -> Data:
     """The events that never reached each consumer, the commands that send them again, and up to when all is verified.
 
     `limit` is for each consumer. `missing` is null if nothing is verified, or a database does not answer. `keeping` names the
-    services with `outbox_keep`. A repair's `resend` has the values for `GET /api/resend`, or null if that cannot do it.
+    services with `outbox_keep`. A source's `fix.resend` has the values for `GET /api/resend`, or null if that cannot do it.
     """
     name, away = asked.consumer and visit.consumer(asked.consumer)[1], visit.away()
     rows = [row for row in visit.status()["consumers"] if name in (None, row["consumer"]) and row["topics"]]
@@ -242,9 +242,8 @@ def _missing_at(visit: Visit, row: Data, limit: int) -> Data:
     if count := missing_of([row]):
         database, name = visit.consumer(row["consumer"])
         events = database.ask(admin_missing.events(database.store.admin, name, limit))
-    verified = [one | {"repairs": {
-        kind: command and resending.repair(visit.console.app, one["source"], command)
-        for kind, command in (("events", one["repair"]), ("manifests", one["manifests_repair"]))}} for one in row["verified"]]
+    verified = [one | {"fix": one["repair"] and resending.repair(visit.console.app, one["source"], one["repair"])}
+                for one in row["verified"]]
     return {name: row[name] for name in ("consumer", "owner", "runbook", "has_effects", "not_verified")} | {
         "missing": count, "events": events, "verified": verified, "version": missing_version(verified),
         "findings": [{"what": what, "fix": fix, "kind": kind} for what, fix, kind, _ in admin_missing.problems(row)]}
@@ -252,7 +251,7 @@ def _missing_at(visit: Visit, row: Data, limit: int) -> Data:
 
 def missing_version(verified: list[Data]) -> str:
     """Names what a consumer misses. A dismissal must not give up what was found after the page was read."""
-    return f"{zlib.crc32(repr([(one['missing'], one['repair'], one['manifests_repair']) for one in verified]).encode()):08x}"
+    return f"{zlib.crc32(repr([(one['missing'], one['manifests_missing'], one['repair']) for one in verified]).encode()):08x}"
 
 
 def _keeping(visit: Visit) -> list[str]:
