@@ -100,6 +100,32 @@ groups:
         annotations:
           summary: "A dead letter of {{ $labels.consumer }} has been open for {{ $value | humanizeDuration }}"
           description: "Redrive it, discard it, or put its cause on hold."
+      - alert: BothendsEventsMissing
+        expr: |
+          (max by (consumer) (bothends_events_missing) > 0)
+          * on (consumer) group_left (owner, runbook) topk by (consumer) (1, bothends_consumer_info)
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} published events never reached {{ $labels.consumer }}"
+          description: "`bothends missing list --consumer {{ $labels.consumer }}` prints the command that sends them again."
+      - alert: BothendsManifestsMissing
+        expr: |
+          (max by (consumer) (bothends_manifests_missing) > 0)
+          * on (consumer) group_left (owner, runbook) topk by (consumer) (1, bothends_consumer_info)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} manifests never reached {{ $labels.consumer }}, so events may be lost"
+          description: "`bothends missing list --consumer {{ $labels.consumer }}` prints the command that sends them again."
+      - alert: BothendsNotVerified
+        expr: |
+          (max by (consumer) (bothends_verification_stalled) > 0)
+          * on (consumer) group_left (owner, runbook) topk by (consumer) (1, bothends_consumer_info)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The events of {{ $labels.consumer }} are no longer verified"
+          description: "`bothends health` says why."
       - alert: BothendsParkingFull
         expr: |
           (max by (consumer) (bothends_parked_full) == 1)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import Any
 
-from bothends.admin import status
+from bothends.admin import missing, status
 from bothends.admin.audit import counted
 from bothends.admin.console import Console
 from bothends.admin.health import unreachable
@@ -127,6 +127,7 @@ def _of_consumer(one: Mapping[str, Any]) -> dict[Series, float]:
         "consumer_troubles": len(one["troubles"]) + (one["stalled_by"] is not None or one["stalled_s"] is not None),
         "dead_letters_on_hold": one["dead_on_hold"], "dead_letter_oldest_age_seconds": one["oldest_dead_age_s"] or 0,
     }
+    plain |= _of_verification(one)
     if job is not None:
         plain["job_late_seconds"] = job["late_s"]
         # A job's plan begins at its first start, so one that has never been started needs a worker too.
@@ -143,6 +144,20 @@ def _of_consumer(one: Mapping[str, Any]) -> dict[Series, float]:
     for reason, count in {"handler_error": 0, **one["dead_by_reason"]}.items():
         found["dead_letters", name, reason] = count
     return found
+
+
+def _of_verification(one: Mapping[str, Any]) -> dict[str, float]:
+    """Without manifests it is unknown whether events are missing. A source that has ended, and is whole, does not age."""
+    sources = one["verified"]
+    if not sources:
+        return {"consumer_verified": 0} if one["topics"] else {}
+    ages_s = [source["age_s"] for source in sources if not source["ended"] or source["missing"] or source["manifests_missing"]]
+    return {
+        "consumer_verified": not one["not_verified"] and not all(source["ended"] for source in sources),
+        "events_missing": sum(source["missing"] for source in sources),
+        "manifests_missing": sum(source["manifests_missing"] for source in sources),
+        "verification_stalled": sum(kind == "not_verified" for _, _, kind, _ in missing.problems(one)),
+    } | ({"verified_age_seconds": max(ages_s)} if ages_s else {})
 
 
 def _work(one: Mapping[str, Any], waiting: int, shares: int) -> dict[str, int]:

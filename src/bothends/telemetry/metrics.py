@@ -87,6 +87,13 @@ OF_DATABASES = {
     "alerts_unsent": Metric("gauge", "", "Alerts that have not yet reached their webhook."),
     "dead_letter_causes": Metric("gauge", "consumer", "Different fingerprints among the open dead letters."),
     "dead_letter_oldest_age_seconds": Metric("gauge", "consumer", "Age of the oldest open dead letter that is not on hold."),
+    "consumer_verified": Metric("gauge", "consumer", "1 if manifests come for all its topics and for its latest sources."),
+    "events_missing": Metric("gauge", "consumer", "Published events that never arrived. Left out until a manifest has come."),
+    "manifests_missing": Metric("gauge", "consumer", "Manifests that never arrived. Left out until one has come."),
+    "verified_age_seconds": Metric(
+        "gauge", "consumer", "Age of the time up to which all its sources are verified. Lag and missing events let it grow."),
+    "verification_stalled": Metric(
+        "gauge", "consumer", "Above 0 if, while a worker lives, no manifest has come or none was compared for ten minutes."),
     "job_late_seconds": Metric("gauge", "consumer", "How long ago a scheduled job's next run should have begun."),
 }
 _ALL = OF_PROCESSES | OF_DATABASES
