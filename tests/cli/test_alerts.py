@@ -180,7 +180,7 @@ def test_missing_events_are_told_at_once_for_each_source_and_an_id_mentions_nobo
                 "ended": True} | more
 
     sources = [source("a"), source("b", repair="bothends outbox resend --id '<!channel>'"),
-               source("c", missing=0, manifests_missing=1, manifests_repair="bothends outbox resend --manifests 3")]
+               source("c", missing=0, manifests_missing=1, repair="bothends outbox resend --manifests 3")]
     assert watch.after(0, verified=sources) == [f"firing inventory.stock/events_missing/t/{name}" for name in "ab"]
     first, second = watch.receiver.got
     assert ("`bothends outbox resend --id a1`" in first["text"], first["owner"]) == (True, "team-stock")

@@ -177,3 +177,27 @@ def test_a_large_loss_is_named_in_manifests_of_limited_size(ends, monkeypatch):
     ends.repair()
     ends.whole()
     assert sorted(ends.effects()) == ids
+
+
+def test_a_consumer_that_misses_events_is_not_forgotten_unasked(ends):
+    ends.start()
+    ends.add("a1", lost=True)
+    ends.compared()
+    ends.stop()
+    assert "bothends missing list" in ends("trace", "a1")
+    ends.app.stock.consumers.clear()
+    ends("consumers", "forget", ends.name, "--yes", status=2)
+    assert "is missing 1 event" in ends.err
+    ends("consumers", "forget", ends.name, "--yes", "--unhandled")
+    assert [ends.sql(f"select count(*) from {{s}}.{table}") for table in ("sources", "manifests")] == [[(0,)]] * 2
+    assert ends.json("status")["abandoned"] == {}
+
+
+@pytest.mark.parametrize("broker", ["memqueue"])
+def test_an_application_that_only_consumes_is_told_of_its_queue_for_manifests(ends):
+    del ends.app.shop
+    assert any(f"{ends.name}.manifests" in str(one) for one in ends.json("topics", "resources"))
+    ends("topics", "check")
+    ends.consume(topic=f"{ends.prefix}other")
+    unread = [one["topic"] for one in ends.json("topics", "check", status=1) if one["state"] == "unread"]
+    assert unread == [ends.topic, f"{ends.topic}.manifests"]

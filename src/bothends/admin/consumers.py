@@ -103,7 +103,9 @@ def belongings(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
     for kind, rows in (("inbox", "inbox where"), ("effects", "effects where"), ("parked", "parked where"),
                        ("dead", "dead_letters where state = 'open' and")):
         counts[kind] = yield from counted(admin, f"{{s}}.{rows} consumer = :consumer", consumer=consumer)
-    return counts
+    lost = yield admin.sql(
+        "select cast(sum(count) as bigint) from {s}.manifests where consumer = :consumer and missing = true", consumer=consumer)
+    return counts | ({"missing": lost.rows[0][0]} if lost.rows[0][0] else {})
 
 
 def unread_retries(console: Console, service: Service, row: Recorded) -> dict[str, int | None]:
@@ -131,6 +133,9 @@ def check_handled(name: str, counts: Mapping[str, int | None]) -> None:
     if (queued := counts.get("queued", 0)) != 0:
         raise Refused(f"{name} has {'an unknown number of' if queued is None else queued} messages in its queues, which would "
                       f"be deleted; let a worker of it finish them, or add --unhandled")
+    if lost := counts.get("missing"):
+        raise Refused(f"{name} is missing {amount(lost, 'event')}, which would never be handled; `bothends missing list` shows "
+                      f"them: let another consumer have them, or add --unhandled")
     if counts["parked"] or counts["dead"]:
         raise Refused(
             f"{name} has {amount(counts['parked'] or 0, 'parked message')} and "

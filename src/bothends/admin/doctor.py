@@ -83,7 +83,7 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
 
 
 def advise(console: Console, service: str | None, examined: Examined) -> list[Advice]:
-    """Recommends ``outbox_keep``, once, if a broker can lose events that nobody keeps."""
+    """Recommends ``outbox_keep``, once, if a broker can lose events that are not kept."""
     rules = sorted({risk.rule for where, risks in examined.items() if where.startswith(("broker ", "topic ", "consumer "))
                     for risk in risks} & _LOSSES)
     if not rules:
@@ -98,7 +98,7 @@ def advise(console: Console, service: str | None, examined: Examined) -> list[Ad
 
 
 def _could_keep(service: Service) -> bool:
-    return service.outbox_keep is None and not service.outbox._debezium
+    return service.outbox_keep is None and not service.debezium
 
 
 def _publishes(app: App, service: Service) -> bool:

@@ -92,7 +92,6 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
         "missing": missing, "missing_since": missing_since and rfc3339(missing_since),
         "missing_age_s": missing_since and round(max(0.0, now_s - missing_since), 1), "repair": repair,
         "manifests_missing": sum(gap.last - gap.first + 1 for gap in gaps),
-        "manifests_repair": repair if gaps else None,
         "unverified": sum(one.unverified for one in family),
         "silent_s": round(max(0.0, latest.checked_at - max(one.quiet_since for one in family)), 1),
         "checked_age_s": round(max(0.0, now_s - latest.checked_at), 1),

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from bothends.admin.audit import Refused
 from bothends.admin.console import Console
 from bothends.admin.missing import manifest_topics
-from bothends.admin.topics import declared, in_use
+from bothends.admin.topics import declared, has_manifests, in_use
 from bothends.brokers.contract import Broker, Queues, QueueState, Resource, queues_for
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.brokers.queue.refusing import check_consumer, check_order
@@ -56,18 +56,8 @@ def manifest_queues(console: Console, service: str | None) -> Iterator[ConsumerQ
     sent = {topic for one in console.app.chosen(service) if planned and one.outbox_keep is not None for topic in declared(one)}
     for own in planned:
         if (topic := topic_for(own.topic)) in manifest_topics(own.consumer) and (
-                topic in sent or _has(console.answering_broker(own.consumer.service), topic)):
+                topic in sent or has_manifests(console.answering_broker(own.consumer.service), own.topic)):
             yield own._replace(group=group_for(own.group), topic=topic)
-
-
-def _has(broker: Broker, topic: str) -> bool:
-    """Returns False without the right to ask, which applications without manifests do not need."""
-    try:
-        return broker.topic(topic).state == "ok"
-    except PublishError as error:
-        if error.reason != "denied":
-            raise
-        return False
 
 
 def unread(consumer: Consumer, group: str, broker: Broker, note: Callable[[str], object]) -> dict[str, QueueState]:
@@ -75,7 +65,8 @@ def unread(consumer: Consumer, group: str, broker: Broker, note: Callable[[str],
     if not consumer.topics or not isinstance(broker, QueueBroker):
         return {}
     try:
-        return broker.queues.unread(group, consumer.topics)
+        found = broker.queues.unread(group, consumer.topics)
+        return found | broker.queues.unread(group_for(group), manifest_topics(consumer)) if found else found
     except PublishError as error:
         if error.blame is Blame.BROKER and error.reason != "denied":
             raise
@@ -126,6 +117,14 @@ def resources(console: Console, service: str | None, note: Callable[[str], objec
         groups += [group_for(console.group(consumer)) for consumer in console.app.declared(service)
                    if topic in manifest_topics(consumer)]
         found += [new for new in queues.resources(topic, groups) if new not in found] if use.needed else []
+    planned = {topic for _, topic, _ in in_use(console, service, lambda _: None)}
+    try:
+        elsewhere = [own for own in manifest_queues(console, service) if own.topic not in planned]
+    except PublishError as error:
+        note(f"queues for the manifests of other applications are left out: {error}")
+        elsewhere = []
+    for own in elsewhere:
+        found += [new for new in own.queues.resources(own.topic, [own.group]) if new not in found]
     return found
 
 

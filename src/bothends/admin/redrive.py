@@ -33,6 +33,8 @@ __all__ = ["Decision", "Outcome", "Sorted", "decision", "redrive", "sort", "sort
 Outcome = Literal["redriven", "already_waiting", "already_done"]
 READ_MAX = 100_000
 """Largest number of records that are read per partition to find overtaken dead letters."""
+_RESENT = ("late", "maybe_handled")
+"""Reasons of resent events. The later events of their keys lie before them in the log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,9 +183,12 @@ def sorting(
     letter whose key is not held counts as unsure."""
     partitions: dict[tuple[str, str, int], list[DeadLetter]] = {}
     for letter in letters:
-        if letter.reason != "late" and letter.keyed and letter.key is not None and not (yield from _is_held(admin, letter)):
+        if letter.reason in _RESENT or not letter.keyed or letter.key is None:
+            continue
+        if not (yield from _is_held(admin, letter)):
             partitions.setdefault((letter.consumer, letter.topic, letter.partition), []).append(letter)
-    gone, unsure = {letter.id for letter in letters if letter.reason == "late"}, 0  # resent after later events of its key
+    resent = [letter for letter in letters if letter.reason in _RESENT and letter.keyed]
+    gone, unsure = {letter.id for letter in resent}, sum(letter.reason != "late" for letter in resent)
     for (consumer, _, _), group in partitions.items():
         broker = broker_of(consumer)
         try:

@@ -16,7 +16,7 @@ from bothends.admin.text import amount
 from bothends.brokers.contract import Broker
 from bothends.codecs import manifests
 from bothends.codecs.cloudevents import from_record
-from bothends.errors import ConfigError, Undecodable
+from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.events import EventType, find_event_type
 from bothends.jobs import JobRun
 from bothends.service import Service
@@ -24,8 +24,8 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Flow", "Use", "declared", "delete", "events_beside", "flows", "forget_manifests", "in_use", "known_events", "needs_broker",
-    "partitions_of", "readable", "users_of", "uses", "waiting",
+    "Flow", "Use", "declared", "delete", "events_beside", "flows", "forget_manifests", "has_manifests", "in_use",
+    "known_events", "needs_broker", "partitions_of", "readable", "users_of", "uses", "waiting",
 ]
 
 _EVENTS_MAX, _FILES_MAX, _SIZE_MAX = 10_000, 2_000, 1_000_000
@@ -80,7 +80,7 @@ def users_of(console: Console, topics: Iterable[str], note: Callable[[str], obje
 
 
 def delete(console: Console, users: Mapping[str, Service], actor: Actor) -> list[str]:
-    """Deletes topics, and the application's consumer groups that read no other topic. Returns these groups."""
+    """Deletes topics with their manifests, and the application's consumer groups that read no other topic. Returns these."""
     groups = []
     for consumer in console.app.declared():
         if consumer.topics and users.keys() >= set(consumer.topics):
@@ -89,7 +89,10 @@ def delete(console: Console, users: Mapping[str, Service], actor: Actor) -> list
             console.answering_broker(consumer.service).forget(groups[-1])
             forget_manifests(console.answering_broker(consumer.service), groups[-1], consumer.topics)
     for name, service in sorted(users.items(), key=lambda user: user[0]):
-        console.answering_broker(service).delete_topic(name)
+        broker = console.answering_broker(service)
+        broker.delete_topic(name)
+        if manifests.topic_for(name) not in users and has_manifests(broker, name):
+            broker.delete_topic(manifests.topic_for(name))
         database = console.database(service)
         database.transact(partial(audit, database.store.admin, actor, "topics delete", name, {}))
     return groups
@@ -97,8 +100,19 @@ def delete(console: Console, users: Mapping[str, Service], actor: Actor) -> list
 
 def forget_manifests(broker: Broker, group: str, topics: Iterable[str]) -> None:
     """Removes the group in which the workers of ``group`` have read the manifests of these topics, if there are any."""
-    if any(manifests.has_manifests(topic) and broker.topic(manifests.topic_for(topic)).state == "ok" for topic in topics):
+    if any(has_manifests(broker, topic) for topic in topics):
         broker.forget(manifests.group_for(group))
+
+
+def has_manifests(broker: Broker, topic: str) -> bool:
+    """Returns whether the broker has the topic of this topic's manifests. False without the right to ask, which applications
+    without manifests do not need."""
+    try:
+        return manifests.has_manifests(topic) and broker.topic(manifests.topic_for(topic)).state == "ok"
+    except PublishError as error:
+        if error.reason != "denied":
+            raise
+        return False
 
 
 def readable(console: Console, service: Service) -> Iterator[tuple[Broker, str]]:

@@ -38,6 +38,9 @@ def trace(
                 _say(rows)
             else:
                 say(f"nothing is known of {event_id}: it was never added, or it was purged since")
+                if any(one.outbox_keep is not None for one in found.app.services):
+                    say("or it was lost on its way: `bothends missing list` names such events, and `bothends outbox resend "
+                        "--id ID --all-consumers --dry-run` searches the kept ones")
             return
         assert key is not None
         with progress("reading topics", None) as advance:

@@ -10,8 +10,8 @@ from django.db import DEFAULT_DB_ALIAS
 __all__ = ["for_manage_py"]
 
 _COMMAND = re.compile(
-    r"(?<![\w./-])(?<!manage\.py )bothends (?=(?:--help|check|config|consumers|contracts|dead|doctor|health|keys|metrics|plan"
-    r"|purge|relay|requests|run|schema|status|topics|trace|web|work)(?![\w-]|\.\w))")
+    r"(?<![\w./-])(?<!manage\.py )bothends (?=(?:--help|check|config|consumers|contracts|dead|doctor|health|keys|metrics"
+    r"|missing|outbox|plan|purge|relay|requests|run|schema|status|topics|trace|web|work)(?![\w-]|\.\w))")
 _APPLY = re.compile(r"manage\.py bothends schema apply(?! --(?:app|to|help)\b)")
 
 

@@ -267,7 +267,7 @@ class Service:
         self.relay_source = relay_source
         self.schema = schema
         self.publish = publish
-        self.outbox_keep = outbox_keep
+        self.outbox_keep, self.debezium = outbox_keep, debezium
         self.session_factory = session_factory
         self.orm: Callable[[Consumer], object] | None = None
         """Makes the ``Orm`` for one connection of a consumer. ``bothends.django`` sets it."""
