@@ -17,6 +17,7 @@ from hypothesis.stateful import precondition, rule
 from bothends.admin.audit import Refused
 from bothends.codecs import manifests, resent
 from bothends.relay.choosing import Choice, choose
+from bothends.relay.records import ID
 from bothends.relay.resending import Sending, resend
 from bothends.stores import kept
 from bothends.stores.steps import run
@@ -84,7 +85,7 @@ class Resends(Relays):
     def _kept(self) -> set[str]:
         pages = [id for (id,) in self.ground.rows(f"select id from {self.ground.table('kept')}")]
         found = run(kept.events_of(self.ground.store.admin, pages), self.ground.own)
-        return {event[0].decode() for events in found.values() for event in events}
+        return {event[ID].decode() for events in found.values() for event in events}
 
     def _listed(self) -> set[str]:
         """Returns the ids in the manifests that have reached the broker."""

@@ -75,7 +75,7 @@ _HOLDS = _limited("dead_holds", "consumer, fingerprint", "until < {unix}")
 _KEPT = _limited("kept", "id", "source = :source and at < (select {unix} - :keep_s) and manifest is not null order by at")
 _DROPPED = _limited("dropped", "consumer, id, source",
                     "consumer = :consumer and at < (select purged_until from {s}.consumers where id = :consumer)")
-_PROBES = _limited("resent_keys", "consumer, resend, topic, key", "at < (select {unix} - :keep_s)")
+_PROBES = _limited("resent_keys", "consumer, resend, topic, key", _OF_SERVICE + " and at < (select {unix} - :keep_s)")
 _PAGES_AT_ONCE = 20
 """A kept page may have megabytes, so a batch has this share of the usual rows."""
 _SKEW_S = 3_600.0
@@ -122,6 +122,7 @@ def purge(
         if keep_s is not None and (row := by_name(known, name)) is not None:
             purge_inbox(connection, admin, row.id, name, keep_s, grace_s=settings.purge_grace_s, purged=purged,
                         keep_going=keep_going)
+            _batches(connection, "dropped events", purged, keep_going, partial(_delete, admin, _DROPPED, consumer=row.id))
     _batches(connection, "expired inbox rows", purged, keep_going, partial(_delete, admin, _EXPIRED))
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)
     stored = in_transaction(connection, partial(record, admin, retentions))
@@ -141,6 +142,7 @@ def purge(
     if history:
         remove("dead letters", _LETTERS, own.history_s, service=own.service)
         remove("effects", _EFFECTS, own.history_s, service=own.service)
+        remove("probes", _PROBES, own.history_s, service=own.service)
         longest_s = max(one.history_s for one in every) if all_told else None
         purge_history(connection, admin, longest_s, purged=purged, keep_going=keep_going)
 
@@ -162,8 +164,7 @@ def purge_inbox(
     if cutoff_s is None:
         return
     began = time.monotonic()
-    if in_transaction(connection, partial(_note_purge, admin, consumer, cutoff_s, min(_SKEW_S, keep_s / 4))):
-        _batches(connection, "dropped events", purged, keep_going, partial(_delete, admin, _DROPPED, consumer=consumer))
+    run(_note_purge(admin, consumer, cutoff_s, min(_SKEW_S, keep_s / 4)), connection)
 
     def batch(limit: int) -> Steps[int]:  # the age grows, so that a long purge does not pass the time that it has noted
         return _delete(admin, _INBOX, limit, consumer=consumer, cutoff_s=cutoff_s + time.monotonic() - began)
@@ -171,12 +172,12 @@ def purge_inbox(
     _batches(connection, f"inbox {name}", purged, keep_going, batch)
 
 
-def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, margin_s: float) -> Steps[int]:
-    """Records, before rows go, that the inbox no longer proves events of that time new. Returns 0 while none has gone."""
-    return (yield admin.sql(
+def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, margin_s: float) -> Steps[None]:
+    """Alone. Records, before rows go, that the inbox no longer proves events of that time to be new."""
+    yield admin.change(
         "update {s}.consumers set purged_until = {unix} - :age_s where id = :consumer and purged_until < {unix} - :age_s and ("
         "purged_until > 0 or exists (select 1 from {s}.inbox where consumer = :consumer and state = 'p' and "
-        "changed_at < {ago:age_s}))", consumer=consumer, age_s=cutoff_s - margin_s)).count
+        "changed_at < {ago:age_s}))", consumer=consumer, age_s=cutoff_s - margin_s)
 
 
 def purge_kept(connection: Connection, admin: AdminSteps, *, purged: Purged, keep_going: Callable[[], bool] = _always) -> None:
@@ -199,8 +200,7 @@ def purge_history(
     older than ``keep_s`` (None: keeps them), of every service. Also removes old trends, ended holds, and the rows of
     forgotten consumers."""
     purge_forgotten(connection, admin, purged=purged, keep_going=keep_going)
-    aged = {"dead letters": _LETTERS, "effects": _EFFECTS, "requests": _REQUESTS, "audit": _AUDIT, "redrive jobs": _JOBS,
-            "probes": _PROBES}
+    aged = {"dead letters": _LETTERS, "effects": _EFFECTS, "requests": _REQUESTS, "audit": _AUDIT, "redrive jobs": _JOBS}
     for what, text in (({} if keep_s is None else aged) | {"trends": _TRENDS, "holds": _HOLDS}).items():
         _batches(connection, what, purged, keep_going, partial(_delete, admin, text, keep_s=keep_s, service=None, source=None))
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from bothends.core.relaying import EVERY_LANE, Stream, merge
-from bothends.relay.records import EVENT, ID, KEY, SOURCE, TOPIC, TYPE
+from bothends.relay.records import ID, KEY, SOURCE, TOPIC, TYPE
 from bothends.stores import Store, kept
 from bothends.stores.kept import Head
 from bothends.stores.resend_plan import Planned, ResendPlan
@@ -69,8 +69,7 @@ def choose(store: Store, run: Run, choice: Choice, searched: Callable[[int], obj
             events = run(kept.events_of(admin, [head.id for head in heads]))
             for head in heads:
                 wanted = choice.has_page(head)
-                names = [(one[KEY - EVENT.start], one[ID - EVENT.start].decode(errors="replace"))
-                         for one in events.get(head.id, ())]
+                names = [(one[KEY], one[ID].decode(errors="replace")) for one in events.get(head.id, ())]
                 chosen.plan.add(Planned(head.topic, key, id, head.id, position, wanted and choice.has_event(key, id), head.at)
                                 for position, (key, id) in enumerate(names))
                 searched(head.count)

@@ -18,7 +18,7 @@ from bothends.core.times import rfc3339
 from bothends.ids import uuid7
 from bothends.relay.choosing import Chosen
 from bothends.relay.listing import epoch_of
-from bothends.relay.records import EVENT, SOURCE, TIME, outgoing
+from bothends.relay.records import SOURCE, TIME, outgoing
 from bothends.stores import Store, kept
 from bothends.stores.resend_plan import Planned, ResendPlan
 from bothends.stores.steps import Run
@@ -40,7 +40,7 @@ def copies(store: Store, run: Run, chosen: Chosen, common: Resent) -> Iterator[O
         if (kept_events := run(kept.events_of(store.admin, [page])).get(page)) is None:
             raise Refused("the oldest of the chosen events were purged meanwhile; run the command again")
         for place, event in events:
-            row = (*[0] * EVENT.start, *kept_events[event.position])
+            row = tuple(kept_events[event.position])
             said = replace(common, first=min(event.first, _time_of(row)))
             later = _chunks(plan.later(event, place)) if event.key is not None else iter(())
             ids, more = next(later, []), next(later, None)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 import msgspec
 
 from bothends.codecs import manifests
-from bothends.relay.records import BODY, EVENT, ID, SOURCE, TOPIC, TYPE, Row
+from bothends.relay.records import BODY, ID, SOURCE, TOPIC, TYPE, Row
 from bothends.stores import kept
 from bothends.stores.contract import AdminSteps, HeldSteps
 from bothends.stores.kept import Keep, NewPage
@@ -90,7 +90,7 @@ def _pages(source: str, topic: str, rows: Sequence[Row]) -> Iterator[NewPage]:
         by_type: dict[str, list[str]] = {type_: [] for type_ in dict.fromkeys([row[TYPE] for row in some])}
         for row in some:
             by_type[row[TYPE]].append(row[ID].decode(errors="replace"))
-        page = NewPage(source, topic, len(some), _json(by_type), _pack([row[EVENT] for row in some]))
+        page = NewPage(source, topic, len(some), _json(by_type), _pack(some))
         if len(some) > 1 and (len(page.ids) > manifests.BYTES_MAX or len(page.events) > _PAGE_BYTES):
             yield from _pages(source, topic, some[:len(some) // 2])
             yield from _pages(source, topic, some[len(some) // 2:])

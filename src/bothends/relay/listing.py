@@ -83,8 +83,8 @@ class Lister:
 
     def _add(self, topic: KeptTopic) -> None:
         last, epoch = min(topic.listed, topic.added + _MANIFESTS_MAX), self._run(epoch_of(self._store))
-        if rows := self._run(kept.manifest_rows(self._admin, topic, topic.added + 1, last, epoch=epoch)):
-            self._run(self._store.outbox.add(list(rows.values())))
+        for row in self._run(kept.manifest_rows(self._admin, topic, topic.added + 1, last, epoch=epoch)).values():
+            self._run(self._store.outbox.add([row]))  # several would travel as text, which takes twice as long
         self._run(kept.note_added(self._admin, topic, last))
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from bothends.codecs import resent
 from bothends.codecs.cloudevents import pack_headers, unpack_headers
-from bothends.relay.records import EVENT, HEADERS, ID, KEY, SOURCE, TOPIC, TYPE, Row, is_resent
+from bothends.relay.records import HEADERS, ID, KEY, SOURCE, TOPIC, TYPE, Row, is_resent
 from bothends.stores import kept
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
@@ -82,7 +82,7 @@ class Overtaking:
             for events in (yield from kept.events_of(self._texts, [head.id for head in heads])).values():
                 since.count += len(events)
                 for event in events:
-                    if len(ids := since.ids.setdefault(event[KEY - EVENT.start], [])) < _PER_KEY:
-                        ids.append(event[ID - EVENT.start])
+                    if len(ids := since.ids.setdefault(event[KEY], [])) < _PER_KEY:
+                        ids.append(event[ID])
             since.after = after
         return since

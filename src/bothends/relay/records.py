@@ -11,18 +11,19 @@ from bothends.codecs.cloudevents import ATTRIBUTES, is_text, unpack_attributes, 
 from bothends.codecs.resent import ID_PREFIX
 
 __all__ = [
-    "ATTEMPTS", "BODY", "EVENT", "FLAG", "HEADERS", "ID", "KEY", "LANE", "SEQ", "SOURCE", "STATE", "TIME", "TOPIC", "TYPE",
-    "Row", "is_resent", "judged", "outgoing",
+    "ATTEMPTS", "BODY", "FLAG", "HEADERS", "ID", "KEY", "LANE", "SEQ", "SOURCE", "STATE", "TIME", "TOPIC", "TYPE", "Row",
+    "is_resent", "judged", "outgoing",
 ]
 
 Row = tuple[Any, ...]
 
 # Positions of the columns in a row that a store returns. The id and the time, which never repeat, come as bytes.
+# The table ``kept`` stores such rows, so the positions from ID to HEADERS must stay.
 SEQ, FLAG, ID, SOURCE, TYPE, TOPIC, KEY, BODY, TIME, HEADERS = 1, 2, 3, 4, 5, 6, 7, 8, 10, 13
 ATTEMPTS, STATE, LANE = 14, 15, 16
 """These columns exist in held rows only."""
 
-EVENT = slice(3, 14)
+_EVENT = slice(3, 14)
 """The columns that become the record."""
 _RESENT = ID_PREFIX.encode()
 _CACHED_MAX = 1000
@@ -60,7 +61,7 @@ def outgoing(rows: Sequence[Row]) -> Checked:
     own_before: bytes | None = None
     own_pairs: list[tuple[str, bytes]] = []
     for row in rows:
-        id, source, type, topic, key, body, content, time, version, attributes, own = row[EVENT]
+        id, source, type, topic, key, body, content, time, version, attributes, own = row[_EVENT]
         if envelope != (source, type, version, content):
             envelope = (source, type, version, content)
             by, of, in_version = _sources[source], _types[type], _versions[version]

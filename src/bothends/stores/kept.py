@@ -208,8 +208,7 @@ def heads(texts: SqlTexts, source: str, topic: str | None, after: int) -> Steps[
 
 
 def events_of(texts: SqlTexts, pages: Sequence[int]) -> Steps[dict[int, list[list[Any]]]]:
-    """Returns the events of those pages that are still there. Each has the columns from ``id`` to ``headers``, as
-    ``RowSteps.fetch`` returns them."""
+    """Returns the events of those pages that are still there. Each is a row as ``RowSteps.fetch`` returns it."""
     if not pages:
         return {}
     found = yield texts.sql("select id, events from {s}.kept where id {any:pages} order by id", pages=texts.values(pages))

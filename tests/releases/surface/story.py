@@ -19,6 +19,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from unittest import mock
 
+import msgspec
 import psycopg
 
 import bothends
@@ -36,6 +37,13 @@ _LOSSES = """insert into bothends.audit (by, reason, verb, target, detail) value
     ('relay', 'gone', 'lost the slot', 'slot', '{"after": "0/1", "until": "0/2"}'),
     ('worker', 'gone', 'lost a topic', 'shop.stock', '{"topic": "shop.events"}')"""
 
+_MISSING = """
+    insert into bothends.meta values ('keep:shop', '[86400, false]');
+    insert into bothends.sources (consumer, topic, source, outbox, epoch, began, number, since, until, quiet_since, checked_at)
+    select id, 'shop.events', 'shop', 'o', 'e', 1, 1, 1, 2, 2, 2 from bothends.consumers where name = 'shop.stock';
+    insert into bothends.manifests (consumer, origin, number, since, count, missing, pages)
+    select consumer, id, 1, 1, 1, true, '[[1, {"order.placed": ["lost"]}]]' from bothends.sources"""
+
 
 def told() -> Surface:
     """Plays the story in the working directory."""
@@ -51,6 +59,8 @@ def told() -> Surface:
     if found.has("metrics --port"):
         found.note("alert", _alert())
     _reading(found, letters)
+    if found.has("missing list"):
+        _losing(found)
     _repairing(found, letters)
     if found.has("web"):
         with _dashboard(found) as ask:
@@ -241,6 +251,22 @@ def _browsing(found: Documents, cause: str, letter: int, job: int) -> None:
         ask("/api/consumer/pause", post={"consumer": "shop.stock"})  # every act answers with the same fields
     with _started("web", "--port", "0") as output:
         found.note("bothends web", _line(output))
+
+
+def _losing(found: Documents) -> None:
+    """Leaves the rows of an event that was kept, and has not arrived."""
+    event = [0, 1, 0, b"lost", "shop", "order.placed", "shop.events", b"lost", b"{}", None, b"", 1, None, None]
+    with psycopg.connect(os.environ["SHOP_DATABASE"]) as connection:
+        connection.execute(_MISSING)
+        connection.execute("insert into bothends.kept (source, topic, at, count, size, ids, events) "
+                           "values ('shop', 'shop.events', 1, 1, 1, '{}', %s)", [msgspec.msgpack.encode([event])])
+    for line in ("missing list", "outbox resend --for shop.stock --dry-run", "topics recover"):
+        found.command(line)
+    found.command("status", "with missing events")
+    with _dashboard(found) as ask:
+        ask("/api/missing")
+        ask("/api/resend?all_consumers=true")
+    found.command("missing dismiss shop.stock")
 
 
 def _repairing(found: Documents, letters: dict[str, dict]) -> None:

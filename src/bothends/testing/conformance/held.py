@@ -13,6 +13,7 @@ from bothends.admin.audit import Actor
 from bothends.core.lanes import lane
 from bothends.core.relaying import BLOCKED, EVERY_LANE, HeldWork, Hold
 from bothends.relay.records import ATTEMPTS, FLAG, LANE, SEQ, STATE
+from bothends.stores.common.held import Change
 from bothends.testing.conformance.bench import Bench, ManualRelay, Work, added
 
 __all__ = ["HeldConformance"]
@@ -35,6 +36,15 @@ class HeldConformance(Bench):
     def due(self, relay: ManualRelay, *away: str) -> list[str]:
         """Returns the ids of the events that may be tried now."""
         return sorted(bytes(row[3]).decode() for row in relay.do(relay.steps.held.due(relay.lanes, away, 100)))
+
+    def test_changes_to_other_tables_are_fenced_too(self, work: Work, relays: Relays) -> None:
+        """Fails: a relay that was frozen keeps events out of order, or numbers a manifest twice."""
+        relay = relays()
+        change = "insert into {s}.meta (name, value) select cast(:name as text), 'set' where true"
+        assert relay.do(relay.steps.held.fenced(relay.me, [Change(change, {"name": "before"})], flush=False))
+        relay.do(relay.steps.leases.leave(relay.me))
+        assert not relay.do(relay.steps.held.fenced(relay.me, [Change(change, {"name": "after"})]))
+        assert [relay.do(relay.steps.leases.recorded(name)) for name in ("before", "after")] == ["set", None]
 
     def test_a_held_event_is_kept_and_not_handed_out_again(self, work: Work, relays: Relays) -> None:
         """Fails: an event that the broker has refused once is lost, or blocks the outbox."""

@@ -13,7 +13,7 @@ create table {s}.kept (
     manifest bigint,                         -- number of the manifest that lists it; null: none yet; 0: the topic has none
     pages int not null default 0,            -- how many pages that manifest has
     ids bytea not null,                      -- JSON object: the ids by type
-    events bytea not null                    -- MessagePack: the outbox's columns of each event
+    events bytea not null                    -- MessagePack: the rows as a relay has read them
 );
 create index on {s}.kept (source, at);
 create index on {s}.kept (source, topic, manifest) where manifest > 0;
