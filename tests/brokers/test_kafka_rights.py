@@ -107,7 +107,7 @@ def test_the_documented_rights_are_enough(login: Login) -> None:
 
 def test_every_command_needs_only_the_rights_of_its_row(node: GuardedNode, bothends: Cli) -> None:  # noqa: F811
     own = ("run", "relay", "work", "topics create", "topics delete", "consumers reset")
-    users = {command: command.split()[-1] for command in own} | {"consumers forget": "reset"}
+    users = {command: command.split()[-1] for command in own} | {"consumers forget": "reset", "topics recover": "reset"}
     run_every_command(
         bothends, "sqlite:///shop.db", node.url_of("status"), name="shopping", admin_broker_url=node.url, for_admin=("demo",),
         broker_urls={command: node.url_of(user) for command, user in users.items()})

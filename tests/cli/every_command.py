@@ -221,7 +221,10 @@ def _look(tour: _Tour, accepted_risks: tuple[str, ...]) -> None:
     assert stock in [row["consumer"] for row in tour("consumers list")]
     assert tour("consumers pause", stock, "--yes")["changed"]
     assert tour("consumers resume", stock, "--yes")["changed"]
-    assert tour("dead list", "--outbox") == tour("keys list", "--outbox") == []
+    assert tour("dead list", "--outbox") == tour("keys list", "--outbox") == tour("missing list")["events"] == []
+    assert tour("missing dismiss", stock, "--yes")["events"] == 0
+    tour.text("outbox resend", "--since", "1h", "--for", stock, "--yes", status=2)
+    assert "has kept no published events" in " ".join(tour.cli.err.split())
 
 
 def _mend_dead_letters(tour: _Tour) -> None:
@@ -279,6 +282,7 @@ def _clear_up(tour: _Tour) -> None:
     assert tour("consumers reset", stock, "--to", "latest", "--yes")["moves"]
     assert tour("consumers reset", stock, "--to", "2020-01-01T00:00:00Z", "--yes")["moves"]
     assert tour("consumers forget", f"{tour.name}.old", "--yes")["consumer"] == f"{tour.name}.old"
+    assert tour("topics recover", "--yes")["moved"] == []
     assert stock in tour("purge", "--yes")["kept_s"]
     topics = [f"{tour.name}.{topic}" for topic in ("commands", "events", "replies")]
     assert tour("topics delete", *topics, "--yes")["deleted"] == topics

@@ -65,6 +65,8 @@ def _the_explorers(*names: str) -> list[Mutant]:
 OF_HISTORIES = [
     Mutant("lanes are given up with batches in flight", RelayLease, "_leaving_with", _never),
     Mutant("a key that was free stays free", Blocked, "forget", lambda plain: lambda self: None),
+    Mutant("a copy does not name the events in flight", Overtaking, "completed",
+           lambda plain: lambda self, rows, in_flight, keeping: plain(self, rows, [], keeping)),
 ]
 """Each is caught by a history of its own (``test_histories.py``), which chance does not find in every 150 examples."""
 
@@ -91,8 +93,6 @@ OF_RESENDS = [
     Mutant("what is gathered is not stored before its events are done", Pipeline, "fenced", lambda plain: Pipeline._fenced),
     Mutant("a copy does not name the events that were published meanwhile", Overtaking, "_read",
            altered("where id > :after", "where 0 and id > :after")),
-    Mutant("a copy does not name the events in flight", Overtaking, "completed",
-           lambda plain: lambda self, rows, in_flight: plain(self, rows, [])),
     Mutant("a copy names only the first later events", ResendPlan, "later",
            lambda plain: lambda self, event, place: islice(plain(self, event, place), 1)),
     Mutant("a manifest is not added to the outbox", Lister, "_add", lambda plain: lambda self, topic: None),

@@ -9,10 +9,12 @@ from typing import Any
 
 import pytest
 
+from bothends.relay.choosing import Choice
 from tests.explorer.mutants import MUTANTS
 from tests.models.brokers import Mood
 from tests.models.mutants import OF_HISTORIES
 from tests.models.relays import Relays
+from tests.models.resends import Resends
 from tests.models.several import KEYS, LEASE_S, After
 from tests.models.simulation import Process
 from tests.models.workers import ATTEMPTS, GROUP, PARTITIONS, Workers
@@ -141,7 +143,28 @@ def test_a_key_that_was_free_waits_behind_its_refused_event() -> None:
     second_key_waits()
 
 
+def copy_follows_an_event_in_flight() -> None:
+    """The broker has a later event of the key, and has not said so yet."""
+    model = Resends()
+    try:
+        model.begin(seed=0, then="hold", batch=16, relays=1, events=[(KEYS[0], 0)])
+        model.after(After([], 0.0, 30, 8))
+        model.broker.mood = Mood.DEAF
+        model.resend(Choice("model"), After([(KEYS[0], 0)], 0.0, 20, 8), After([], 0.0, 20, 8), first=False)
+        [publisher] = model.broker.publishers
+        publisher.arrive(2)
+        assert sum(map(len, model.log.all("model.a"))) == 3
+        model.promises()
+    finally:
+        model.teardown()
+
+
+def test_a_resent_event_names_a_later_one_that_is_not_confirmed_yet() -> None:
+    copy_follows_an_event_in_flight()
+
+
 @pytest.mark.parametrize(("name", "history", "said"), [
+    ("a copy does not name the events in flight", copy_follows_an_event_in_flight, "could run after"),
     ("lanes are given up with batches in flight", relay_comes, "marks lane"),
     ("a key that was free stays free", second_key_waits, "was published before"),
     ("the key retry does not look whether it is done", late_key_retry, "took effect twice"),

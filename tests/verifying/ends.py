@@ -24,7 +24,8 @@ QUICK = {
     "relay.listing.EVERY_S": 0.05, "codecs.manifests.HEARTBEAT_S": 0.3, "worker.verifier.ROUND_S": 0.05,
     "worker.verifier.LOOK_S": 0.05, "worker.verifier.LOOK_MAX_S": 0.5, "worker.verifier.REPORTED_S": 0.0,
     "worker.verifier.QUIET_S": 3.0, "worker.comparing._START_S": 0.0, "worker.maintenance._REPORT_S": 0.05,
-    "worker.maintenance._HOURLY_COUNTS_S": 0.05, "admin.console._PING_S": HANG_S,
+    "worker.maintenance._HOURLY_COUNTS_S": 0.05, "admin.console._PING_S": HANG_S, "relay.keeping.OFF_S": 0.5,
+    "stores.verifying.NO_INBOX_S": 0.0,
 }
 
 

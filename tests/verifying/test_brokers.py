@@ -47,8 +47,9 @@ def test_single_events_a_run_the_last_one_and_a_manifest(ends, monkeypatch):
     assert [id for id in ends.effects() if id in run] == run
     assert ends.dead() == [("a1", "late")]
     until(lambda: ends.findings().keys() == {"dead_letters"}, said=ends.findings)
-    assert ends.json("status")["abandoned"].keys().isdisjoint({ends.name, f"{ends.name}.manifests"})
+    assert ends.json("status")["abandoned"].keys().isdisjoint({ends.name, f"{ends.name}.bothends-manifests"})
     ends.stop()
-    ends("topics", "delete", ends.topic, f"{ends.topic}.manifests", "--yes")
+    ends("topics", "delete", ends.topic, f"{ends.topic}.bothends-manifests", "--yes")
     with closing(open_broker(ends.broker)) as broker:
-        assert broker.features.positions or broker.queues.state(f"{ends.name}.manifests", f"{ends.topic}.manifests") is None
+        assert broker.features.positions or broker.queues.state(
+            f"{ends.name}.bothends-manifests", f"{ends.topic}.bothends-manifests") is None

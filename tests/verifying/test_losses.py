@@ -108,7 +108,7 @@ def test_records_that_expired_unread_are_named_after_the_reset(ends):
     with ends.stopped("stock"), closing(open_broker(ends.broker)) as broker:
         ends.add("a2", "a3")
         ends.published()
-        for topic in (ends.topic, f"{ends.topic}.manifests"):
+        for topic in (ends.topic, f"{ends.topic}.bothends-manifests"):
             for lag in broker.lag("", [topic]):
                 broker.trim(topic, partition=lag.partition, before=lag.high)
         ends("consumers", "reset", ends.name, "--to", "earliest", "--yes")
@@ -156,7 +156,7 @@ def _answer(value):
 def test_another_programs_record_among_the_manifests_is_skipped(ends, caplog):
     ends.start()
     with closing(open_broker(ends.broker)) as broker:
-        publish(broker, [Outgoing(f"{ends.topic}.manifests", None, body, []) for body in (None, b"[", b'{"number": 1}')])
+        publish(broker, [Outgoing(ends.topic + manifests.SUFFIX, None, body, []) for body in (None, b"[", b'{"number": 1}')])
     ends.add("a1", lost=True)
     ends.compared()
     assert (ends.missing(), caplog.text.count("manifest_unreadable")) == (["a1"], 3)
@@ -171,7 +171,7 @@ def test_a_large_loss_is_named_in_manifests_of_limited_size(ends, monkeypatch):
     ends.add(*ids, lost=ids[100:])
     ends.compared()
     assert ends.missing() == ids[100:]
-    sent = [manifests.decode(one.value) for one in ends.sent if one.topic.endswith(".manifests")]
+    sent = [manifests.decode(one.value) for one in ends.sent if one.topic.endswith(".bothends-manifests")]
     assert max(manifests.count_of(pages) for _, pages in sent) <= 50
     assert max(sum(map(len, manifest.pages)) for manifest, _ in sent) <= 1_050
     ends.repair()
@@ -196,8 +196,16 @@ def test_a_consumer_that_misses_events_is_not_forgotten_unasked(ends):
 @pytest.mark.parametrize("broker", ["memqueue"])
 def test_an_application_that_only_consumes_is_told_of_its_queue_for_manifests(ends):
     del ends.app.shop
-    assert any(f"{ends.name}.manifests" in str(one) for one in ends.json("topics", "resources"))
+    assert any(f"{ends.name}.bothends-manifests" in str(one) for one in ends.json("topics", "resources"))
     ends("topics", "check")
     ends.consume(topic=f"{ends.prefix}other")
     unread = [one["topic"] for one in ends.json("topics", "check", status=1) if one["state"] == "unread"]
-    assert unread == [ends.topic, f"{ends.topic}.manifests"]
+    assert unread == [ends.topic, f"{ends.topic}.bothends-manifests"]
+
+
+def test_a_consumer_to_which_no_manifest_has_ever_come_is_a_finding(ends, monkeypatch):
+    monkeypatch.setattr("bothends.admin.missing.SILENT_S", 1.0)
+    ends.lose_manifests.update(range(100_000))
+    ends.start()
+    ends.add("a1")
+    assert "none of the manifests of shop" in str(until(lambda: ends.findings().get("not_verified")))

@@ -9,7 +9,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from bothends import Retry, event
+from bothends import Permanent, Retry, Service, event
 from bothends.admin.purge import Purged, purge_inbox
 from bothends.codecs import resent
 from bothends.relay import overtaking
@@ -256,7 +256,7 @@ def test_events_are_chosen_by_topic_time_key_and_id_and_a_dry_run_sends_none(end
     (["--for", "count"], "is no consumer's full name"),
     (["--since", "2026-03-01 12:00"], "is no time"),
     (["--since", "nan"], "is no time"),
-    (["--manifests", "5"], "add --topic"),
+    (["--manifests", "5"], "give --topic"),
     (["--topic", "t", "--manifests", "7-5"], "names no manifests"),
     (["--rate", "0"], "cannot have the rate"),
     (["--rate", "nan"], "cannot have the rate"),
@@ -315,3 +315,40 @@ def test_a_time_to_keep_that_cannot_work_is_refused(ends, options):
     with pytest.raises(Exception, match="outbox_keep") as raised:
         ends.produce(**options)
     assert raised.typename == "ConfigError"
+
+
+def test_the_reader_of_a_dead_letter_topic_gets_the_letter_of_a_resent_event(ends):
+    def fail(order):
+        raise Permanent("no")
+
+    ends.consume(before=fail, dead_letter_topic=f"{ends.topic}.dead")
+    ends.consume("audit", anew=False, topic=f"{ends.topic}.dead")
+    ends("topics", "create")
+    ends.start()
+    ends.add("a1", lost=True)
+    until(ends.missing)
+    ends.lose.clear()
+    ends.repair()
+    assert until(lambda: ends.effects("audit")) == ["a1"]
+
+
+def test_a_handler_that_passes_its_headers_on_does_not_mark_its_event_as_resent(ends):
+    @event("order.shipped", key="key", topic=f"{ends.topic}.shipped")
+    @dataclass
+    class Shipped:
+        key: str
+
+    ends.app.Shipped, got = Shipped, []
+    stock = ends.app.stock = Service("stock", database=ends._urls[1], broker=ends.broker)
+
+    @stock.consumer("count").handle(ends.app.Placed)
+    def ship(order, ctx):
+        stock.outbox.add(ctx.connection, Shipped(order.name), headers=ctx.message.headers)
+
+    stock.consumer("mail").handle(Shipped)(lambda shipped, ctx: got.append((shipped.key, list(ctx.message.headers))))
+    ends("topics", "create")
+    ends.start()
+    ends.add("a1", lost=True, headers=[("tenant", b"7")])
+    until(ends.missing)
+    ends.repair()
+    assert until(lambda: got) == [("a1", [("tenant", b"7")])]

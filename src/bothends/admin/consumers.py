@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -13,6 +13,7 @@ from bothends.admin.audit import Actor, Refused, audit, consumer_row, counted, n
 from bothends.admin.console import Console, Database
 from bothends.admin.records import pages
 from bothends.admin.text import amount
+from bothends.admin.topics import has_manifests
 from bothends.brokers.contract import Broker, Lag, Partition, StartAt
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import ConfigError, PublishError, Undecodable
@@ -25,7 +26,7 @@ from bothends.stores.common.sequences import wait_longer
 from bothends.stores.consumers import WORKER_GONE_S, Recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.stores.verifying import note_start
+from bothends.stores.verifying import note_dropped, note_start
 
 __all__ = [
     "LOOKED_AT_MAX", "Effect", "Move", "as_carried", "belongings", "check_handled", "consumers", "detach", "effect", "forget",
@@ -273,9 +274,21 @@ def _name(declared: Consumer | None, record: Record) -> tuple[str, str] | None:
 
 def reset(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], actor: Actor) -> None:
     """Sets the positions, and writes the audit row. Events that it skips do not count as missing."""
+    forward = [move for move in moves if move.to > max(move.lag.position, move.lag.low)]
+    notes = [note for topic in sorted({move.lag.topic for move in forward})
+             for note in _skipping(database.store.admin, broker, consumer, [one for one in forward if one.lag.topic == topic])]
     for move in moves:
         broker.set_position(consumer.group, RecordPosition(move.lag.topic, move.lag.partition, move.to))
-    for topic in sorted({move.lag.topic for move in moves if move.to > max(move.lag.position, move.lag.low)}):
-        database.transact(partial(note_start, database.store.admin, consumer.id, topic, skipped=True))
+    for note in notes:
+        database.transact(note)
     detail = {"moves": [move.as_json() for move in moves[:100]]}
     database.transact(lambda: audit(database.store.admin, actor, "consumers reset", consumer.name, detail))
+
+
+def _skipping(admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Callable[[], Steps[None]]]:
+    """Returns the steps that record which events of one topic are skipped: their ids, or the time if they are too many."""
+    topic, spans = moves[0].lag.topic, [(move.lag.partition, max(move.lag.position, move.lag.low), move.to) for move in moves]
+    if sum(to - begin for _, begin, to in spans) > LOOKED_AT_MAX or not has_manifests(broker, topic):
+        return [partial(note_start, admin, consumer.id, topic, skipped=True)]
+    return [partial(note_dropped, admin, consumer.id, [name for record in page if (name := _name(None, record)) is not None])
+            for span in spans for page in pages(broker, topic, *span)]

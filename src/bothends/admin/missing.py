@@ -14,12 +14,16 @@ from bothends.core.gaps import text_of
 from bothends.core.times import rfc3339
 from bothends.service import Consumer
 from bothends.stores import verifying
-from bothends.stores.consumers import recorded
+from bothends.stores.consumers import recorded, seen
 from bothends.stores.contract import AdminSteps
+from bothends.stores.kept import KeptTopic
 from bothends.stores.steps import Steps
+from bothends.stores.troubles import Trouble
 from bothends.stores.verifying import Source
 
-__all__ = ["SILENT_S", "cannot_verify", "dismiss", "events", "manifest_topics", "overview", "problems", "verification"]
+__all__ = [
+    "SILENT_S", "cannot_verify", "dismiss", "events", "manifest_topics", "overview", "problems", "unheard", "verification",
+]
 
 SILENT_S = 600.0
 """Seconds without a manifest, or without a comparison, after which that is a finding."""
@@ -113,6 +117,20 @@ def _events(pages: Iterable[manifests.Page]) -> list[tuple[float, str, str]]:
     return [(at, type_, id) for at, by_type in pages for type_, ids in by_type.items() for id in ids]
 
 
+def unheard(admin: AdminSteps, consumer: Mapping[str, Any], sent: Iterable[KeptTopic]) -> Steps[list[Trouble]]:
+    """Finds a consumer that has had none of the manifests that an outbox has ``sent`` for a long time."""
+    heard = {(one["topic"], one["source"]) for one in consumer["verified"]}
+    lacking = [one for one in sent if one.topic in consumer["topics"] and (one.topic, one.source) not in heard
+               and not one.ended and one.listed_at - one.began > SILENT_S]
+    if not lacking or not consumer["worker_alive"]:
+        return []
+    starts = yield from seen(admin, "start", (yield from consumer_row(admin, consumer["consumer"])).id)
+    if min(starts.values(), default=SILENT_S) < SILENT_S / 5:
+        return []
+    return [Trouble("not_verified", f"none of the manifests of {one.source} for topic {one.topic} has come",
+                    "`bothends topics check` shows what is missing; workers need the right to read them") for one in lacking]
+
+
 def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | None]]:
     """Returns what, fix, kind and age of each finding about one consumer's ``verified``."""
     name, found = status["consumer"], list[tuple[str, str, str, float | None]]()
@@ -186,16 +204,20 @@ def dismiss(admin: AdminSteps, name: str, actor: Actor) -> Steps[dict[str, int]]
     row = yield from consumer_row(admin, name)
     yield from admin.lock(f"manifests {row.id}")
     gone = yield admin.sql(
-        "delete from {s}.manifests where consumer = :consumer and missing = true returning origin, count", consumer=row.id)
+        "delete from {s}.manifests where consumer = :consumer and missing = true returning origin, count, pages",
+        consumer=row.id)
     now_s = (yield admin.sql("select {unix}")).rows[0][0]
-    counts = {"events": sum(count for _, count in gone.rows), "manifests": 0, "silent_sources": 0}
+    counts = {"events": sum(count for _, count, _ in gone.rows), "manifests": 0, "silent_sources": 0}
     for one in (yield from verifying.sources(admin, row.id)):
         silent = not one.ended and now_s - one.quiet_since > SILENT_S
         counts["manifests"] += sum(gap.last - gap.first + 1 for gap in one.gaps)
         counts["silent_sources"] += silent
         yield admin.change(
             "update {s}.sources set gaps = '[]', ended = :ended, unverified = unverified + :more where id = :id",
-            id=one.id, ended=one.ended or silent, more=sum(count for origin, count in gone.rows if origin == one.id))
+            id=one.id, ended=one.ended or silent, more=sum(count for origin, count, _ in gone.rows if origin == one.id))
+        for pages in (pages for origin, _, pages in gone.rows if origin == one.id):  # so that no later resend runs them
+            names = [(one.source, id) for _, _, id in _events(manifests.decode_pages(pages))]
+            yield from verifying.note_dropped(admin, row.id, names)
     if any(counts.values()):
         yield from audit(admin, actor, "missing dismiss", row.name, counts)
     return counts

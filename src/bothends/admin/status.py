@@ -26,6 +26,7 @@ from bothends.core.capacity import drain_s, rate_per_s
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.events import queue_of
 from bothends.service import Consumer
+from bothends.stores import kept
 from bothends.stores.common.debezium import debezium_status
 from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, STALLED_S, WORKER_GONE_S, applications, by_name, recorded, seen
 from bothends.stores.contract import AdminSteps
@@ -48,6 +49,7 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
     app, seen, loops = console.app, set[int](), list[dict[str, Any]]()
     outboxes, consumers = list[dict[str, Any]](), list[dict[str, Any]]()
     unknown, warned, brokers = list[HealthFinding](), list[HealthFinding](), list[Broker]()
+    databases, read_from = dict[str, Database](), list[Database]()
     for one in app.chosen(service):
         try:
             database = console.database(one)
@@ -79,6 +81,7 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
             continue
         if outbox:
             seen.add(id(database))
+            read_from.append(database)
             outboxes.append({"name": one.name, "database": mask(database.store.url), **outbox})
         reading = any(consumer["topics"] for consumer in mine)
         broker = console.broker_or_none(one) if reading else None
@@ -99,6 +102,8 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
                 add = _add_lag if broker.features.positions else _add_backlog
                 add(consumer, broker, unknown, STALLED_S + (declared.timeout_s if declared is not None else 0))
         consumers += mine
+        databases |= {consumer["consumer"]: database for consumer in mine}
+    _add_unheard(console, consumers, databases, read_from, unknown)
     names = {name for consumer in app.declared() for name in console.names(consumer)}
     names |= {consumer["group"] for consumer in consumers if consumer["consumer"] in names}
     names |= set(map(group_for, names))
@@ -126,6 +131,24 @@ def _add_verification(consumer: dict[str, Any], database: Database, declared: Co
         return bool(spans) and not consumer["not_verified"] and all(since < lost["at"] < until for since, until in spans)
 
     consumer["topics_lost"] = [lost for lost in consumer["topics_lost"] if not repaired(lost)]
+
+
+def _add_unheard(
+    console: Console, consumers: list[dict[str, Any]], databases: dict[str, Database], outboxes: list[Database],
+    unknown: list[HealthFinding],
+) -> None:
+    """Only where producer and consumer are in one application is it known that manifests are due."""
+    if all(one.outbox_keep is None for one in console.app.services):
+        return
+    try:
+        sent = [topic for database in outboxes for topic in database.ask(kept.topics(database.store.admin))]
+        for consumer in consumers:
+            declared, database = console.declared(consumer["consumer"]), databases[consumer["consumer"]]
+            if declared is not None and not missing.cannot_verify(declared):
+                consumer["troubles"] += [
+                    one._asdict() for one in database.ask(missing.unheard(database.store.admin, consumer, sent))]
+    except BothendsError as error:
+        unknown.append(unreachable("manifests", str(error)))
 
 
 def _add_lag(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:

@@ -94,8 +94,9 @@ def _say_verified(consumers: list[dict[str, Any]], *, keeps: bool) -> None:
     if not keeps and not any(consumer["verified"] for consumer in consumers):
         return
     say()
-    table(("consumer", "topic", "source", "verified until", "missing", "missing manifests", "not verified"),
-          [[consumer["consumer"], one["topic"], one["source"], f"{one['until']} ({duration(one['age_s'])} ago)", one["missing"],
+    table(("consumer", "topic", "source", "verified from", "verified until", "missing", "missing manifests", "not verified"),
+          [[consumer["consumer"], one["topic"], one["source"], one["since"],
+            f"{one['until']} ({duration(one['age_s'])} ago{', the last' if one['ended'] else ''})", one["missing"],
             one["manifests_missing"], one["unverified"]] for consumer in consumers for one in consumer["verified"]],
           empty="nothing is verified yet")
     for consumer in consumers:

@@ -1,4 +1,4 @@
-"""Defines manifests: the lists of published events that an outbox sends to the topic ``TOPIC.manifests`` (ADR 56)."""
+"""Defines manifests: the lists of published events that an outbox sends to a topic beside theirs (ADR 56)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ IDS_MAX, BYTES_MAX = 2_000, 120_000
 """Most ids in one manifest, and their bytes."""
 HEARTBEAT_S = 30.0
 """Seconds after which a quiet topic gets an empty manifest, so that the loss of the one before shows."""
-SUFFIX = ".manifests"
+SUFFIX = ".bothends-manifests"
 
 _Time = Annotated[float, msgspec.Meta(ge=0, le=10**11)]
 _Name = Annotated[str, msgspec.Meta(min_length=1, max_length=1_024, pattern=r"\A[^\x00]*\Z")]

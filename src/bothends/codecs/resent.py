@@ -5,10 +5,11 @@ from __future__ import annotations
 from typing import Annotated
 
 import msgspec
+from msgspec.structs import replace
 
-from bothends.message import Headers
+from bothends.message import Headers, Message
 
-__all__ = ["HEADER", "ID_PREFIX", "LATER_BYTES", "Resent", "bytes_of", "encode", "find"]
+__all__ = ["HEADER", "ID_PREFIX", "LATER_BYTES", "Resent", "bytes_of", "encode", "find", "hidden"]
 
 HEADER = "bothends-resent"
 ID_PREFIX = "resent:"
@@ -64,6 +65,12 @@ def find(headers: Headers) -> Resent | None:
             except (msgspec.DecodeError, ValueError, RecursionError):
                 return _UNREADABLE
     return None
+
+
+def hidden(message: Message) -> Message:
+    """Returns the message without the header. A handler may pass its headers on, and a new event must not count as resent."""
+    headers = [one for one in message.headers if one[0] != HEADER]
+    return message if len(headers) == len(message.headers) else replace(message, headers=headers)
 
 
 def bytes_of(id: str) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
@@ -49,6 +50,8 @@ class Chosen:
     """The newest page that was searched."""
     oldest: float | None
     """When the oldest kept event of the source was published."""
+    whole_since: float
+    """Events that were published before this time may have later ones that were not kept."""
     plan: ResendPlan = field(default_factory=ResendPlan)
     manifests: dict[str, list[tuple[int, int]]] = field(default_factory=dict)
     """By topic, the ranges of manifests all of whose events are chosen. They are sent again too."""
@@ -63,7 +66,8 @@ def choose(store: Store, run: Run, choice: Choice, searched: Callable[[int], obj
     """Reads the kept pages from the first chosen one to the newest. ``searched`` is told each number of events read."""
     admin = store.admin
     oldest = run(kept.oldest(admin, choice.source))
-    chosen = Chosen(choice, run(kept.newest(admin)), oldest)
+    keep = run(kept.keeps(admin)).get(choice.source)
+    chosen = Chosen(choice, run(kept.newest(admin)), oldest, keep.whole_since if keep is not None and keep.on else math.inf)
     try:
         for heads in _pages(store, run, choice, chosen.after):
             events = run(kept.events_of(admin, [head.id for head in heads]))

@@ -41,7 +41,7 @@ def copies(store: Store, run: Run, chosen: Chosen, common: Resent) -> Iterator[O
             raise Refused("the oldest of the chosen events were purged meanwhile; run the command again")
         for place, event in events:
             row = tuple(kept_events[event.position])
-            said = replace(common, first=min(event.first, _time_of(row)))
+            said = replace(common, first=min(event.first, _time_of(row)), overtaken=event.first < chosen.whole_since)
             later = _chunks(plan.later(event, place)) if event.key is not None else iter(())
             ids, more = next(later, []), next(later, None)
             if more is None or event.key is None:

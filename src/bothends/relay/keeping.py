@@ -21,6 +21,8 @@ __all__ = ["Keeper"]
 _PAGE_BYTES = 4 * 1024 * 1024
 """Most bytes of a page with several events, and about those of one statement."""
 _PAGES_MAX = 100
+OFF_S = 60.0
+"""Seconds after the last relay with ``outbox_keep`` until one without it turns keeping off."""
 _pack, _json = msgspec.msgpack.Encoder().encode, msgspec.json.Encoder().encode
 
 
@@ -30,34 +32,33 @@ class Keeper:
     def __init__(self, me: int, admin: AdminSteps, held: HeldSteps, fenced: Callable[[Steps[bool]], None]) -> None:
         self._me, self._admin, self._held, self._fenced = me, admin, held, fenced
         self.keeps: Mapping[str, Keep] = {}
-        self._on: frozenset[str] = frozenset()
+        self.on: frozenset[str] = frozenset()
+        """The sources whose events are kept now."""
         self._rows: dict[tuple[str, str], list[Row]] = {}
         self._count = self._size = 0
 
-    def declare(self, own: Mapping[str, float | None]) -> Steps[None]:
-        """Stores the seconds for which this application's sources keep their events (None: not at all), for all relays."""
-        yield from self.refresh()
-        for source, seconds in own.items():
-            stored = self.keeps.get(source)
-            wanted = Keep(seconds, True) if seconds is not None else stored and stored._replace(on=False)
-            if wanted is not None and wanted != stored:
-                yield from kept.set_keep(self._admin, source, wanted)
-                yield from self.refresh()
-
-    def refresh(self) -> Steps[None]:
-        self.keeps = yield from kept.keeps(self._admin)
-        self._on = frozenset(source for source, one in self.keeps.items() if one.on)
+    def declare(self, own: Mapping[str, float | None], *, starts: bool = False) -> Steps[None]:
+        """Stores for all relays how many seconds this application's sources keep their events, and reads what others have
+        stored. None turns keeping off only when no relay has declared a time for a while: releases may run side by side."""
+        keeps = yield from kept.keeps(self._admin)
+        if any(seconds is not None or source in keeps for source, seconds in own.items()):
+            now_s = yield from kept.now_s(self._admin)
+            for source, seconds in own.items():
+                if (changed := _changed(keeps.get(source), seconds, now_s, starts=starts)) is not None:
+                    yield from kept.set_keep(self._admin, source, changed)
+                    keeps[source] = changed
+        self.keeps, self.on = keeps, frozenset(source for source, one in keeps.items() if one.on)
 
     def add(self, confirmed: Sequence[Row]) -> None:
         """Takes rows in the order of their publication. Those without a type are copies, of dead letters or of kept events."""
-        if not self._on or not confirmed:
+        if not self.on or not confirmed:
             return
         places = {(row[SOURCE], row[TOPIC]) for row in confirmed}
         rows = [row for row in confirmed if row[TYPE] and row[TYPE] != manifests.TYPE]
-        if len(places) == 1 and rows and rows[0][SOURCE] in self._on:
+        if len(places) == 1 and rows and rows[0][SOURCE] in self.on:
             self._rows.setdefault(places.pop(), []).extend(rows)
         else:
-            rows = [row for row in rows if row[SOURCE] in self._on]
+            rows = [row for row in rows if row[SOURCE] in self.on]
             for row in rows:
                 self._rows.setdefault((row[SOURCE], row[TOPIC]), []).append(row)
         self._count += len(rows)
@@ -81,6 +82,20 @@ class Keeper:
 
     def store(self, pages: Sequence[NewPage]) -> None:
         self._fenced(kept.keep(self._admin, self._held, self._me, pages))
+
+
+def _changed(stored: Keep | None, seconds: float | None, now_s: float, *, starts: bool) -> Keep | None:
+    """Returns what must be stored instead of ``stored``, or None."""
+    if stored is None:
+        return None if seconds is None else Keep(seconds, True, 0.0, now_s)
+    age_s = abs(now_s - stored.declared_at)
+    if seconds is None:
+        return stored._replace(on=False) if stored.on and age_s > OFF_S else None
+    if not stored.on:
+        return Keep(seconds, True, now_s, now_s)
+    if starts or age_s > OFF_S / 4:
+        return stored._replace(seconds=seconds if starts else stored.seconds, declared_at=now_s)
+    return None
 
 
 def _pages(source: str, topic: str, rows: Sequence[Row]) -> Iterator[NewPage]:

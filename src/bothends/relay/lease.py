@@ -65,7 +65,7 @@ class RelayLease:
         self._run = self._pipeline.run
         self._retries = Retries(self._pipeline, observe)
         self._frozen = FrozenWorkers(store.sessions, store.admin, self._run, settings.lease_s)
-        self._run(self._pipeline.keeper.declare(settings.keeps))
+        self._run(self._pipeline.keeper.declare(settings.keeps, starts=True))
         self._lister = Lister(store, self._pipeline)
         self._source: Polling = Polling(self._pipeline)
         if replicate is not None:

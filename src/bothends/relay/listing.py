@@ -42,7 +42,7 @@ class Lister:
         if now < self._next_at:
             return False
         self._next_at = now + EVERY_S
-        self._run(self._keeper.refresh())
+        self._run(self._keeper.declare(self._pipeline.settings.keeps))
         self._pipeline.overtaking.tidy()
         if not self._keeper.keeps or not self._pipeline.fetcher.lanes & 1:
             return False

@@ -3,7 +3,7 @@ command had looked. Only the relay that has the key's lane knows them all."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from itertools import chain
 
 from msgspec.structs import replace
@@ -48,8 +48,9 @@ class Overtaking:
             self.forget()
         self._used = False
 
-    def completed(self, rows: Sequence[Row], in_flight: Iterable[Row]) -> Steps[list[Row]]:
-        """Returns ``rows`` with complete headers. All that the broker has confirmed must be kept, or be ``in_flight``."""
+    def completed(self, rows: Sequence[Row], in_flight: Iterable[Row], keeping: Container[str]) -> Steps[list[Row]]:
+        """Returns ``rows`` with complete headers. All that the broker has confirmed of the sources that are ``keeping`` must be
+        kept, or be ``in_flight``."""
         unkept: dict[tuple[str, str, bytes], list[bytes]] = {}
         for row in chain(in_flight, rows):
             if row[TYPE]:
@@ -65,9 +66,11 @@ class Overtaking:
             since = read[place]
             ids = dict.fromkeys([*since.ids.get(row[KEY], ()), *unkept.get((*place[:2], row[KEY]), ())[:_PER_KEY]])
             later = [id.decode(errors="replace") for id in ids]
-            too_many = since.count > EVENTS_MAX or len(later) >= _PER_KEY or (
-                sum(map(resent.bytes_of, later)) > resent.LATER_BYTES // 4)
-            said = replace(said, after=None, overtaken=said.overtaken or too_many, later=said.later + later * (not too_many))
+            fits = len(later) < _PER_KEY and sum(map(resent.bytes_of, later)) <= resent.LATER_BYTES // 4
+            if fits and since.count <= EVENTS_MAX and row[SOURCE] in keeping:
+                said = replace(said, after=None, later=said.later + later)
+            else:
+                said = replace(said, after=None, overtaken=True)
             done[index] = (*row[:HEADERS], pack_headers([resent.encode(said), *headers[1:]]), *row[HEADERS + 1:])
         return done
 

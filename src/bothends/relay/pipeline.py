@@ -188,7 +188,7 @@ class Pipeline:
         if any(map(is_resent, [row for row in rows if not row[TYPE]])):
             self.keeper.flush()
             in_flight = [*self.alone(), *(row for batch in self.window for row in batch.rows)]
-            rows = self.run(self.overtaking.completed(rows, in_flight))
+            rows = self.run(self.overtaking.completed(rows, in_flight, self.keeper.on))
         return outgoing(rows)
 
     def send(self, batch: RowBatch) -> bool:

@@ -81,7 +81,8 @@ def _choices(console: Console, wanted: Wanted) -> Iterator[tuple[Database, Choic
         raise ConfigError(f"{', '.join(one.name for one in services)} has kept no published events; give the Service "
                           "outbox_keep=timedelta(days=7), and start its relay")
     if wanted.manifests is not None and (wanted.topic is None or len(places) > 1):
-        raise ConfigError("each topic of each source numbers its own manifests; add --topic and --source")
+        raise ConfigError("each topic of each source and database numbers its own manifests; give --topic, and --source "
+                          "or --service")
     for database, source in places:
         now_s = database.ask(kept.now_s(database.store.admin))
         by_message = any(need_source(console.app.settings[one.name]) == "message" for one in services if one.source == source)
@@ -122,6 +123,8 @@ def report(console: Console, found: Sequence[Chosen], sending: Sending) -> dict[
     topics = [one for one in topics if one["events"] or one["manifests"]]
     notes = [f"{one.choice.source} has kept nothing from before {rfc3339(one.oldest)}" for one in found
              if one.oldest is not None and one.choice.since is not None and one.choice.since < one.oldest]
+    notes += [f"{one.choice.source} has at times kept no events, so those from before count as late"
+              for one in found if one.oldest is not None and max(one.oldest, one.choice.since or 0.0) < one.whole_since]
     names = {name for consumer in console.app.declared() for name in (consumer.name, *console.names(consumer))}
     notes += [f"{console.app.name} does not declare {name}: if that is misspelt, every consumer drops the copies"
               for name in sending.to or () if name not in names]

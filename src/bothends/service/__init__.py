@@ -225,7 +225,7 @@ class Service:
             and functions ``(path, text)`` that return the text to show.
         debezium: True if Debezium publishes its events in place of a relay. ``add`` then refuses what only a relay can do.
         outbox_keep: How long published events are kept, from a minute to ten years, so that they can be sent again. Relays
-            then list them in the topic ``TOPIC.manifests``, by which consumers find what never arrived.
+            then list them in the topic ``TOPIC.bothends-manifests``, by which consumers find what never arrived.
 
     Raises:
         ConfigError: For a wrong name, rule or duration, and for a ``format`` that cannot be written.

@@ -35,6 +35,10 @@ class Keep(NamedTuple):
 
     seconds: float
     on: bool
+    whole_since: float = 0.0
+    """All events are kept that were published after this time. 0: it was never off after it had been on."""
+    declared_at: float = 0.0
+    """When a relay with the option last said so."""
 
 
 class NewPage(NamedTuple):
@@ -83,7 +87,7 @@ def now_s(texts: SqlTexts) -> Steps[float]:
 def keeps(texts: SqlTexts) -> Steps[dict[str, Keep]]:
     found = yield texts.sql(
         "select name, value from {s}.meta where name like :rows limit :most", rows=f"{_KEEP}%", most=_SOURCES_MAX)
-    return {name.removeprefix(_KEEP): Keep(*json.loads(value)[:2]) for name, value in found.rows}
+    return {name.removeprefix(_KEEP): Keep(*json.loads(value)[:4]) for name, value in found.rows}
 
 
 def set_keep(texts: SqlTexts, source: str, declared: Keep) -> Steps[None]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from datetime import datetime
 from typing import NamedTuple
 
 import msgspec
@@ -17,11 +18,13 @@ from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Open", "Source", "Start", "absent", "checked", "note_dropped", "note_start", "open_manifests", "pending", "probed",
-    "purged_until", "receive", "record_probe", "settle", "sources", "start_row", "starts",
+    "Open", "Source", "Start", "absent", "checked", "is_dropped", "note_dropped", "note_no_inbox", "note_start",
+    "open_manifests", "pending", "probed", "purged_until", "receive", "record_probe", "settle", "sources", "start_row",
+    "starts",
 ]
 
 _ROWS_MAX = 10_000
+NO_INBOX_S = 30.0
 _AWAY_S = 60.0
 """Seconds without a worker that compares, after which a source's silence counts anew."""
 
@@ -61,6 +64,13 @@ class Start(NamedTuple):
 
     at: float
     skipped: bool
+    """Whether earlier events have no inbox row by an operator's choice, or because the consumer wrote none."""
+
+    def skipped_until(self, declared: str | datetime) -> float:
+        """Returns up to when a consumer with this ``start=`` has left events out on purpose; -1 if it has not."""
+        if isinstance(declared, datetime):
+            return max(declared.timestamp(), self.at if self.skipped else -1.0)
+        return self.at if self.skipped or declared == "latest" else -1.0
 
 
 # What workers and operators note for the comparison
@@ -70,24 +80,38 @@ def start_row(consumer: int, topic: str) -> str:
     return f"reads:{consumer}:{topic}"
 
 
-def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = False) -> Steps[None]:
-    """Alone or inside."""
-    skipped = skipped or (yield from starts(texts, consumer)).get(topic, Start(0.0, False)).skipped
-    yield from dated_rows.write(texts, start_row(consumer, topic), [skipped])
+def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = False, ahead_s: float = 0.0) -> Steps[None]:
+    """Alone or inside. Records the time ``ahead_s`` seconds from now, unless a later one is recorded."""
+    was = (yield from starts(texts, consumer)).get(topic, Start(0.0, False))
+    now_s = (yield texts.sql("select {unix}")).rows[0][0]
+    yield from dated_rows.write(texts, start_row(consumer, topic), [skipped or was.skipped, max(was.at, now_s + ahead_s)])
+
+
+def note_no_inbox(texts: SqlTexts, consumer: int, topics: Sequence[str]) -> Steps[None]:
+    """Records that a worker handles events whose ids the inbox will not have. A later release must not take them for lost.
+    Must be called at its start, and every ten seconds while it handles any."""
+    for topic in filter(manifests.has_manifests, topics):
+        yield from note_start(texts, consumer, topic, skipped=True, ahead_s=NO_INBOX_S)
 
 
 def starts(texts: SqlTexts, consumer: int) -> Steps[dict[str, Start]]:
     """Has no entry for a topic that the consumer has read since its first start, unless the broker has given it an id."""
     found = yield from dated_rows.read(texts, start_row(consumer, ""), _ROWS_MAX)
-    return {row.name.removeprefix(start_row(consumer, "")): Start(row.at_s, row.fields[0]) for row in found}
+    return {row.name.removeprefix(start_row(consumer, "")): Start(row.fields[1], row.fields[0]) for row in found}
 
 
 def note_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
-    """Inside. Records messages (source, id) that an upcaster has dropped."""
+    """Inside. Records messages (source, id) that need no inbox row: an upcaster has dropped them, or an operator has."""
     yield texts.change(
         "insert into {s}.dropped (consumer, id, source, at) select :consumer, id, source, {unix} "
         "from {rows:names id text, source text} where true order by id, source on conflict do nothing",
         consumer=consumer, names=json.dumps([{"source": source, "id": id} for source, id in names], ensure_ascii=False))
+
+
+def is_dropped(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[bool]:
+    found = yield texts.sql("select 1 from {s}.dropped where consumer = :consumer and id = :id and source = :source",
+                            consumer=consumer, source=name[0], id=name[1])
+    return bool(found.rows)
 
 
 def purged_until(texts: SqlTexts, consumer: int) -> Steps[tuple[float, float]]:

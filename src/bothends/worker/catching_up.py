@@ -5,6 +5,7 @@ Manifests are known by the ids of their rows, which grow as they arrive. A manif
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
@@ -22,8 +23,8 @@ class CatchingUp(Protocol):
         manifest that has arrived, ``now`` is in monotonic seconds. Raises PublishError."""
         ...
 
-    def arrived(self, manifest: int) -> None:
-        """Notes that an event of this manifest has just come."""
+    def arrived(self, manifest: int, *, whole: bool) -> None:
+        """Notes that events of this manifest have just come, with ``whole`` its last ones."""
         ...
 
     def began_late(self, topic: str) -> bool:
@@ -77,7 +78,7 @@ class ByPositions:
         found = self._broker.read(lag.topic, partition=lag.partition, offset=position, max_records=1)
         return not found or found[0].origin.offset >= end
 
-    def arrived(self, manifest: int) -> None:
+    def arrived(self, manifest: int, *, whole: bool) -> None:
         """Positions say all."""
 
     def began_late(self, topic: str) -> bool:
@@ -86,21 +87,23 @@ class ByPositions:
 
 class ByQuiet:
     """For queues, which have no ends: waits until none of a manifest's events, and none of an earlier one's, has come in
-    ``patience_s`` seconds in which the queues were seen empty. Messages of a dead worker come back within that time.
+    ``patience_s`` seconds in which the consumer kept up. Messages of a dead worker come back within that time.
 
-    ``was_idle`` returns whether this worker has found nothing to read since the last call, and no worker is stuck."""
+    ``keeps_up`` returns whether this worker has found nothing to read since the last call, and no worker is stuck. Steady
+    traffic leaves no such moment, so it is told whether the newest manifest's events have lately all been there."""
 
     def __init__(
-        self, queues: Queues, group: str, topics: Sequence[str], was_idle: Callable[[], bool], patience_s: float,
+        self, queues: Queues, group: str, topics: Sequence[str], keeps_up: Callable[[bool], bool], patience_s: float,
     ) -> None:
-        self._queues, self._group, self._topics, self._was_idle, self._patience_s = queues, group, topics, was_idle, patience_s
-        self._quiet_s, self._asked_at = 0.0, -patience_s
+        self._queues, self._group, self._topics, self._keeps_up, self._patience_s = queues, group, topics, keeps_up, patience_s
+        self._quiet_s, self._asked_at, self._level_at, self._newest = 0.0, -patience_s, -math.inf, 0
         self._marks: deque[tuple[int, float]] = deque()
         """The newest manifest at some moments, each with the value of ``_quiet_s`` from which its patience counts."""
         self._passed = 0
 
     def passed(self, newest: int, now: float) -> int:
-        if self._was_idle() and now - self._asked_at < self._patience_s / 4:
+        self._newest = newest
+        if self._keeps_up(now - self._level_at < self._patience_s / 5) and now - self._asked_at < self._patience_s / 4:
             self._quiet_s += now - self._asked_at
         self._asked_at = now
         if len(self._marks) < _MARKS_MAX and newest > (self._marks[-1][0] if self._marks else self._passed):
@@ -115,7 +118,9 @@ class ByQuiet:
         states = [self._queues.state(self._group, topic) for topic in self._topics]
         return not any(state is not None and (state.oldest_s or 0.0) >= self._patience_s for state in states)
 
-    def arrived(self, manifest: int) -> None:
+    def arrived(self, manifest: int, *, whole: bool) -> None:
+        if whole and manifest >= self._newest:
+            self._level_at = self._asked_at
         self._marks = deque((newest, self._quiet_s if newest >= manifest else since) for newest, since in self._marks)
 
     def began_late(self, topic: str) -> bool:

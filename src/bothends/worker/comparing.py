@@ -4,7 +4,6 @@ a reason why it has no inbox row (ADR 56)."""
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from datetime import datetime
 from functools import partial
 from typing import NamedTuple
 
@@ -25,6 +24,8 @@ REPORTED_S = 12.0
 """Seconds within which workers report the types that they have ignored."""
 _START_S = 2.0
 """Seconds after a consumer's start in which an event may have been kept that was published before it."""
+_RELEASE_S = 3_600.0
+"""Seconds for which two releases may run side by side."""
 _ABSENT_MAX, _MANIFESTS_MAX, _AT_ONCE = 4_000, 200, 5
 """A round ends after it has looked for so many events in vain, or at so many manifests."""
 _log = logs.get("worker")
@@ -46,6 +47,8 @@ class Comparison:
     def __init__(self, consumer: Consumer, number: int, name: str, store: Store, catching_up: CatchingUp) -> None:
         self._consumer, self._number, self._name, self._admin, self._catching_up = (
             consumer, number, name, store.admin, catching_up)
+        self._types: set[str] = set()
+        """The types that this worker handles, or that one of another release has handled lately."""
         self._missing_after = 0
         """Manifests with missing events take turns, and go on behind this id."""
         self._lacked = False
@@ -72,6 +75,8 @@ class Comparison:
                 return 0, absent, False
             if any(one.origin not in sources for one in found):
                 sources = {one.id: one for one in run(verifying.sources(self._admin, self._number), connection)}
+                received = run(seen(self._admin, "received", self._number), connection)
+                self._types = {*self._consumer.handlers, *(type_ for type_, age_s in received.items() if age_s < _RELEASE_S)}
             for one in found:
                 if absent < _ABSENT_MAX:
                     absent += self._compare(connection, one, sources.get(one.origin), final=one.id <= passed)
@@ -80,14 +85,15 @@ class Comparison:
 
     def _compare(self, connection: Connection, one: Open, source: Source | None, *, final: bool) -> int:
         """Returns how many of the manifest's events are neither there nor newly missing."""
-        handlers, unverified = self._consumer.handlers, 0
+        unverified = 0
         left: list[Page] = []
-        if source is not None and source.topic in self._consumer.topics:
-            wanted = [id for _, by_type in one.pages for type_, ids in by_type.items() if type_ in handlers for id in ids]
+        if source is not None and (one.missing or source.topic in self._consumer.topics):
+            wanted = [id for _, by_type in one.pages for type_, ids in by_type.items()
+                      if one.missing or type_ in self._types for id in ids]
             absent = run(verifying.absent(self._admin, self._number, source.source, wanted), connection) if wanted else set()
             left = _only(one.pages, lambda at, type_, id: id in absent) if absent else []
             if len(absent) < len(set(wanted)) and not one.missing:
-                self._catching_up.arrived(one.id)
+                self._catching_up.arrived(one.id, whole=not absent)
             if final and left:
                 left, unverified = self._without_excuse(left, source, run(self._excuses(), connection))
         if final or count_of(left) < count_of(one.pages):
@@ -109,10 +115,10 @@ class Comparison:
 
     def _without_excuse(self, pages: list[Page], source: Source, excuses: _Excuses) -> tuple[list[Page], int]:
         """Returns the events that are missing, and the number of those that cannot be verified."""
-        start, declared = excuses.starts.get(source.topic, excuses.first_start), self._consumer.start
-        start_at = max(start.at, declared.timestamp()) if isinstance(declared, datetime) else start.at
-        skips = start.skipped or declared != "earliest" or self._catching_up.began_late(source.topic)
-        until = max(excuses.purged_until, start_at + _START_S if skips and source.began < start_at else 0.0)
+        start = excuses.starts.get(source.topic, excuses.first_start)
+        late = self._catching_up.began_late(source.topic)
+        start_at = max(start.skipped_until(self._consumer.start), start.at if late else 0.0)
+        until = max(excuses.purged_until, start_at + _START_S if source.began < start_at else 0.0)
         left = _only(pages, lambda at, type_, id: at > max(until, excuses.ignored.get(type_, 0.0)))
         return left, count_of(pages) - count_of(left)
 

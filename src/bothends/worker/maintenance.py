@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any, TypeVar
 
+from bothends.admin.missing import cannot_verify
 from bothends.core.capacity import Room
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.states import Outcome
@@ -22,6 +23,7 @@ from bothends.handling.transactions.planning import plan
 from bothends.stores import schema
 from bothends.stores.common.sessions import Session
 from bothends.stores.steps import Steps, drive, run
+from bothends.stores.verifying import note_no_inbox
 from bothends.telemetry import logs, outages
 from bothends.worker.heartbeat import Heartbeat
 from bothends.worker.identity import application_of
@@ -266,6 +268,8 @@ class Maintenance:
             self._ask(self._inbox.saw(self._number, kind, types))
             with self._monitor as in_flight:
                 in_flight.counts.types_written(kind, types)
+        if cannot_verify(self._config.consumer):
+            self._ask(note_no_inbox(self._config.store.admin, self._number, self._config.consumer.topics))
         counts, self._unstored, self._stored_at = self._unstored, Counter(), self._reported_at
         handled = sum(counts[outcome.value] for outcome in (Outcome.PROCESSED, Outcome.PARKED, Outcome.DEAD))
         self._ask(self._inbox.add_hourly_counts(

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 
+from bothends.admin.missing import cannot_verify
 from bothends.brokers.contract import Broker, DatabaseId, StartAt
 from bothends.brokers.queue.refusing import check_consumer
 from bothends.config.urls import address_of
@@ -23,7 +24,8 @@ from bothends.stores.carried_over import Carried
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.consumers import recorded
 from bothends.stores.inbox_types import RegisteredConsumer
-from bothends.stores.steps import run
+from bothends.stores.steps import Steps, run
+from bothends.stores.verifying import note_no_inbox
 from bothends.telemetry import logs
 from bothends.worker.carrying_over import CarryOver
 from bothends.worker.moved_handlers import check_moves, handler_names
@@ -98,6 +100,9 @@ def register(
         ), connection)
         if consumer.topics:
             run(inbox.saw(row.id, "handler", handler_names(consumer)), connection)
+        # A release that knew no manifests may have run it without an inbox.
+        if cannot_verify(consumer) or (row.processed and not run(_has_inbox_rows(store, row.id), connection)):
+            run(note_no_inbox(store.admin, row.id, consumer.topics), connection)
         if consumer.sequenced:
             run(after_absence(store.admin, row.id, consumer.gap_patience.total_seconds()), connection)
         connection.commit()
@@ -107,6 +112,10 @@ def register(
     finally:
         connection.rollback()
         connection.close()
+
+
+def _has_inbox_rows(store: Store, consumer: int) -> Steps[bool]:
+    return bool((yield store.admin.sql("select 1 from {s}.inbox where consumer = :id limit 1", id=consumer)).rows)
 
 
 def claim(registration: Registration, topics: Sequence[str], broker: Broker) -> tuple[str, StartAt]:

@@ -102,7 +102,7 @@ class Verifier:
             closing(self._store.connect(name=f"bothends {self._consumer.name} manifests")) as connection,
             closing(self._subscribe(broker, group, topics)) as subscription,
         ):
-            catching_up = self._catching_up(broker, group, partial(self._was_idle, connection, number, group))
+            catching_up = self._catching_up(broker, group, partial(self._keeps_up, connection, number, group))
             comparison = Comparison(self._consumer, number, self._worker.group, self._store, catching_up)
             round_at, checked_at, look_at, full = 0.0, 0.0, began + LOOK_MAX_S, False
             while not stop.is_set():
@@ -130,16 +130,16 @@ class Verifier:
 
         return broker.subscribe(manifests.group_for(group), topics, start=StartAt(), assigned=assigned, revoked=revoked)
 
-    def _catching_up(self, broker: Broker, group: str, was_idle: Callable[[], bool]) -> CatchingUp:
+    def _catching_up(self, broker: Broker, group: str, keeps_up: Callable[[bool], bool]) -> CatchingUp:
         topics = list(self._topics.values())
         if (queues := queues_for(broker, topics[0])) is None:
             return ByPositions(broker, group, topics, REPORTED_S)
-        return ByQuiet(queues, group, topics, was_idle, QUIET_S)
+        return ByQuiet(queues, group, topics, keeps_up, QUIET_S)
 
-    def _was_idle(self, connection: Connection, number: int, group: str) -> bool:
+    def _keeps_up(self, connection: Connection, number: int, group: str, level: bool) -> bool:
         """Another worker's slow handler keeps back messages that this one never sees."""
         before, self._idle_turns = self._idle_turns, self._worker.idle_turns
-        if before == self._idle_turns or outages.lasting([self._worker.group, group], 0.0):
+        if (before == self._idle_turns and not level) or outages.lasting([self._worker.group, group], 0.0):
             return False
         slow = connection.execute(self._store.admin.sql(
             "select 1 from {s}.runs where consumer = :consumer and not voided and opened < {ago:slow_s} and "

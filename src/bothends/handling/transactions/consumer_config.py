@@ -51,6 +51,8 @@ class ConsumerConfig:
     """Whether handlers with ``pipeline=True`` get a pipeline. Without one they run like all others."""
     carried: Carried | None = None
     """Set if the consumer was carried over from the release ``deacb9c``."""
+    prefix: str = ""
+    """The setting ``group_prefix``."""
 
     @property
     def id_name(self) -> str:

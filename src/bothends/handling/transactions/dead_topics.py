@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from bothends.admin.audit import Actor, Refused
 from bothends.admin.dead import edit
 from bothends.admin.redrive import redrive
+from bothends.codecs import resent
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.hashing import content_hash
 from bothends.core.states import InboxState, Outcome
@@ -43,7 +44,7 @@ def copy_of(config: ConsumerConfig, stored: StoredMessage) -> OutboxRow:
     topic = config.consumer.dead_letter_topic
     assert topic is not None
     record = stored.record()
-    headers = [(_writable(name), value) for name, value in record.headers if name not in HEADERS]
+    headers = [(_writable(name), value) for name, value in record.headers if name not in (*HEADERS, resent.HEADER)]
     headers += [
         (REASON, stored.reason.encode()), (ATTEMPTS, str(stored.attempts).encode()),
         (ERROR, stored.error.encode(errors="replace")), (ORIGIN, ":".join(map(str, record.origin)).encode()),

@@ -12,7 +12,7 @@ from bothends.codecs.casting import DROPPED, event_of, readings
 from bothends.codecs.cloudevents import from_record
 from bothends.codecs.debezium import unpacked
 from bothends.codecs.outbox_rows import sequence_of
-from bothends.codecs.resent import Resent, find
+from bothends.codecs.resent import Resent, find, hidden
 from bothends.core.consuming import Failure, OutcomeUnknown, describe_error, fingerprint_of_reason
 from bothends.core.error_texts import quote_error, text_of
 from bothends.core.hashing import content_hash
@@ -189,12 +189,18 @@ def read_envelope(consumer: Consumer, record: Record) -> Delivery:
     delivery = _envelope(consumer, unpacked(record))
     if consumer.format is not None or delivery.message is None or delivery.message.headers:  # most have no other headers
         delivery.resent = find(record.headers)
+        if delivery.resent is not None and delivery.message is not None:
+            delivery.message = hidden(delivery.message)
     return delivery
+
+
+def _message(consumer: Consumer, record: Record) -> Message:
+    return from_record(record) if consumer.format is None else consumer.format.message(record)
 
 
 def _envelope(consumer: Consumer, record: Record) -> Delivery:
     try:
-        message = from_record(record) if consumer.format is None else consumer.format.message(record)
+        message = _message(consumer, record)
     except Undecodable as error:
         return Delivery(record, DecodeResult.BROKEN, hash=content_hash(record.value), problem=error)
     handler = consumer.handlers.get(message.type)
@@ -217,7 +223,7 @@ def read_stored(consumer: Consumer, stored: StoredMessage) -> Delivery:
         "hash": stored.hash or b"", "redactor": consumer.service.redactor,
     }
     try:
-        message = from_record(record) if consumer.format is None else consumer.format.message(record)
+        message = hidden(_message(consumer, record))
     except Undecodable as error:
         # The envelope could be read when the message was stored, so the name by which the inbox knows it is stored too.
         message = Message(stored.id, stored.source, stored.type, record.key, record.headers, record.value)

@@ -33,7 +33,9 @@ def pass_over(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
 
 
 def _is_for(config: ConsumerConfig, resent: Resent) -> bool:
-    return resent.to is None or config.group in resent.to or config.consumer.name in resent.to
+    consumer, prefix = config.consumer, config.prefix
+    names = {config.group, consumer.name, prefix + consumer.name, *consumer.former_names(prefix)}
+    return resent.to is None or not names.isdisjoint(resent.to)
 
 
 def record_probes(config: ConsumerConfig, part: Sequence[Delivery], fresh: Collection[Name]) -> Steps[None]:
@@ -81,10 +83,18 @@ def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent) -> Ste
         return f"this consumer has {'at_most_once=True' if consumer.at_most_once else 'inbox=False'}"
     if (headers.get("ce_source"), headers.get("ce_id")) != tuple(part.encode(errors="replace") for part in delivery.name):
         return "this consumer's format= gives it another id"
-    purged_until, now_s = yield from verifying.purged_until(config.store.admin, config.number)
-    ahead_s = max(0.0, resent.sent - now_s)
-    if not resent.resend or (purged_until and not resent.first - ahead_s > purged_until):
-        return "the inbox has been purged of its time" if resent.resend else "its header bothends-resent cannot be read"
+    if not resent.resend:
+        return "its header bothends-resent cannot be read"
+    admin = config.store.admin
+    purged_until, now_s = yield from verifying.purged_until(admin, config.number)
+    first = resent.first - max(0.0, resent.sent - now_s)
+    if purged_until and not first > purged_until:
+        return "the inbox has been purged of its time"
+    start = (yield from verifying.starts(admin, config.number)).get(delivery.record.origin.topic)
+    if start is not None and consumer.format is None and first <= start.skipped_until(consumer.start):
+        return "at its time this consumer had not begun, had no inbox, or was reset forward"
+    if (yield from verifying.is_dropped(admin, config.number, delivery.name)):
+        return "an operator has skipped or dismissed it, or an upcaster has dropped it"
     return None
 
 

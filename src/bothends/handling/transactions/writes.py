@@ -59,7 +59,7 @@ class PendingWrites:
                     yield from config.outbox.add([copy_of(config, stored) for stored in messages])
             else:
                 yield from inbox.park(config.number, messages, ())
-        if dropped := [one.name for one, _ in self.outcomes if one.dropped]:
+        if consumer.inbox and (dropped := [one.name for one, _ in self.outcomes if one.dropped]):
             yield from note_dropped(config.store.admin, config.number, dropped)
         if consumer.sequenced:
             yield from record_versions(config, self.outcomes)

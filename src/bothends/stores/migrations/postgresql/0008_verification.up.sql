@@ -84,7 +84,7 @@ create table {s}.manifests (
 alter table {s}.manifests alter column pages set storage external;
 create index on {s}.manifests (consumer, missing, id);
 
--- Events that an upcaster has dropped. They have arrived, and have no inbox row.
+-- Events without an inbox row that are not missing: an upcaster has dropped them, or an operator has skipped or dismissed them.
 create table {s}.dropped (
     consumer bigint not null,
     id text not null,
