@@ -105,7 +105,7 @@ class Shop:
     def loss(self, *ids: str) -> None:
         """The service has kept these events of the key k1, and its consumer has found that they never came."""
         shelf, at_s, by_type = self.shelf, time.time() - 600, {"order.created": ids}
-        events = [[id_.encode(), "inventory", "order.created", "orders.events", b"k1", BODY, "application/json",
+        events = [[0, 0, 0, id_.encode(), "inventory", "order.created", "orders.events", b"k1", BODY, "application/json",
                    b"2026-01-01T00:00:00Z", 1, None, None] for id_ in ids]
         shelf.run(kept.set_keep(shelf.admin, "inventory", kept.Keep(86_400, on=True)))
         for text in (
