@@ -185,7 +185,7 @@ def test_lists_come_in_pages(shop: Shop) -> None:
 
 def test_messages_of_another_application_in_the_database_are_out_of_reach(shop: Shop) -> None:
     number = shop.letter("secret", b"k1", consumer="payroll.wages")
-    shop.values |= {"id": number, "ids": [number], "consumer": "payroll.wages", "q": "secret"}
+    shop.values |= {"id": number, "ids": [number], "consumer": "payroll.wages", "q": "secret", "event_ids": ["secret"]}
     before = shop.tables()
     for route in ROUTES:
         assert "eve@" not in shop.send(shop.client(), route).text, route.path
