@@ -191,6 +191,23 @@ def test_an_event_whose_inbox_row_is_purged_does_not_run_again(ends, monkeypatch
     assert (ends.effects(), ends.dead()) == (["a1", "b1", "c1"], [("a1", "maybe_handled")])
 
 
+@on_both_stores
+def test_an_event_that_an_earlier_release_has_purged_does_not_run_again(ends):
+    """Such a release deletes rows, and notes nothing."""
+    ends.consume(inbox_keep=timedelta(days=30))
+    ends.start()
+    ends.add("a1", "b1")
+    ends.compared()
+    with ends.stopped("stock"):
+        ends.sql("update {s}.consumers set started_at = {earlier:started_at}", by=41 * 86_400.0)
+        ends.sql("update {s}.kept set at = at - 40 * 86400", 0)
+        ends.sql("update {s}.inbox set changed_at = {earlier:changed_at}", by=1_000.0)
+        ends.sql("delete from {s}.inbox where id = 'a1'")
+        ends.resend("--id", "a1")
+    until(lambda: ends.dead() or len(ends.effects()) > 2)
+    assert (sorted(ends.effects()), ends.dead()) == (["a1", "b1"], [("a1", "maybe_handled")])
+
+
 def test_a_header_that_cannot_be_read_lets_nothing_run(ends):
     ends.start()
     ends.add("a1", headers=[("bothends-resent", b"{")])

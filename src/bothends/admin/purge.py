@@ -31,7 +31,10 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run
 from bothends.stores.verifying import start_row
 
-__all__ = ["Purged", "inbox_cutoff_s", "keep_of", "purge", "purge_forgotten", "purge_given_ids", "purge_history", "purge_inbox"]
+__all__ = [
+    "Purged", "inbox_cutoff_s", "keep_of", "note_purgeable", "purge", "purge_forgotten", "purge_given_ids", "purge_history",
+    "purge_inbox",
+]
 
 _BATCH_FIRST, _BATCH_MIN, _BATCH_MAX = 200, 20, 2_000
 _SLOW_S, _QUICK_S = 0.25, 0.05
@@ -164,7 +167,7 @@ def purge_inbox(
     if cutoff_s is None:
         return
     began = time.monotonic()
-    run(_note_purge(admin, consumer, cutoff_s, min(_SKEW_S, keep_s / 4)), connection)
+    run(_note_purge(admin, consumer, cutoff_s, keep_s), connection)
 
     def batch(limit: int) -> Steps[int]:  # the age grows, so that a long purge does not pass the time that it has noted
         return _delete(admin, _INBOX, limit, consumer=consumer, cutoff_s=cutoff_s + time.monotonic() - began)
@@ -172,12 +175,18 @@ def purge_inbox(
     _batches(connection, f"inbox {name}", purged, keep_going, batch)
 
 
-def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, margin_s: float) -> Steps[None]:
+def note_purgeable(admin: AdminSteps, consumer: int, keep_s: float) -> Steps[None]:
+    """Alone. Counts all rows as purged that may have been: earlier releases remove rows, and record nothing."""
+    if (cutoff_s := (yield from inbox_cutoff_s(admin, consumer, keep_s, 0.0))) is not None:
+        yield from _note_purge(admin, consumer, cutoff_s, keep_s)
+
+
+def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, keep_s: float) -> Steps[None]:
     """Alone. Records, before rows go, that the inbox no longer proves events of that time to be new."""
     yield admin.change(
         "update {s}.consumers set purged_until = {unix} - :age_s where id = :consumer and purged_until < {unix} - :age_s and ("
-        "purged_until > 0 or exists (select 1 from {s}.inbox where consumer = :consumer and state = 'p' and "
-        "changed_at < {ago:age_s}))", consumer=consumer, age_s=cutoff_s - margin_s)
+        "purged_until > 0 or started_at < {ago:age_s} or exists (select 1 from {s}.inbox where consumer = :consumer and "
+        "state = 'p' and changed_at < {ago:age_s}))", consumer=consumer, age_s=cutoff_s - min(_SKEW_S, keep_s / 4))
 
 
 def purge_kept(connection: Connection, admin: AdminSteps, *, purged: Purged, keep_going: Callable[[], bool] = _always) -> None:

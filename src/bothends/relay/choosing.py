@@ -112,14 +112,16 @@ def _add_manifests(store: Store, run: Run, chosen: Chosen) -> None:
 
 
 def add_unsettled(store: Store, run: Run, chosen: Chosen) -> None:
-    """Adds the events that a stopped relay may have published without keeping them: the first ones of the outbox, and the held
-    ones. Needed only for copies that go ahead of these."""
+    """Adds the events that a stopped relay may have published without keeping them: the first ones of the outbox and of the
+    log, and the held and due ones. Needed only for copies that go ahead of these."""
     def add(rows: Sequence[tuple[str, str, str, bytes | None, str | bytes]]) -> None:
         chosen.plan.add(
             Planned(topic, key, id if isinstance(id, str) else id.decode(errors="replace"), 0, 0, False, 0.0)
             for source, type_, topic, key, id in rows if type_ and source == chosen.choice.source)
 
     add(run(kept.held_names(store.admin, _UNSETTLED_MAX)))
+    if chosen.choice.by_message:
+        add(run(store.relay.log(messages=True).slots.waiting(_UNSETTLED_MAX)))
     cursors = run(store.relay.leases.cursors(EVERY_LANE))
     for stream in merge(Stream(1 << lane, cursor.hwm, cursor.snapshot) for lane, cursor in cursors.items()):
         for _ in range(_UNSETTLED_MAX // 2_000):

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from bothends.codecs import resent
 from bothends.codecs.cloudevents import pack_headers, unpack_headers
-from bothends.relay.records import HEADERS, ID, KEY, SOURCE, TOPIC, TYPE, Row, is_resent
+from bothends.message import Headers
+from bothends.relay.records import HEADERS, ID, KEY, SEQ, SOURCE, STATE, TOPIC, TYPE, Row, is_resent
 from bothends.stores import kept
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
@@ -61,6 +62,9 @@ class Overtaking:
             headers = unpack_headers(row[HEADERS]) if is_resent(row) else []
             if (said := resent.find(headers[:1])) is None or said.after is None:
                 continue
+            if row[SEQ] < 0 and row[STATE] != "retrying":  # put first and never refused: its key has waited for it
+                done[index] = _saying(row, replace(said, after=None), headers)
+                continue
             if (place := (row[SOURCE], row[TOPIC], said.after)) not in read:
                 read[place] = yield from self._read(place)
             since = read[place]
@@ -71,7 +75,7 @@ class Overtaking:
                 said = replace(said, after=None, later=said.later + later)
             else:
                 said = replace(said, after=None, overtaken=True)
-            done[index] = (*row[:HEADERS], pack_headers([resent.encode(said), *headers[1:]]), *row[HEADERS + 1:])
+            done[index] = _saying(row, said, headers)
         return done
 
     def _read(self, place: tuple[str, str, int]) -> Steps[_Since]:
@@ -89,3 +93,7 @@ class Overtaking:
                         ids.append(event[ID])
             since.after = after
         return since
+
+
+def _saying(row: Row, said: resent.Resent, headers: Headers) -> Row:
+    return (*row[:HEADERS], pack_headers([resent.encode(said), *headers[1:]]), *row[HEADERS + 1:])

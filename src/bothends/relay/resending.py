@@ -70,7 +70,6 @@ def resend(
         if sending.first:
             me = _take_lanes(store, connection)
             add_unsettled(store, ask, chosen)
-            common = Resent(name, 0.0, common.sent, common.to)  # held rows keep back their keys, so no later event can follow
         detail = _detail(chosen, sending)
         in_transaction(connection, partial(audit, admin, actor, "outbox resend", chosen.choice.source, detail))
         began, count = time.monotonic(), 0

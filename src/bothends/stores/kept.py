@@ -249,8 +249,11 @@ def _row_of(manifest: manifests.Manifest) -> OutboxRow:
 
 
 def held_names(texts: SqlTexts, most: int) -> Steps[list[tuple[Any, ...]]]:
-    """Returns source, type, topic, key and id of the first held rows."""
-    return (yield texts.sql("select source, type, topic, key, id from {s}.held order by seq limit :most", most=most)).rows
+    """Returns source, type, topic, key and id of the first held rows, and of the first delayed ones that are due."""
+    names = "select source, type, topic, key, id from {s}."
+    held = yield texts.sql(names + "held order by seq limit :most", most=most)
+    due = yield texts.sql(names + "delayed where deliver_at <= (select {now}) order by deliver_at, seq limit :most", most=most)
+    return [*held.rows, *due.rows]
 
 
 def put_first(admin: AdminSteps, rows: Sequence[OutboxRow]) -> Steps[None]:

@@ -11,11 +11,12 @@ from datetime import datetime
 from functools import partial
 
 from bothends.admin.missing import cannot_verify
+from bothends.admin.purge import keep_of, note_purgeable
 from bothends.brokers.contract import Broker, DatabaseId, StartAt
 from bothends.brokers.queue.refusing import check_consumer
 from bothends.config.urls import address_of
 from bothends.deprecated.retry_mode import asks_to_block
-from bothends.errors import ConfigError, PositionLost
+from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.handling.running.sqlalchemy_orm import check_factory
 from bothends.registry import Registry
 from bothends.service import Consumer
@@ -106,12 +107,22 @@ def register(
         if consumer.sequenced:
             run(after_absence(store.admin, row.id, consumer.gap_patience.total_seconds()), connection)
         connection.commit()
+        if row.processed and consumer.topics and (keep_s := _keep_s(consumer, broker)) is not None:
+            run(note_purgeable(store.admin, row.id, keep_s), connection)
         run(inbox.wake_schema(row.id), connection)
         run(note_start(store, row.id, name, database), connection)
         return Registration(row, database, carried, run(inbox.consumed(row.id, 0), connection).now_s)
     finally:
         connection.rollback()
         connection.close()
+
+
+def _keep_s(consumer: Consumer, broker: Broker) -> float | None:
+    try:
+        return keep_of(consumer, broker)
+    except (ConfigError, PublishError) as error:  # a purge fails likewise, and reports it
+        _log.debug("retention_not_checked", error=error, consumer=consumer.name)
+        return None
 
 
 def _has_inbox_rows(store: Store, consumer: int) -> Steps[bool]:

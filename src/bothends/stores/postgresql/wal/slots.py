@@ -5,10 +5,12 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 
 from bothends.core.sources import Facts, Slot
 from bothends.errors import ConfigError
 from bothends.stores.dialect import dollar_quote, quoted_schema
+from bothends.stores.postgresql.wal.messages import Content, prefix, unpack
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["FAILOVER_MIN", "SlotSteps", "lsn_text", "publication_of"]
@@ -17,6 +19,8 @@ FAILOVER_MIN = 170_000
 """First server version that copies slots to its stand-bys."""
 FREE_MS = 1000
 _NAME_MAX = 40
+_WAITING_BYTES = 256 * 1024 * 1024
+"""More than a relay has in flight."""
 _PUBLISHED_MAX = 48
 """Bytes of the schema's name in the publication's name. A longer name is cut, and gets a digest."""
 
@@ -116,6 +120,28 @@ class SlotSteps:
             "where slot_name = :slot and not pg_is_in_recovery()", {"slot": slot},
         )
         return int(found.rows[0][0]) if found.rows else None
+
+    def waiting(self, most: int) -> Steps[list[tuple[str, str, str, bytes | None, bytes]]]:
+        """Returns source, type, topic, key and id of the first events in the slot of messages, and leaves them there. No relay
+        may run."""
+        slot, head = (yield from self.name()), prefix(self._schema).encode() + b"\0"
+        if (yield from self.retained(slot)) is None:
+            return []
+        yield from self.free(slot)
+        # Each message has a begin and a commit. Its prefix follows its kind, its flags and its position, and precedes a length.
+        found = yield Sql(
+            "select substring(data from :content) from ("
+            "select data, sum(length(data)) over (rows unbounded preceding) as size from pg_logical_slot_peek_binary_changes("
+            ":slot, null, :changes, 'proto_version', '1', 'messages', 'true', 'publication_names', :publication) "
+            "where get_byte(data, 0) = ascii('M') and substring(data from 11 for :length) = :head) m "
+            "where size - length(data) < :bytes",
+            {"slot": slot, "changes": 3 * most, "publication": '"' + self.publication.replace('"', '""') + '"', "head": head,
+             "length": len(head), "content": 11 + len(head) + 4, "bytes": _WAITING_BYTES})
+        events: list[Content] = []
+        for (content,) in found.rows:
+            with suppress(ValueError):  # another program has written it, and no relay publishes it
+                events += unpack(bytes(content))
+        return [(*event[1:5], event[0]) for event in events[:most]]
 
     def publish(self) -> Steps[None]:
         """Creates the publication unless it exists. That must happen before the slot is created. Raises ConfigError, with the
