@@ -26,6 +26,9 @@ RULES = {rule["alert"].removeprefix("Bothends"): rule["expr"]
          for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]}
 PANELS = {panel["title"]: re.sub(r"\$\w+", ".*", panel["targets"][0]["expr"].replace("$__rate_interval", "1m"))
           for panel in json.loads(GRAFANA.read_text())["panels"]}
+OF_MANIFESTS = {"Missing events": "events_missing", "Missing manifests": "manifests_missing",
+                "Time not yet verified": "verified_age_seconds"}
+"""Panels that stay empty without ``outbox_keep``, with their metrics."""
 [SCALER] = [yaml.safe_load(block.text)["spec"]["triggers"][0]["metadata"]["query"]
             for block in blocks(PAGE) if block.file == "scaler.yaml"]
 METRICS = OF_DATABASES | OF_PROCESSES
@@ -85,6 +88,7 @@ def test_each_alert_fires_for_its_trouble_alone_and_the_scaler_keeps_its_limit(t
     cases.append(_case({"dead_letters": 1}, "sum by (owner) (ALERTS)", {'{owner="shop.x"}': 1}))
     for work, useful, workers in ((0, 0, 0), (1, 1, 1), (2500, 12, 3), (50_000, 1, 1)):
         cases.append(_case({"consumer_work": work, "consumer_useful_workers": useful}, SCALER, {"{}": workers}))
+    cases += [_case({metric: 7}, PANELS[title], {'{consumer="shop.x"}': 7}) for title, metric in OF_MANIFESTS.items()]
     (tmp_path / "cases.yaml").write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": cases}))
     promtool = Path(os.environ["BOTHENDS_TEST_PROMETHEUS"]).with_name("promtool")
     subprocess.run([promtool, "test", "rules", tmp_path / "cases.yaml"], check=True, timeout=HANG_S)
@@ -131,8 +135,11 @@ def test_a_backlog_is_counted_once_however_many_processes_live(project: Project)
             until(lambda: all(ask(query) == [value] for query, value in wanted.items()),
                   said=lambda: {query: ask(query) for query in wanted})
 
+        def empty() -> set[str]:
+            return {title for title, query in PANELS.items() if not ask(query)}
+
         reads({"sum(up)": 7, PANELS["Relays alive"]: 3, "count(bothends_outbox_pending)": 4})
-        until(lambda: all(map(ask, PANELS.values())), said=lambda: [title for title in PANELS if not ask(PANELS[title])])
+        until(lambda: empty() == OF_MANIFESTS.keys(), said=empty)
         for rule in RULES.values():
             ask(rule)
         readers[0].process.kill()

@@ -1,6 +1,7 @@
 """What the broker loses is named, and the printed command brings it back."""
 
 from contextlib import closing
+from datetime import datetime
 
 import pytest
 
@@ -60,6 +61,17 @@ def test_a_lost_manifest_is_noticed_although_the_topic_is_silent(ends, which):
     ends.whole()
     assert [id for id in ends.effects() if id != "a1"] == ["b1", "b2"]
     assert ends.findings() == {}
+
+
+def test_first_manifests_that_may_have_expired_are_not_counted_as_verified(ends, monkeypatch):
+    monkeypatch.setattr("bothends.worker.verifier._YOUNG_LOG_S", -1e9)
+    ends.lose_manifests.add("a1")
+    ends.start()
+    ends.add("a1", lost=True)
+    ends.compared()
+    [(published,)] = ends.sql("select min(at) from {s}.kept", 0)
+    assert datetime.fromisoformat(ends.verified()["since"]).timestamp() > published
+    assert ends.verified()["since"] in ends("status")
 
 
 @pytest.mark.parametrize("store", STORES[:1])

@@ -71,8 +71,7 @@ def test_parked_dead_discarded_delayed_and_ignored_events(ends):
     assert ends.verified()["unverified"] == 1
 
 
-@on_both_stores
-def test_an_event_that_an_upcaster_drops(ends):
+def drop_key_a(ends, **options):
     @event("order.placed", key="key", topic=ends.topic, version=2)
     @dataclass
     class PlacedAgain:
@@ -82,11 +81,23 @@ def test_an_event_that_an_upcaster_drops(ends):
     def up(old):
         return None if old.key == "a" else PlacedAgain(old.key)
 
-    ends.consume(types=[PlacedAgain])
+    ends.consume(types=[PlacedAgain], **options)
     ends.start()
     ends.add("a1", "b1")
+
+
+@on_both_stores
+def test_an_event_that_an_upcaster_drops(ends):
+    drop_key_a(ends)
     only_the_lost_one_is_named(ends)
     assert ends.effects() == ["b1"]
+
+
+def test_without_an_inbox_it_leaves_no_row_since_no_purge_would_remove_it(ends):
+    drop_key_a(ends, inbox=False)
+    ends.published()
+    until(lambda: not any(one["lag"] for one in ends.json("status")["consumers"]))
+    assert ends.sql("select id from {s}.dropped") == []
 
 
 def test_a_release_that_adds_a_handler_for_a_type_that_was_ignored(ends, monkeypatch):
