@@ -24,9 +24,9 @@ from tests.cli.every_command import run_every_command
 from tests.waiting import HANG_S, until
 
 pytestmark = pytest.mark.needs("kafka")
-USERS = ("relay", "work", "status", "create", "reset", "delete", "run", "blind", "nobody")
-"""The last word of the first command in each row of the guide's table; a user with two rows; one with the rights of ``work``
-but for Read on topics; and one without rights."""
+USERS = ("relay", "work", "status", "create", "reset", "delete", "run", "recover", "blind", "nobody")
+"""The last word of the first command in each row of the guide's table; two users with two rows; one with the rights of
+``work`` but for Read on topics; and one without rights."""
 Login = Callable[..., KafkaBroker]
 
 
@@ -54,7 +54,7 @@ def documented() -> list[AclBinding]:
     granted = {
         (user, kind, right) for row, *cells in re.findall(r"^\| `(?:\w+ )?(\w+)[^|]*\|([^|]*)\|([^|]*)\|", page, re.MULTILINE)
         for kind, cell in zip(("topic", "group"), cells, strict=True) for right in re.findall(r"\w+", cell)
-        for user in ([row, "run"] if row in ("relay", "work") else [row])
+        for user in (row, {"relay": "run", "work": "run", "create": "recover", "reset": "recover"}.get(row, row))
     }
     granted |= {("blind", "topic", "Describe"), ("blind", "group", "Read")}
     return [AclBinding(kind, "shop", "prefixed", f"User:{user}", "*", re.sub("(?<=.)([A-Z])", r"_\1", right), "allow")
@@ -105,12 +105,13 @@ def test_the_documented_rights_are_enough(login: Login) -> None:
     assert [lag.position for lag in status.lag(group, [topic])] == [-1]
 
 
-def test_every_command_needs_only_the_rights_of_its_row(node: GuardedNode, bothends: Cli) -> None:  # noqa: F811
-    own = ("run", "relay", "work", "topics create", "topics delete", "consumers reset")
-    users = {command: command.split()[-1] for command in own} | {"consumers forget": "reset", "topics recover": "reset"}
+@pytest.mark.parametrize(("name", "keep"), [("shopping", False), ("shopkeeper", True)])
+def test_every_command_needs_only_the_rights_of_its_row(node: GuardedNode, bothends: Cli, name: str, keep: bool) -> None:  # noqa: F811
+    own = ("run", "relay", "work", "topics create", "topics delete", "topics recover", "consumers reset")
+    users = {command: command.split()[-1] for command in own} | {"consumers forget": "reset"}
     run_every_command(
-        bothends, "sqlite:///shop.db", node.url_of("status"), name="shopping", admin_broker_url=node.url, for_admin=("demo",),
-        broker_urls={command: node.url_of(user) for command, user in users.items()})
+        bothends, "sqlite:///shop.db", node.url_of("status"), name=name, keep=keep, admin_broker_url=node.url,
+        for_admin=("demo",), broker_urls={command: node.url_of(user) for command, user in users.items()})
 
 
 def test_each_refusal_names_the_missing_right(login: Login) -> None:

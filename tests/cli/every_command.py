@@ -25,6 +25,7 @@ NO_SERVER = {"config", "init", "plan", "contracts write", "contracts check", "sc
 APP = '''
 import os
 from dataclasses import dataclass
+from datetime import timedelta
 from pathlib import Path
 from bothends import Context, Retry, Service, command, event
 from bothends.explorer import case
@@ -46,7 +47,7 @@ class Changed:
 class Quote:
     order: str
 
-service = Service("NAME", replies="NAME.replies")
+service = Service("NAME", replies="NAME.replies", outbox_keep=KEEP)
 stock = service.consumer("stock", owner="team", retry=Retry(attempts=1, then="hold"))
 
 def note(line: str) -> None:
@@ -90,7 +91,7 @@ def run_every_command(
     bothends: Cli, database_url: str, broker_url: str, *, admin_database_url: str | None = None,
     admin_broker_url: str | None = None, adding_database_url: str | None = None, name: str = "shop",
     for_admin: tuple[str, ...] = ("schema apply", "check", "demo"), migrated: Callable[[], object] = lambda: None,
-    accepted_risks: tuple[str, ...] = ("fsync",), broker_urls: dict[str, str] | None = None,
+    accepted_risks: tuple[str, ...] = ("fsync",), broker_urls: dict[str, str] | None = None, keep: bool = False,
 ) -> None:
     """Asserts the result of each command, and fails if the command line has one that is neither run nor in ``NO_SERVER``.
 
@@ -98,12 +99,12 @@ def run_every_command(
     .slow, .quotes, .old and .replies. The commands in ``for_admin`` get the admin's URLs, which default to the others; `demo`
     has topics of its own. ``migrated`` is called once the tables exist. Events are added through ``adding_database_url``.
     `doctor` must find no error but those of the rules ``accepted_risks``. ``broker_urls`` has commands with a user of
-    their own.
+    their own. ``keep`` sets ``outbox_keep``.
     """
     user, admin = (database_url, broker_url), (admin_database_url or database_url, admin_broker_url or broker_url)
     with pytest.MonkeyPatch.context() as patch:
         own = {command: (database_url, url) for command, url in (broker_urls or {}).items()}
-        tour = _Tour(bothends, patch, name, user, dict.fromkeys(for_admin, admin) | own)
+        tour = _Tour(bothends, patch, name, user, dict.fromkeys(for_admin, admin) | own, keep)
         tour("schema apply")
         migrated()
         _prepare(tour)
@@ -112,6 +113,7 @@ def run_every_command(
         with tour.process("relay"), tour.process("work"):
             _ask(tour)
             _look(tour, accepted_risks)
+            _resend(tour)
             _mend_dead_letters(tour)
             _mend_keys(tour)
         _serve(tour)
@@ -125,10 +127,12 @@ class _Tour:
     """Runs commands with the URLs that are meant for them, and notes which have run."""
 
     def __init__(self, cli: Cli, patch: pytest.MonkeyPatch, name: str, urls: tuple[str, str],
-                 special: dict[str, tuple[str, str]]) -> None:
-        self.cli, self.name, self.ran = cli, name, set()
+                 special: dict[str, tuple[str, str]], keep: bool) -> None:
+        self.cli, self.name, self.keep, self.ran = cli, name, keep, set()
+        self.topics = [f"{name}.{topic}" for topic in ("commands", "events", "replies")]
+        self.topics += [f"{topic}.bothends-manifests" for topic in self.topics[:2] if keep]
         self._patch, self._urls, self._special, self._running = patch, urls, special, []
-        (cli.folder / "toured.py").write_text(APP.replace("NAME", name))
+        (cli.folder / "toured.py").write_text(APP.replace("NAME", name).replace("KEEP", "timedelta(1)" if keep else "None"))
         (cli.folder / "bothends.toml").write_text('app = "toured"\npartitions = 2\n')
         (cli.folder / "handled").touch()
         self.declared = runpy.run_path("toured.py")
@@ -178,7 +182,7 @@ class _Tour:
 def _prepare(tour: _Tour) -> None:
     assert tour("schema status")[0]["ok"]
     assert {row["state"] for row in tour("topics check", status=1)} == {"missing"}
-    assert set(tour("topics create")["created"]) == {f"{tour.name}.{topic}" for topic in ("events", "commands", "replies")}
+    assert set(tour("topics create")["created"]) == set(tour.topics)
     assert {row["state"] for row in tour("topics check") if row["needed"]} == {"ok"}
 
 
@@ -223,8 +227,17 @@ def _look(tour: _Tour, accepted_risks: tuple[str, ...]) -> None:
     assert tour("consumers resume", stock, "--yes")["changed"]
     assert tour("dead list", "--outbox") == tour("keys list", "--outbox") == tour("missing list")["events"] == []
     assert tour("missing dismiss", stock, "--yes")["events"] == 0
-    tour.text("outbox resend", "--since", "1h", "--for", stock, "--yes", status=2)
-    assert "has kept no published events" in " ".join(tour.cli.err.split())
+
+
+def _resend(tour: _Tour) -> None:
+    stock = f"{tour.name}.stock"
+    tour.text("outbox resend", "--id", "id-good", "--for", stock, "--yes", status=0 if tour.keep else 2)
+    if not tour.keep:
+        assert "has kept no published events" in " ".join(tour.cli.err.split())
+        return
+    assert "1 event" in tour.cli.out
+    tour.until(lambda: [source for one in tour("status")["consumers"] if one["consumer"] == stock
+                        for source in one["verified"] if source["until"]])
 
 
 def _mend_dead_letters(tour: _Tour) -> None:
@@ -284,8 +297,7 @@ def _clear_up(tour: _Tour) -> None:
     assert tour("consumers forget", f"{tour.name}.old", "--yes")["consumer"] == f"{tour.name}.old"
     assert tour("topics recover", "--yes")["moved"] == []
     assert stock in tour("purge", "--yes")["kept_s"]
-    topics = [f"{tour.name}.{topic}" for topic in ("commands", "events", "replies")]
-    assert tour("topics delete", *topics, "--yes")["deleted"] == topics
+    assert set(tour("topics delete", *tour.topics, "--yes")["deleted"]) == set(tour.topics)
     assert "detached" in tour.text("consumers detach", "--yes")
 
 

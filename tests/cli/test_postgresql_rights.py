@@ -3,12 +3,14 @@
 import uuid
 
 import psycopg
+import pytest
 
 from tests.cli.conftest import Cli
 from tests.cli.every_command import run_every_command
 
 
-def test_the_commands_need_only_the_documented_rights(bothends: Cli, pg_database: str) -> None:
+@pytest.mark.parametrize("keep", [False, True])
+def test_the_commands_need_only_the_documented_rights(bothends: Cli, pg_database: str, keep: bool) -> None:
     app, relay = (f"{kind}_{uuid.uuid4().hex[:12]}" for kind in ("app", "relay"))
     with psycopg.connect(pg_database, autocommit=True) as owner:
 
@@ -20,7 +22,7 @@ def test_the_commands_need_only_the_documented_rights(bothends: Cli, pg_database
         owner.execute("create publication theirs for all tables")
         try:
             run_every_command(
-                bothends, pg_database.replace("postgres@", f"{relay}@"), "embedded:///events.db", migrated=grant,
+                bothends, pg_database.replace("postgres@", f"{relay}@"), "embedded:///events.db", migrated=grant, keep=keep,
                 admin_database_url=pg_database, adding_database_url=pg_database.replace("postgres@", f"{app}@"))
         finally:
             owner.execute(f"drop owned by {app}, {relay}; drop role {app}, {relay}".encode())

@@ -50,8 +50,9 @@ def permitted(node: RabbitMQNode, configure: str = DOCUMENTED, write: str = DOCU
     return node.url.replace("guest:guest", "orders:secret") + "/orders"
 
 
-def test_every_command_needs_only_the_documented_permissions(node: RabbitMQNode, bothends: Cli) -> None:
-    run_every_command(bothends, "sqlite:///shop.db", permitted(node), admin_broker_url=node.url, name="orders")
+@pytest.mark.parametrize("keep", [False, True])
+def test_every_command_needs_only_the_documented_permissions(node: RabbitMQNode, bothends: Cli, keep: bool) -> None:
+    run_every_command(bothends, "sqlite:///shop.db", permitted(node), admin_broker_url=node.url, name="orders", keep=keep)
 
 
 @pytest.mark.parametrize("right", ["configure", "write", "read"])

@@ -12,13 +12,15 @@ from tests.waiting import HANG_S
 
 
 @pytest.mark.needs("redis")
+@pytest.mark.parametrize("keep", [False, True])
 def test_the_commands_need_only_the_documented_rights(
-    server: Server, bothends: Cli, project: Path, monkeypatch: pytest.MonkeyPatch  # noqa: F811
+    server: Server, bothends: Cli, project: Path, monkeypatch: pytest.MonkeyPatch, keep: bool  # noqa: F811
 ) -> None:
     monkeypatch.setattr("bothends.brokers.redis.client.ANSWER_S", HANG_S)
-    with documented_user(server, project, "~shop.commands:*", "~shop.replies:*") as broker:
+    manifests = [f"~shop.{topic}.bothends-manifests:*" for topic in ("events", "commands") if keep]
+    with documented_user(server, project, "~shop.commands:*", "~shop.replies:*", *manifests) as broker:
         url = broker.url
-    run_every_command(bothends, "sqlite:///shop.db", url, admin_broker_url=server.url + "/2", for_admin=("demo",))
+    run_every_command(bothends, "sqlite:///shop.db", url, admin_broker_url=server.url + "/2", for_admin=("demo",), keep=keep)
     assert {entry["object"] for entry in server.client.acl_log()} <= {"config|get", "client|setinfo"}
     server.client.execute_command("ACL", "SETUSER", "shop", "-type")
     monkeypatch.setenv("BOTHENDS_BROKER_URL", url)
