@@ -1,11 +1,20 @@
 """Releases, resets and dismissals between a loss and its repair: no effect happens twice or out of order, no loss is hidden."""
 
 from contextlib import closing
+from dataclasses import make_dataclass
+from datetime import UTC, datetime
+from unittest.mock import Mock
 
 import pytest
 
-from bothends import Service
+from bothends import ForeignJson, Service, event
+from bothends.admin.audit import in_transaction
 from bothends.brokers import open_broker
+from bothends.codecs.manifests import Manifest
+from bothends.stores import kept
+from bothends.stores.steps import run
+from bothends.stores.verifying import receive
+from bothends.worker.comparing import Comparison
 from tests.verifying.conftest import on_both_stores
 from tests.waiting import until
 
@@ -128,3 +137,128 @@ def test_steady_traffic_on_a_queue_does_not_hide_a_loss(ends):
 
     until(named)
     assert ends.missing() == ["z1"]
+
+
+def refused_as_maybe_handled(ends, id, *arguments, consumer="count"):
+    before = ends.effects(consumer)
+    ends.resend("--id", id, *arguments)
+    until(lambda: ends.dead() or ends.effects(consumer) != before)
+    assert (ends.effects(consumer), ends.dead()) == (before, [(id, "maybe_handled")])
+
+
+@on_both_stores
+def test_a_handler_that_has_moved_to_this_consumer_does_not_get_its_old_events(ends):
+    ends.consume("notes", anew=False, types=["Noted"])
+    ends.start()
+    ends.add("n1", type="Noted")
+    until(lambda: ends.effects("notes") and ends.sql("select 1 from {s}.meta where name like 'ignored:%'"))
+    ends.published()
+    with ends.stopped("stock"):
+        ends.consume(types=["Placed", "Noted"])
+    refused_as_maybe_handled(ends, "n1")
+
+
+@pytest.mark.parametrize("broker", ["memqueue"])
+def test_nor_does_a_consumer_whose_queue_is_younger_than_they_are(ends):
+    ends.start()
+    ends.add("a1")
+    ends.compared()
+    with ends.stopped("stock"):
+        ends.consume("tally", anew=False)
+        ends("topics", "create")
+    refused_as_maybe_handled(ends, "a1", "--all-consumers", consumer="tally")
+
+
+@on_both_stores
+@pytest.mark.parametrize("start", ["latest", "now"])
+def test_the_first_start_of_a_consumer_holds_when_a_release_drops_the_option(ends, start):
+    ends.start("shop")
+    ends.add("a1")
+    ends.published()
+    ends.consume(start=datetime.now(UTC) if start == "now" else start)
+    ends.start("stock")
+    with ends.stopped("stock"):
+        ends.consume()
+    refused_as_maybe_handled(ends, "a1")
+    assert ends.missing() == []
+
+
+def test_what_a_consumer_with_a_format_has_handled_without_an_inbox_does_not_run_again(ends):
+    format = ForeignJson(id="uid", type_field="kind")
+    ends.consume(format=format, inbox=False)
+    ends.start()
+    ends.add("a1")
+    until(ends.effects)
+    ends.published()
+    with ends.stopped("stock"):
+        ends.consume(format=format)
+    refused_as_maybe_handled(ends, "a1")
+
+
+@on_both_stores
+def test_the_time_of_a_dismissed_manifest_is_not_verified_and_its_events_do_not_run(ends):
+    ends.start()
+    ends.add("b1")
+    ends.compared()
+    ends.lose_manifests.add("a1")
+    ends.add("a1", lost=True)
+    lost_at = datetime.now(UTC)
+    until(lambda: ends.verified()["manifests_missing"])
+    ends("missing", "dismiss", ends.name, "--yes")
+    refused_as_maybe_handled(ends, "a1")
+    assert datetime.fromisoformat(ends.verified()["since"]) > lost_at
+
+
+@on_both_stores
+def test_the_time_without_keeping_is_not_verified(ends):
+    ends.start()
+    ends.add("a1")
+    ends.compared()
+    with ends.stopped("shop"):
+        ends.produce(outbox_keep=None)
+    until(lambda: ends.verified()["ended"])
+    ends.add("b1", "b2", lost={"b1"})
+    until(lambda: "b2" in ends.effects())
+    lost_at = datetime.now(UTC)
+    with ends.stopped("shop"):
+        ends.produce()
+    ends.add("c1")
+    ends.compared()
+    assert lost_at < datetime.fromisoformat(ends.verified()["since"]) <= datetime.fromisoformat(ends.verified()["until"])
+
+
+def test_a_reset_over_another_consumers_copy_does_not_excuse_the_event(ends):
+    ends.start()
+    ends.add("a1", lost=True)
+    ends.compared()
+    with ends.stopped("stock"):
+        ends.resend("--id", "a1", "--for", "billing.invoices")
+        ends.published()
+        ends("consumers", "reset", ends.name, "--to", "latest", "--yes")
+    ends.repair()
+    until(lambda: ends.effects() or ends.dead())
+    assert (ends.effects(), ends.dead()) == (["a1"], [])
+
+
+@on_both_stores
+@pytest.mark.parametrize("new", ["topic", "type"])
+def test_a_worker_leaves_alone_what_only_the_next_release_reads(ends, new):
+    old = ends.app.stock.consumers["count"]
+    topic = ends.topic + "-paid" * (new == "topic")
+    ends.app.Paid = event("order.paid", key="key", topic=topic)(make_dataclass("Paid", [("key", str), ("name", str)]))
+    ends.consume(types=["Placed", "Paid"])
+    ends("topics", "create")
+    ends.start("stock")
+    ends.stop("stock")
+    store = ends.stores[1]
+    with closing(store.connect()) as connection:
+        now_s = run(kept.now_s(store.admin), connection) + 1
+        manifest = Manifest("shop", topic, "outbox", "epoch", 1, began=now_s, until=now_s, sent=0.0, pages=[])
+        in_transaction(connection, lambda: receive(store.admin, 1, [(manifest, [(now_s, {"order.paid": ["p1"]})])], young_s=60))
+        comparison = Comparison(old, 1, ends.name, store, Mock(**{"passed.return_value": 0}))
+        comparison.round(connection, 0.0)
+        assert ends.sql("select count from {s}.manifests") == [(1,)]
+        if new == "topic":  # no release reads it any more
+            ends.sql("update {s}.sources set checked_at = checked_at - 4000")
+            comparison.round(connection, 0.0)
+            assert ends.sql("select unverified, (select count(*) from {s}.manifests) from {s}.sources") == [(1, 0)]

@@ -5,6 +5,8 @@ from datetime import timedelta
 
 import pytest
 
+from bothends.codecs import resent
+from bothends.codecs.cloudevents import unpack_headers
 from tests.verifying.conftest import STORES, on_both_stores
 from tests.waiting import until
 
@@ -50,7 +52,8 @@ def test_so_does_a_delayed_one(ends):
 
 
 @on_both_stores
-def test_a_copy_that_was_refused_and_is_sent_again_knows_what_has_passed_it(ends):
+@pytest.mark.parametrize("purged", [False, True])
+def test_a_copy_that_was_refused_and_is_sent_again_knows_what_has_passed_it(ends, purged):
     ends.start()
     ends.add("a1", lost=True)
     ends.compared()
@@ -59,6 +62,43 @@ def test_a_copy_that_was_refused_and_is_sent_again_knows_what_has_passed_it(ends
         ends.sql("update {s}.held set state = 'dead', passed = true, next_at = null where seq < 0", 0)
     ends.add("a2")
     until(ends.effects)
+    if purged:
+        ends.published()
+        ends.sql("delete from {s}.kept where manifest is not null", 0)
     ends.sql("update {s}.held set owner_request = 'retry' where seq < 0", 0)
     until(lambda: ends.dead() or "a1" in ends.effects())
     assert (ends.dead(), ends.effects()) == ([("a1", "late")], ["a2"])
+
+
+@on_both_stores
+def test_an_event_that_is_published_while_the_operator_reads_the_question_overtakes_the_copy(ends, monkeypatch):
+    def read_the_question(*_):
+        ends.add("a2")
+        until(ends.effects)
+        ends.published()
+        ends.stop("shop")
+
+    ends.start()
+    ends.add("a1", lost=True)
+    ends.compared()
+    monkeypatch.setattr("bothends.cli.outbox.ask", read_the_question)
+    ends.resend("--first", "--id", "a1")
+    ends.start("shop")
+    until(lambda: ends.dead() or "a1" in ends.effects())
+    assert (ends.dead(), ends.effects()) == ([("a1", "late")], ["a2"])
+
+
+def test_a_refused_copy_of_a_busy_key_does_not_run_after_the_other_copies(ends):
+    ids = [f"a{n:03}" for n in range(300)]
+    ends.start()
+    ends.add(*ids, lost=True)
+    ends.compared()
+    with ends.stopped("shop"):
+        ends.resend("--first", "--since", "1h")
+        held = ends.sql("select seq, headers from {s}.held where type = '' order by seq", 0)
+        seq = next(seq for seq, headers in held if not resent.find(unpack_headers(headers)).probe)
+        ends.sql("update {s}.held set state = 'dead', passed = true, next_at = null where seq = :seq", 0, seq=seq)
+    until(lambda: len(ends.effects()) == 299)
+    ends("dead", "redrive", "--outbox", "--service", "shop", "--yes", "--", str(seq))
+    until(lambda: ends.dead() or len(ends.effects()) == 300)
+    assert (ends.dead(), ends.effects()) == ([("a000", "late")], ids[1:])

@@ -221,3 +221,15 @@ def test_a_consumer_to_which_no_manifest_has_ever_come_is_a_finding(ends, monkey
     ends.start()
     ends.add("a1")
     assert "none of the manifests of shop" in str(until(lambda: ends.findings().get("not_verified")))
+
+
+@pytest.mark.parametrize("command", [("missing", "list"), ("health",)])
+def test_the_printed_command_names_only_an_application_that_can_run_it(ends, monkeypatch, command):
+    ends.start()
+    ends.add("a1", lost=True)
+    ends.compared()
+    assert f"--for {ends.name} --app both_ends" in " ".join(ends(*command, "--app", "both_ends", status=None).split())
+    monkeypatch.delattr(ends.app, "shop")
+    said = " ".join(ends(*command, "--app", "both_ends", status=None).split())
+    assert f"--for {ends.name}" in said
+    assert f"--for {ends.name} --app" not in said

@@ -178,11 +178,14 @@ def test_an_event_whose_inbox_row_is_purged_does_not_run_again(ends, monkeypatch
     ends.compared()
     ends.sql("update {s}.inbox set changed_at = {earlier:changed_at}", by=1_000.0)
     ends.sql("update {s}.kept set at = at - 1000", 0)
-    ends.add("b1", "c1", lost={"c1"})
+    ends.add("b1")
+    until(lambda: "b1" in ends.effects())
     ends.compared()
     with closing(ends.stores[1].connect()) as connection:
         purge_inbox(connection, ends.stores[1].admin, 1, ends.name, 500.0, grace_s=0.0, purged=Purged())
     assert ends.sql("select id from {s}.inbox") == [("b1",)]
+    ends.add("c1", lost=True)
+    ends.compared()
     plain = resent.encode
     monkeypatch.setattr(resent, "encode", lambda said: plain(
         said if said.after is not None else replace(said, first=said.first + ahead_s, sent=said.sent + ahead_s)))
@@ -280,6 +283,7 @@ def test_events_are_chosen_by_topic_time_key_and_id_and_a_dry_run_sends_none(end
     (["--source", "elsewhere"], "run this command in the application that publishes"),
     (["--service", "stock"], "has kept no published events"),
     (["--id", "typo"], "none is kept"),
+    (["--id", "\udcff"], "is no UTF-8"),
 ])
 def test_a_wrong_request_is_refused_with_its_reason(ends, arguments, said):
     ends.start("shop")

@@ -15,6 +15,7 @@ from bothends.admin.records import pages
 from bothends.admin.text import amount
 from bothends.admin.topics import has_manifests
 from bothends.brokers.contract import Broker, Lag, Partition, StartAt
+from bothends.codecs import resent
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.foreign import for_every_record
@@ -286,9 +287,11 @@ def reset(database: Database, broker: Broker, consumer: Recorded, moves: Sequenc
 
 
 def _skipping(admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Callable[[], Steps[None]]]:
-    """Returns the steps that record which events of one topic are skipped: their ids, or the time if they are too many."""
+    """Returns the steps that record which events of one topic are skipped: their ids, or the time if they are too many.
+    A resent copy says nothing about its event: it may be for another consumer."""
     topic, spans = moves[0].lag.topic, [(move.lag.partition, max(move.lag.position, move.lag.low), move.to) for move in moves]
     if sum(to - begin for _, begin, to in spans) > LOOKED_AT_MAX or not has_manifests(broker, topic):
         return [partial(note_start, admin, consumer.id, topic, skipped=True)]
-    return [partial(note_dropped, admin, consumer.id, [name for record in page if (name := _name(None, record)) is not None])
-            for span in spans for page in pages(broker, topic, *span)]
+    names = ([_name(None, record) for record in page if resent.find(record.headers) is None]
+             for span in spans for page in pages(broker, topic, *span))
+    return [partial(note_dropped, admin, consumer.id, list(filter(None, some))) for some in names]

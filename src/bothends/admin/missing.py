@@ -215,6 +215,9 @@ def dismiss(admin: AdminSteps, name: str, actor: Actor) -> Steps[dict[str, int]]
         yield admin.change(
             "update {s}.sources set gaps = '[]', ended = :ended, unverified = unverified + :more where id = :id",
             id=one.id, ended=one.ended or silent, more=sum(count for origin, count, _ in gone.rows if origin == one.id))
+        if one.gaps:  # their events are unknown, so their whole time is given up
+            yield from verifying.note_start(admin, row.id, one.topic, skipped=True, ahead_s=one.until - now_s)
+            yield from verifying.verify_from(admin, row.id, one, one.until)
         for pages in (pages for origin, _, pages in gone.rows if origin == one.id):  # so that no later resend runs them
             names = [(one.source, id) for _, _, id in _events(manifests.decode_pages(pages))]
             yield from verifying.note_dropped(admin, row.id, names)

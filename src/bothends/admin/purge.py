@@ -2,7 +2,8 @@
 
 Only processed inbox rows are removed; the rows of parked, dead and discarded messages stay. A row's age counts up to the
 consumer's last activity before the grace period, not up to now. So after a long outage the inbox still recognises messages
-that the broker delivers again. Several processes may purge at once, since each skips rows that another has locked.
+that the broker delivers again. Nor does it count beyond an event that is missing or not yet verified, whose copy could
+otherwise not be proven new. Several processes may purge at once, since each skips rows that another has locked.
 
 Services may share the tables. Each purges its own rows by its own retention. Rows that belong to none of them, such as audit
 rows, stay for the longest retention.
@@ -29,7 +30,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.consumers import Seen, by_name, recorded, seen_row
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run
-from bothends.stores.verifying import start_row
+from bothends.stores.verifying import start_row, unsettled_s
 
 __all__ = [
     "Purged", "inbox_cutoff_s", "keep_of", "note_purgeable", "purge", "purge_forgotten", "purge_given_ids", "purge_history",
@@ -81,6 +82,8 @@ _DROPPED = _limited("dropped", "consumer, id, source",
 _PROBES = _limited("resent_keys", "consumer, resend, topic, key", _OF_SERVICE + " and at < (select {unix} - :keep_s)")
 _PAGES_AT_ONCE = 20
 """A kept page may have megabytes, so a batch has this share of the usual rows."""
+_UNSETTLED_MAX_S = 30 * 86_400.0
+"""Seconds for which a missing event delays the purge of its inbox."""
 _SKEW_S = 3_600.0
 """Seconds by which the clocks of a producer's and a consumer's database may differ, if the inbox keeps four times as long."""
 # Ids grow with time, so it is enough to look at the lowest ones, and no index on the time is needed.
@@ -163,6 +166,7 @@ def purge_inbox(
     purged: Purged, keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes a consumer's processed rows older than ``keep_s``, until none is left or ``keep_going()`` returns False."""
+    grace_s = max(grace_s, run(unsettled_s(admin, consumer, _UNSETTLED_MAX_S), connection))
     cutoff_s = run(inbox_cutoff_s(admin, consumer, keep_s, grace_s), connection)
     if cutoff_s is None:
         return
@@ -176,9 +180,13 @@ def purge_inbox(
 
 
 def note_purgeable(admin: AdminSteps, consumer: int, keep_s: float) -> Steps[None]:
-    """Alone. Counts all rows as purged that may have been: earlier releases remove rows, and record nothing."""
+    """Alone. Counts all rows as purged that may have been: earlier releases remove rows, oldest first, and record
+    nothing."""
     if (cutoff_s := (yield from inbox_cutoff_s(admin, consumer, keep_s, 0.0))) is not None:
-        yield from _note_purge(admin, consumer, cutoff_s, keep_s)
+        oldest = yield admin.sql(
+            "select {age:changed_at} from {s}.inbox where consumer = :consumer and state = 'p' and expires is null "
+            "order by changed_at limit 1", consumer=consumer)
+        yield from _note_purge(admin, consumer, max([cutoff_s, *(float(age_s) for (age_s,) in oldest.rows)]), keep_s)
 
 
 def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, keep_s: float) -> Steps[None]:

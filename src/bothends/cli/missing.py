@@ -11,7 +11,7 @@ from bothends.admin import missing as operations
 from bothends.admin.console import actor, console
 from bothends.admin.text import amount
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import app_options, as_json, ask, echo, say, table
+from bothends.cli.output import as_json, ask, echo, say, table, with_app
 from bothends.errors import hint
 
 __all__ = ["app"]
@@ -28,6 +28,7 @@ def list_(
     """List the events that a broker has confirmed and a consumer has not received, with the commands that send them again."""
     with console(app_) as found:
         report: dict[str, Any] = operations.overview(found, consumer, service, limit)
+        sources = {one.source for one in found.app.chosen(None)}
     if json:
         as_json(report)
         return
@@ -40,7 +41,7 @@ def list_(
     if report["repairs"]:
         say("to send them again, run in the application that publishes them:")
     for command in report["repairs"]:
-        echo(f"  {hint(command)}{app_options(app_)}")
+        echo(f"  {with_app(hint(command), app_, sources)}")
 
 
 @app.command("dismiss")

@@ -10,7 +10,7 @@ import json
 import re
 import shlex
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, redirect_stdout
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TextIO
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "WrongUse", "app_options", "as_json", "ask", "complain", "copyable", "duration", "echo", "fields", "note", "only_json",
-    "paint", "progress", "say", "table", "width",
+    "paint", "progress", "say", "table", "width", "with_app",
 ]
 
 _WHOLE = ("consumer", "fingerprint")
@@ -95,9 +95,15 @@ def app_options(app: str | None) -> str:
     return "" if app is None else hint(f" --app {shlex.quote(app)}")
 
 
-def copyable(text: str, app: str | None) -> str:
+def with_app(command: str, app: str | None, sources: Collection[str] = ()) -> str:
+    """Adds ``--app`` to a command, unless it resends the events of another source than the application's ``sources``."""
+    own = " outbox resend --source " not in command or any(f" --source {shlex.quote(one)} " in command for one in sources)
+    return command + app_options(app if own else None)
+
+
+def copyable(text: str, app: str | None, sources: Collection[str] = ()) -> str:
     """Adds ``--app`` to the commands in a text, so that they work as printed. ``app`` is None if the user gave none."""
-    return hint(_COMMAND.sub(lambda found: f"`{found[1]}{app_options(app)}`", text))
+    return hint(_COMMAND.sub(lambda found: f"`{with_app(found[1], app, sources)}`", text))
 
 
 def note(text: str) -> None:

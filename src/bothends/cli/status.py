@@ -159,7 +159,8 @@ def health(
     with console(app or app_option) as found:
         numbers = read(found, service)
         unreachable = {outbox["name"] for outbox in numbers["outboxes"] if "error" in outbox}
-        problems = [one._replace(fix=copyable(one.fix, app or app_option))
+        sources = {one.source for one in found.app.chosen(None)}
+        problems = [one._replace(fix=copyable(one.fix, app or app_option, sources))
                     for one in findings(numbers) + command_findings(found, service, unreachable)]
     if json:
         as_json({"ok": not problems, "findings": [problem._asdict() for problem in problems],

@@ -51,6 +51,8 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether no other need follow: the service keeps no events any more, or has none of this topic."""
     again: bool = False
     """Whether an operator has sent it again."""
+    whole: _Time = 0.0
+    """When keeping was last turned on again. No manifest lists what was published while it was off."""
 
 
 _manifest, _pages = msgspec.json.Decoder(Manifest), msgspec.json.Decoder(list[Page])

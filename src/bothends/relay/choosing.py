@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from bothends.core.relaying import EVERY_LANE, Stream, merge
@@ -69,14 +69,10 @@ def choose(store: Store, run: Run, choice: Choice, searched: Callable[[int], obj
     keep = run(kept.keeps(admin)).get(choice.source)
     chosen = Chosen(choice, run(kept.newest(admin)), oldest, keep.whole_since if keep is not None and keep.on else math.inf)
     try:
-        for heads in _pages(store, run, choice, chosen.after):
-            events = run(kept.events_of(admin, [head.id for head in heads]))
-            for head in heads:
-                wanted = choice.has_page(head)
-                names = [(one[KEY], one[ID].decode(errors="replace")) for one in events.get(head.id, ())]
-                chosen.plan.add(Planned(head.topic, key, id, head.id, position, wanted and choice.has_event(key, id), head.at)
-                                for position, (key, id) in enumerate(names))
-                searched(head.count)
+        number = choice.manifests[0][0] if choice.manifests else None
+        first = run(kept.first_page(admin, choice.source, choice.topic, since=choice.since, manifest=number))
+        if first is not None:
+            _add_pages(store, run, chosen, first - 1, chosen.after, searched)
         chosen.not_kept += [f"event {id}" for id in sorted(choice.ids) if not chosen.plan.has(id)]
         _add_manifests(store, run, chosen)
     except BaseException:
@@ -85,14 +81,19 @@ def choose(store: Store, run: Run, choice: Choice, searched: Callable[[int], obj
     return chosen
 
 
-def _pages(store: Store, run: Run, choice: Choice, newest: int) -> Iterator[list[Head]]:
-    number = choice.manifests[0][0] if choice.manifests else None
-    first = run(kept.first_page(store.admin, choice.source, choice.topic, since=choice.since, manifest=number))
-    after = newest if first is None else first - 1
+def _add_pages(store: Store, run: Run, chosen: Chosen, after: int, newest: int, searched: Callable[[int], object]) -> None:
+    """Adds the events behind the page ``after`` to the plan. Those behind ``chosen.after`` count only as later ones."""
+    choice = chosen.choice
     while after < newest:
         heads, last = run(kept.heads(store.admin, choice.source, choice.topic, after))
-        yield [head for head in heads if head.id <= newest]
-        after = newest if last == after else last
+        heads, after = [head for head in heads if head.id <= newest], newest if last == after else last
+        events = run(kept.events_of(store.admin, [head.id for head in heads]))
+        for head in heads:
+            wanted = head.id <= chosen.after and choice.has_page(head)
+            names = [(one[KEY], one[ID].decode(errors="replace")) for one in events.get(head.id, ())]
+            chosen.plan.add(Planned(head.topic, key, id, head.id, position, wanted and choice.has_event(key, id), head.at)
+                            for position, (key, id) in enumerate(names))
+            searched(head.count)
 
 
 def _add_manifests(store: Store, run: Run, chosen: Chosen) -> None:
@@ -112,13 +113,14 @@ def _add_manifests(store: Store, run: Run, chosen: Chosen) -> None:
 
 
 def add_unsettled(store: Store, run: Run, chosen: Chosen) -> None:
-    """Adds the events that a stopped relay may have published without keeping them: the first ones of the outbox and of the
-    log, and the held and due ones. Needed only for copies that go ahead of these."""
+    """Adds the events that were kept after the search, and those that a stopped relay may have published without keeping them:
+    the first ones of the outbox and of the log, and the held and due ones. Needed only for copies that go ahead of these."""
     def add(rows: Sequence[tuple[str, str, str, bytes | None, str | bytes]]) -> None:
         chosen.plan.add(
             Planned(topic, key, id if isinstance(id, str) else id.decode(errors="replace"), 0, 0, False, 0.0)
             for source, type_, topic, key, id in rows if type_ and source == chosen.choice.source)
 
+    _add_pages(store, run, chosen, chosen.after, run(kept.newest(store.admin)), lambda _: None)
     add(run(kept.held_names(store.admin, _UNSETTLED_MAX)))
     if chosen.choice.by_message:
         add(run(store.relay.log(messages=True).slots.waiting(_UNSETTLED_MAX)))

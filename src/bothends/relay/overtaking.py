@@ -62,10 +62,16 @@ class Overtaking:
             headers = unpack_headers(row[HEADERS]) if is_resent(row) else []
             if (said := resent.find(headers[:1])) is None or said.after is None:
                 continue
-            if row[SEQ] < 0 and row[STATE] != "retrying":  # put first and never refused: its key has waited for it
+            place = (row[SOURCE], row[TOPIC], said.after)
+            if len(row) > STATE and row[STATE] == "retrying":
+                # It may have been dead for long: other copies have outdated its probes, and later pages may be purged.
+                oldest = yield from kept.oldest(self._texts, row[SOURCE])
+                if said.probes or oldest is None or oldest > said.sent:
+                    said = replace(said, overtaken=True)
+            elif row[SEQ] < 0:  # put first and never refused: its key has waited for it
                 done[index] = _saying(row, replace(said, after=None), headers)
                 continue
-            if (place := (row[SOURCE], row[TOPIC], said.after)) not in read:
+            if place not in read:
                 read[place] = yield from self._read(place)
             since = read[place]
             ids = dict.fromkeys([*since.ids.get(row[KEY], ()), *unkept.get((*place[:2], row[KEY]), ())[:_PER_KEY]])

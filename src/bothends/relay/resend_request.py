@@ -75,6 +75,9 @@ def _choices(console: Console, wanted: Wanted) -> Iterator[tuple[Database, Choic
                           "application that publishes these events")
     if len(wanted.keys) + len(wanted.ids) > _NAMED_MAX:
         raise ConfigError(f"more than {_NAMED_MAX} keys and ids; choose by topic and time instead")
+    for id in wanted.ids:
+        if id.encode(errors="replace").decode() != id:
+            raise ConfigError(f"the id {id[:100]!a} is no UTF-8; copy it from `bothends missing list`")
     places = list(dict.fromkeys((console.database(one), one.source) for one in services))
     places = [(database, source) for database, source in places if source in database.ask(kept.keeps(database.store.admin))]
     if not places:

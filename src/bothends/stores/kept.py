@@ -227,13 +227,14 @@ def manifest_rows(
         "select manifest, pages, at, ids, {unix} from {s}.kept where source = :source and topic = :topic "
         "and manifest > 0 and manifest between :first and :last order by manifest, id",
         source=topic.source, topic=topic.topic, first=first, last=last)
+    declared = (yield from keeps(texts)).get(topic.source)
     by_number: dict[int, list[tuple[Any, ...]]] = {}
     for row in found.rows:
         by_number.setdefault(row[0], []).append(row)
     return {number: _row_of(manifests.Manifest(
         topic.source, topic.topic, topic.outbox, epoch, number, topic.began, until=max(row[2] for row in rows), sent=rows[0][4],
         pages=[msgspec.Raw(b"[%r,%b]" % (at, ids)) for _, _, at, ids, _ in rows if ids != b"{}"],
-        last=topic.ended and number == topic.listed, again=again,
+        last=topic.ended and number == topic.listed, again=again, whole=declared.whole_since if declared else 0.0,
     )) for number, rows in by_number.items() if len(rows) == rows[0][1]}
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from datetime import datetime
 from typing import NamedTuple
 
 import msgspec
@@ -19,8 +18,8 @@ from bothends.stores.steps import Steps
 
 __all__ = [
     "Open", "Source", "Start", "absent", "checked", "is_dropped", "note_dropped", "note_no_inbox", "note_start",
-    "open_manifests", "pending", "probed", "purged_until", "receive", "record_probe", "settle", "sources", "start_row",
-    "starts",
+    "open_manifests", "pending", "probed", "receive", "record_probe", "settle", "sources", "start_row", "starts",
+    "unsettled_s", "verify_from",
 ]
 
 _ROWS_MAX = 10_000
@@ -66,12 +65,6 @@ class Start(NamedTuple):
     skipped: bool
     """Whether earlier events have no inbox row by an operator's choice, or because the consumer wrote none."""
 
-    def skipped_until(self, declared: str | datetime) -> float:
-        """Returns up to when a consumer with this ``start=`` has left events out on purpose; -1 if it has not."""
-        if isinstance(declared, datetime):
-            return max(declared.timestamp(), self.at if self.skipped else -1.0)
-        return self.at if self.skipped or declared == "latest" else -1.0
-
 
 # What workers and operators note for the comparison
 
@@ -112,12 +105,6 @@ def is_dropped(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[b
     found = yield texts.sql("select 1 from {s}.dropped where consumer = :consumer and id = :id and source = :source",
                             consumer=consumer, source=name[0], id=name[1])
     return bool(found.rows)
-
-
-def purged_until(texts: SqlTexts, consumer: int) -> Steps[tuple[float, float]]:
-    """Alone or inside. Returns up to when inbox rows may have been purged (0: none was), and the time now."""
-    found = yield texts.sql("select purged_until, {unix} from {s}.consumers where id = :consumer", consumer=consumer)
-    return (found.rows[0][0], found.rows[0][1]) if found.rows else (0.0, 0.0)
 
 
 def probed(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes) -> Steps[tuple[int, int]]:
@@ -176,6 +163,8 @@ def receive(
             "update {s}.sources set number = :number, gaps = :gaps, until = :until, stated = :stated, ended = :ended, "
             "quiet_since = {unix}, checked_at = {unix} where id = :id",
             id=now.id, number=now.number, gaps=json.dumps(now.gaps), until=now.until, stated=now.stated, ended=now.ended)
+        if manifest.whole and (whole := min(manifest.whole - ahead_s, now.until)) > now.since:
+            yield from verify_from(texts, consumer, now, whole)
         if count := manifests.count_of(pages):
             yield texts.change(
                 "insert into {s}.manifests (consumer, origin, number, since, count, pages) "
@@ -213,6 +202,14 @@ def _advanced(was: Source, manifest: Manifest, until: float) -> Source | None:
     return was._replace(number=manifest.number, gaps=gaps, until=until, stated=manifest.until, ended=manifest.last)
 
 
+def verify_from(texts: SqlTexts, consumer: int, of: Source, since: float) -> Steps[None]:
+    """Inside. Records that no manifests list all the events that this outbox has published to the topic before ``since``."""
+    yield texts.change(
+        "update {s}.sources set since = :since where consumer = :consumer and topic = :topic and source = :source and "
+        "outbox = :outbox and since < :since", consumer=consumer, topic=of.topic, source=of.source, outbox=of.outbox,
+        since=since)
+
+
 def checked(texts: SqlTexts, consumer: int, topics: Sequence[str], *, listens: bool) -> Steps[None]:
     """Records that a worker compares. Silence counts only while it ``listens`` for manifests."""
     yield texts.change(
@@ -233,10 +230,29 @@ def pending(texts: SqlTexts, consumer: int) -> Steps[tuple[int, int]]:
     return found.rows[0][0], found.rows[0][1]
 
 
-def open_manifests(texts: SqlTexts, consumer: int, *, missing: bool, after: int, most: int) -> Steps[list[Open]]:
+def unsettled_s(texts: SqlTexts, consumer: int, most_s: float) -> Steps[float]:
+    """Returns the age of the oldest event that is missing or may still turn out to be, among those younger than ``most_s``."""
+    found = yield texts.sql(
+        "select {unix}, topics, (select min(since) from {s}.manifests where consumer = :consumer and since > {unix} - :most_s) "
+        "from {s}.consumers where id = :consumer", consumer=consumer, most_s=most_s)
+    if not found.rows:
+        return 0.0
+    [(now_s, topics, open_since)] = found.rows
+    read = [one for one in (yield from sources(texts, consumer)) if one.topic in json.loads(topics)]
+    latest = {(one.topic, one.source, one.outbox): one for one in sorted(read, key=lambda one: one.until)}
+    times = [open_since or now_s, *(gap.since for one in read for gap in one.gaps),
+             *(one.until for one in latest.values() if not one.ended)]
+    return float(max(0.0, *(now_s - time for time in times if now_s - time <= most_s)))
+
+
+def open_manifests(
+    texts: SqlTexts, consumer: int, *, missing: bool, after: int, most: int, but: Sequence[int] = (),
+) -> Steps[list[Open]]:
+    """Leaves out those of the sources ``but``."""
     found = yield texts.sql(
         "select id, origin, number, pages from {s}.manifests where consumer = :consumer and missing = :missing and id > :after "
-        "order by id limit :most", consumer=consumer, missing=missing, after=after, most=most)
+        "and not (origin {any:but}) order by id limit :most", consumer=consumer, missing=missing, after=after, most=most,
+        but=texts.values(but))
     return [Open(id, origin, number, missing, manifests.decode_pages(pages)) for id, origin, number, pages in found.rows]
 
 

@@ -3,18 +3,18 @@ a reason why it has no inbox row (ADR 56)."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
 
 from bothends.admin.audit import in_transaction
 from bothends.codecs.manifests import Page, count_of
 from bothends.service import Consumer
-from bothends.stores import Store, verifying
+from bothends.stores import Store, kept, verifying
+from bothends.stores.blind_spots import BlindSpots, blind_spots
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import seen
 from bothends.stores.steps import Steps, run
-from bothends.stores.verifying import Open, Source, Start
+from bothends.stores.verifying import Open, Source
 from bothends.telemetry import logs
 from bothends.worker.catching_up import CatchingUp
 
@@ -31,16 +31,6 @@ _ABSENT_MAX, _MANIFESTS_MAX, _AT_ONCE = 4_000, 200, 5
 _log = logs.get("worker")
 
 
-class _Excuses(NamedTuple):
-    """The times up to which events may have come, or been skipped, and left no inbox row."""
-
-    ignored: Mapping[str, float]
-    """By type: a worker of another release had no handler."""
-    purged_until: float
-    starts: Mapping[str, Start]
-    first_start: Start
-
-
 class Comparison:
     """Any number of workers may compare at once."""
 
@@ -49,6 +39,9 @@ class Comparison:
             consumer, number, name, store.admin, catching_up)
         self._types: set[str] = set()
         """The types that this worker handles, or that one of another release has handled lately."""
+        self._sources: dict[int, Source] = {}
+        self._of_others: list[int] = []
+        """The sources in topics that only workers of another release read. They compare these."""
         self._missing_after = 0
         """Manifests with missing events take turns, and go on behind this id."""
         self._lacked = False
@@ -67,21 +60,32 @@ class Comparison:
         """Returns the id to go on behind (0 at the end), the number of events that are still absent, and whether more
         manifests are likely to be settled now."""
         absent = looked_at = 0
-        sources: dict[int, Source] = {}
+        known = False
         while absent < _ABSENT_MAX and looked_at < _MANIFESTS_MAX:
             found = run(verifying.open_manifests(
-                self._admin, self._number, missing=missing, after=after, most=_AT_ONCE), connection)
+                self._admin, self._number, missing=missing, after=after, most=_AT_ONCE,
+                but=self._of_others if known and not missing else ()), connection)
             if not found:
                 return 0, absent, False
-            if any(one.origin not in sources for one in found):
-                sources = {one.id: one for one in run(verifying.sources(self._admin, self._number), connection)}
-                received = run(seen(self._admin, "received", self._number), connection)
-                self._types = {*self._consumer.handlers, *(type_ for type_, age_s in received.items() if age_s < _RELEASE_S)}
+            if not known or any(one.origin not in self._sources for one in found):
+                known = True
+                run(self._learn(), connection)
             for one in found:
                 if absent < _ABSENT_MAX:
-                    absent += self._compare(connection, one, sources.get(one.origin), final=one.id <= passed)
+                    if missing or one.origin not in self._of_others:
+                        absent += self._compare(connection, one, self._sources.get(one.origin), final=one.id <= passed)
                     after, looked_at = one.id, looked_at + 1
         return after, absent, not absent
+
+    def _learn(self) -> Steps[None]:
+        admin, number = self._admin, self._number
+        self._sources = {one.id: one for one in (yield from verifying.sources(admin, number))}
+        now_s = yield from kept.now_s(admin)
+        self._of_others = [one.id for one in self._sources.values()
+                           if one.topic not in self._consumer.topics and now_s - one.checked_at < _RELEASE_S]
+        received, handlers = (yield from seen(admin, "received", number)), (yield from seen(admin, "handler", number))
+        lately = [*received.items(), *((name.rpartition(" ")[0], age_s) for name, age_s in handlers.items())]
+        self._types = {*self._consumer.handlers, *(type_ for type_, age_s in lately if age_s < _RELEASE_S)}
 
     def _compare(self, connection: Connection, one: Open, source: Source | None, *, final: bool) -> int:
         """Returns how many of the manifest's events are neither there nor newly missing."""
@@ -95,7 +99,10 @@ class Comparison:
             if len(absent) < len(set(wanted)) and not one.missing:
                 self._catching_up.arrived(one.id, whole=not absent)
             if final and left:
-                left, unverified = self._without_excuse(left, source, run(self._excuses(), connection))
+                spots = run(blind_spots(self._admin, self._number), connection)
+                left, unverified = self._without_excuse(left, source, spots)
+        else:
+            unverified = count_of(one.pages)
         if final or count_of(left) < count_of(one.pages):
             settle = partial(verifying.settle, self._admin, one, left, missing=final or one.missing, unverified=unverified)
             in_transaction(connection, settle)
@@ -104,22 +111,12 @@ class Comparison:
                        effect="the broker has confirmed them, and they have not arrived", do="bothends missing list")
         return 0 if final else count_of(left)
 
-    def _excuses(self) -> Steps[_Excuses]:
-        purged_until, now_s = yield from verifying.purged_until(self._admin, self._number)
-        ignored = yield from seen(self._admin, "ignored", self._number)
-        first = yield self._admin.sql("select {age:started_at} from {s}.consumers where id = :id", id=self._number)
-        first_start = Start(now_s - sum(age_s for (age_s,) in first.rows), skipped=False)
-        return _Excuses(
-            {type_: now_s - age_s + _START_S for type_, age_s in ignored.items()}, purged_until,
-            (yield from verifying.starts(self._admin, self._number)), first_start)
-
-    def _without_excuse(self, pages: list[Page], source: Source, excuses: _Excuses) -> tuple[list[Page], int]:
+    def _without_excuse(self, pages: list[Page], source: Source, spots: BlindSpots) -> tuple[list[Page], int]:
         """Returns the events that are missing, and the number of those that cannot be verified."""
-        start = excuses.starts.get(source.topic, excuses.first_start)
         late = self._catching_up.began_late(source.topic)
-        start_at = max(start.skipped_until(self._consumer.start), start.at if late else 0.0)
-        until = max(excuses.purged_until, start_at + _START_S if source.began < start_at else 0.0)
-        left = _only(pages, lambda at, type_, id: at > max(until, excuses.ignored.get(type_, 0.0)))
+        start_at = max(spots.skipped_until(source.topic), spots.start(source.topic).at if late else 0.0)
+        until = max(spots.purged_until, start_at + _START_S if source.began < start_at else 0.0)
+        left = _only(pages, lambda at, type_, id: at > max(until, spots.ignored.get(type_, 0.0) + _START_S))
         return left, count_of(pages) - count_of(left)
 
 

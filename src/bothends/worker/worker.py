@@ -191,6 +191,7 @@ class Worker:
             as_carried(self.consumer, carried), row.id, row.group, self.store, this_process(), self._lease_s, clock.now,
             random.random, watch=clock.watch, by_message=self._by_message, carried=carried, prefix=self._prefix,
             pace=Pace(self._transaction_s, timed=self._timed), registry=self._registry, pipeline=self.store.dialect.pipelines,
+            on_queues=not self.broker.features.positions,
         )
         check_middleware(config)
         self._registration = registration

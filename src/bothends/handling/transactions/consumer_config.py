@@ -53,6 +53,8 @@ class ConsumerConfig:
     """Set if the consumer was carried over from the release ``deacb9c``."""
     prefix: str = ""
     """The setting ``group_prefix``."""
+    on_queues: bool = False
+    """Whether its broker has queues, which give a new consumer no earlier events."""
 
     @property
     def id_name(self) -> str:

@@ -12,6 +12,7 @@ from bothends.codecs.resent import Resent
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.stores import verifying
+from bothends.stores.blind_spots import blind_spots
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
@@ -78,21 +79,23 @@ def objection(
 
 def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent) -> Steps[str | None]:
     """Returns why the lack of an inbox row does not prove that the event is new, or None."""
-    consumer, headers = config.consumer, dict(delivery.record.headers)
+    consumer, topic, headers = config.consumer, delivery.record.origin.topic, dict(delivery.record.headers)
     if not consumer.inbox or consumer.at_most_once:
         return f"this consumer has {'at_most_once=True' if consumer.at_most_once else 'inbox=False'}"
-    if (headers.get("ce_source"), headers.get("ce_id")) != tuple(part.encode(errors="replace") for part in delivery.name):
-        return "this consumer's format= gives it another id"
+    own_name = tuple(part.encode(errors="replace") for part in delivery.name)
+    if consumer.format is not None or (headers.get("ce_source"), headers.get("ce_id")) != own_name:
+        return "this consumer's format= may have given it another id"
     if not resent.resend:
         return "its header bothends-resent cannot be read"
     admin = config.store.admin
-    purged_until, now_s = yield from verifying.purged_until(admin, config.number)
-    first = resent.first - max(0.0, resent.sent - now_s)
-    if purged_until and not first > purged_until:
+    spots = yield from blind_spots(admin, config.number)
+    first = resent.first - max(0.0, resent.sent - spots.now_s)
+    if spots.purged_until and not first > spots.purged_until:
         return "the inbox has been purged of its time"
-    start = (yield from verifying.starts(admin, config.number)).get(delivery.record.origin.topic)
-    if start is not None and consumer.format is None and first <= start.skipped_until(consumer.start):
-        return "at its time this consumer had not begun, had no inbox, or was reset forward"
+    if first <= max(spots.skipped_until(topic), spots.first_start if config.on_queues else -1.0):
+        return "at its time this consumer had not begun, had no inbox, or was reset forward, or that time was dismissed"
+    if delivery.message is not None and first <= spots.ignored.get(delivery.message.type, -1.0):
+        return "at its time this consumer had no handler for it"
     if (yield from verifying.is_dropped(admin, config.number, delivery.name)):
         return "an operator has skipped or dismissed it, or an upcaster has dropped it"
     return None
