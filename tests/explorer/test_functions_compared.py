@@ -147,12 +147,82 @@ def test_a_timeout_of_asyncio_runs_out(lite):
     """, "--budget=3") == []
 
 
-def test_a_message_that_is_not_requeued_is_lost(lite):
+@pytest.mark.parametrize(("answer", "causes"), [
+    ("await message.nack(requeue=False)", ["swallowed"]), ("raise exceptions.NackMessage(requeue=False)", ["swallowed"]),
+    ("raise exceptions.RejectMessage(requeue=True)", [])])
+def test_a_message_that_is_not_requeued_is_lost(lite, answer, causes):
     lite.write("stock.py", SUBSCRIBER, GOES_ON | {
         "import RabbitBroker": "import RabbitBroker, RabbitMessage", "paid: Paid)": "paid: Paid, message: RabbitMessage)",
-        'await broker.publish(paid, "receipts")':
-            'try: await broker.publish(paid, "receipts")\n    except OSError: await message.nack(requeue=False)'})
-    assert lite.check("stock:book", "--call", '{"order": 7}') == ["swallowed"], lite.report
+        "import AckPolicy": "import exceptions", 'await broker.publish(paid, "receipts")':
+            f'try: await broker.publish(paid, "receipts")\n    except OSError: {answer}'})
+    assert lite.check("stock:book", "--call", '{"order": 7}') == causes, lite.report
+
+
+@pytest.mark.parametrize(("requeue", "causes"), [(False, ["swallowed"]), (True, [])])
+def test_a_task_that_is_not_requeued_is_lost(lite, requeue, causes):
+    assert check(lite, f"""
+        @app.task(acks_late=True)
+        def f():
+            try: requests.post(PAY, headers=KEY).raise_for_status()
+            except OSError as error: raise celery.exceptions.Reject(error, requeue={requeue})
+    """) == causes, lite.report
+
+
+def test_a_task_that_fails_anyway_is_not_taken_to_be_safe_before_the_commit(lite):
+    assert check(lite, """
+        @app.task
+        def ship(): os.environ["NO_SUCH_KEY"]
+        def f():
+            with engine.begin() as db:
+                db.exec_driver_sql("update orders set paid = true")
+                ship.delay()
+    """) == ["before_commit"], lite.report
+
+
+@pytest.mark.parametrize(("statement", "causes"), [
+    ("call take()", ["no_mark"]), ("select taken()", ["no_mark"]), ("select * from public.taken()", ["no_mark"]),
+    ("select pg_advisory_xact_lock(1)", ["nothing_ran"])])
+def test_a_stored_routine_may_write(server, statement, causes):
+    with server.connect() as db:
+        db.execute("create procedure take() language sql as 'update stock set units = units - 1'")
+        db.execute("create function taken() returns void language sql as 'update stock set units = units - 1'")
+    assert check(server, f"""
+        import psycopg
+        def f():
+            with psycopg.connect(os.environ["DATABASE_URL"], autocommit=True) as db: db.execute({statement!r})
+    """) == causes, server.report
+
+
+@pytest.mark.parametrize(("value", "causes"), [
+    ("(old or now) + timedelta(7)", ["no_mark"]), ("now + timedelta(7)", []),
+    ("now + timedelta(secrets.randbelow(10_000))", [])], ids=["extended", "set", "random"])
+def test_a_date_that_depends_on_the_clock_must_not_move_twice(folder, value, causes):
+    with folder.connect() as db:
+        db.execute("create table plans (until timestamp)")
+        db.execute("insert into plans values (null)")
+        db.commit()
+    assert check(folder, f"""
+        from datetime import datetime, timedelta
+        def f():
+            old, now = sql("select cast(until as text) from plans"), datetime.now()
+            old = old and datetime.fromisoformat(old)
+            sql("update plans set until = '%s'" % ({value}))
+    """) == causes, folder.report
+
+
+@pytest.mark.parametrize(("kept", "causes"), [("old", ["no_mark"]), ("[]", [])])
+def test_a_list_with_random_ids_must_not_grow_twice(folder, kept, causes):
+    with folder.connect() as db:
+        db.execute("create table carts (items jsonb)")
+        db.execute("insert into carts values ('[]')")
+        db.commit()
+    assert check(folder, f"""
+        import json
+        def f():
+            old = json.loads(sql("select cast(items as text) from carts"))
+            sql("update carts set items = '%s'" % json.dumps({kept} + [str(uuid.uuid4())]))
+    """) == causes, folder.report
+    assert ("carts: items is ‹2 items› instead of ‹1 item›" in str(folder.report)) == bool(causes)
 
 
 @pytest.mark.parametrize("code", ["""

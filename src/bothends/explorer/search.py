@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from bothends.explorer.databases.saved_states import masks_of
+from bothends.explorer.databases.saved_states import ERRORS, masks_of
 from bothends.explorer.findings.calls import effect_of, is_effect
 from bothends.explorer.findings.causes import Cause, Evidence, cause_of
 from bothends.explorer.findings.found import OF_CALLS, Found
@@ -219,7 +219,8 @@ class Search:
             if guard.attempts != attempts:
                 guard.attempts = attempts
                 continue
-            self.cleared.add(f"{meeting.other.consumer}.delay")
+            if not reference.saved_state.rows.get(ERRORS):  # a task that fails anyway proves nothing
+                self.cleared.add(f"{meeting.other.consumer}.delay")
             if not ending.recording.is_moot and not (verdict := self._judge_meeting(reference, ending)).ok:
                 self.failed += 1
                 self._note(self._evidence(meeting, reference, ending, verdict))

@@ -262,6 +262,7 @@ class Simulation:
         violation = None if runaway or recording.is_moot else self._ask_invariant()
         self.littered |= dict.fromkeys(remove(self.guard.made))
         saved_state = run.saved_state()
+        saved_state.days = self.clock.days()
         self.ignored.update(filter(saved_state.leave_out, self.ignore))
         return Ending(recording, saved_state, violation, runaway)
 

@@ -10,11 +10,13 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
+from datetime import date
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import Undecodable
+from bothends.explorer.databases.varying import Column, change, is_steady
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
@@ -45,6 +47,11 @@ class SavedState:
     """(table, column) of numbers that the database generates."""
     refers: dict[tuple[str, int], tuple[str, int]] = field(default_factory=dict)
     """Those of them that are foreign keys, with the column that they refer to."""
+    days: tuple[date, date] = (date.min, date.min)
+    """When the run began and ended."""
+
+    def column(self, name: str, place: int) -> Column:
+        return Column(_values(self, name, place), *self.days)
 
     def put(self, name: str, columns: Sequence[str], rows: Iterable[Row]) -> None:
         self.columns[name] = tuple(columns)
@@ -79,6 +86,8 @@ class Masks(NamedTuple):
     """Those of them whose values are new on each run. The others are counted by the database."""
     known: Mapping[tuple[str, int], Set[str]]
     """The values of a foreign key that are compared all the same, since their rows were there from the start."""
+    steady: Sequence[tuple[str, int]]
+    """The varying columns of the users' tables whose dates and lists are compared roughly."""
 
     def apply(self, saved_state: SavedState, name: str) -> Counter[Row]:
         masked = {column: self.known.get((table, column), frozenset()) for table, column in self.columns if table == name}
@@ -96,6 +105,10 @@ class Masks(NamedTuple):
                 columns = undisturbed.columns.get(name) or disturbed.columns[name]
                 missing, surplus = sorted((before - after).elements()), sorted((after - before).elements())
                 found.append(Difference(name, columns, tuple(missing), tuple(surplus)))
+                continue
+            for place in (place for owner, place in self.steady if owner == name):
+                if changed := change(undisturbed.column(name, place), disturbed.column(name, place)):
+                    found.append(Difference(name, (undisturbed.columns[name][place],), (changed[:1],), (changed[1:],)))
         return found
 
 
@@ -122,7 +135,10 @@ def masks_of(first: SavedState, second: SavedState, start: SavedState | None = N
         a, b = _values(first, *place), _values(second, *place)
         if all(a[id] == b[id] for id in ids):  # else chance or the clock chooses the row
             known[place] = ids
-    return Masks(frozenset(varying | given_out), frozenset(varying), known)
+    steady = [
+        one for one in sorted(varying)
+        if not one[0].startswith(("call ", "event ")) and is_steady(first.column(*one), second.column(*one))]
+    return Masks(frozenset(varying | given_out), frozenset(varying), known, steady)
 
 
 def _values(saved_state: SavedState, name: str, column: int) -> Counter[str]:

@@ -92,7 +92,7 @@ _PLAIN: Mapping[Cause, str] = {
     Cause.STALE: "store the message's version or time with the row, and change it only for a newer one: `update ... where "
                  "version < ?`. If messages have neither, " + _MARK,
     Cause.SWALLOWED: "let the error out, so that the call is made again: end the except clause with `raise`, and raise the "
-                     "errors that `gather(return_exceptions=True)` returns",
+                     "errors that `gather(return_exceptions=True)` returns; a nack or a reject needs `requeue=True`",
     Cause.FAILS: "correct the sample arguments, or add the rows that they name to the database; if the error follows from a "
                  "stand-in's answer, give the real one with --answer (in pytest: stand_ins=)",
     Cause.NO_END: "see what the story repeats; if the code waits for a certain answer, give it with --answer (in pytest: "

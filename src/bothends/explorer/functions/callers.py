@@ -8,7 +8,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, cast
 
-from bothends.errors import ConfigError
+from bothends.errors import ConfigError, Permanent
 from bothends.explorer.functions.calling import Caller
 from bothends.explorer.functions.samples import Arguments, Request, sample_of
 from bothends.explorer.functions.subscribers import Subscriber
@@ -76,6 +76,8 @@ class CeleryTask(Caller):
     def invoke(self, message: Arguments, acknowledge: Callable[[], None]) -> None:
         positional, named = self.fresh(message)
         result = self.function.apply(positional, named, task_id=self.id_of(message), throw=False)
+        if result.state == "REJECTED" and not result.result.requeue:
+            raise Permanent(f"Reject({result.result.reason!r}) without requeue=True") from result.result
         if isinstance(result.result, Exception) and result.state in ("FAILURE", "REJECTED", "RETRY"):
             raise result.result
 

@@ -80,7 +80,11 @@ class Subscriber(Caller):
                 stack.enter_context(self._context.scope(name, value))
             try:
                 result = await self.function.call_wrapped(given)
-            except (exceptions.AckMessage, exceptions.RejectMessage, exceptions.SkipMessage):
+            except (exceptions.AckMessage, exceptions.SkipMessage):
+                return
+            except (exceptions.NackMessage, exceptions.RejectMessage) as answer:
+                if answer.extra_options.get("requeue", isinstance(answer, exceptions.NackMessage)):
+                    raise
                 return
             if settled:
                 raise exceptions.NackMessage

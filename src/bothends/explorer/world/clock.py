@@ -72,6 +72,10 @@ class Clock:
     def passed_s(self) -> float:
         return self._passed_s
 
+    def days(self) -> tuple[date, date]:
+        """Returns the day on which the run began, and today."""
+        return datetime.fromtimestamp(self._start_s, UTC).date(), datetime.fromtimestamp(self.peek_s(), UTC).date()
+
     def restart(self, start_s: float, passed_s: float = 0.0) -> None:
         self._start_s, self._passed_s = start_s, passed_s
 

@@ -7,11 +7,15 @@ from functools import lru_cache
 
 from bothends.explorer.world.boundaries import Kind
 
-__all__ = ["kind_of", "said", "tables_in", "writes"]
+__all__ = ["kind_of", "may_write", "said", "tables_in", "writes"]
 
 _KINDS = {"begin": Kind.BEGIN, "commit": Kind.COMMIT, "end": Kind.COMMIT, "rollback": Kind.ROLLBACK}
 _WRITING = re.compile(
-    r"\b(insert|(?<!for )(?<!key )update|delete|replace(?!\s*\()|create|drop|alter|truncate|copy)\b", re.IGNORECASE)
+    r"\b(insert|(?<!for )(?<!key )update|delete|replace(?!\s*\()|create|drop|alter|truncate|copy)\b|^\s*(call|do)\b",
+    re.IGNORECASE)
+_FUNCTION = re.compile(
+    r'\s*select\s+(\*\s+from\s+)?(?!pg_|current_|(set_config|version|now)\b)[\w."]+\((?!.*\bfrom\b)',
+    re.IGNORECASE | re.DOTALL)
 _COMMENT = re.compile(r"\s*(--[^\n]*\n|/\*.*?\*/)\s*", re.DOTALL)
 _TABLE = re.compile(r'\b(?:from|join|into|update)\s+([\w."]+)', re.IGNORECASE)
 _TEXT_MAX = 100
@@ -65,6 +69,11 @@ def kind_of(text: str) -> Kind:
 @lru_cache(maxsize=4096)
 def writes(text: str) -> bool:
     return _WRITING.search(text) is not None
+
+
+def may_write(text: str) -> bool:
+    """Also counts a SELECT that only calls a stored function."""
+    return writes(text) or _FUNCTION.match(text) is not None
 
 
 def tables_in(text: str) -> set[str]:

@@ -25,7 +25,7 @@ from bothends.errors import ConfigError
 from bothends.explorer.databases.connections import Scene
 from bothends.explorer.databases.postgresql.server_clock import SET, lent
 from bothends.explorer.world.boundaries import Crash, Fault, Kind
-from bothends.explorer.world.statements import kind_of, writes
+from bothends.explorer.world.statements import kind_of, may_write
 from bothends.explorer.world.turns import Statement
 from bothends.testing.clients import PSYCOPG_OPTIONS, places, replace_connect
 from bothends.testing.guard import Action
@@ -238,7 +238,7 @@ class Seam:
             return None
         kind = kind_of(text)
         alone = driver.autocommit and driver.pgconn.transaction_status == _IDLE
-        return recording.arrive(kind, text, users=True, durable=kind is Kind.COMMIT or (alone and writes(text)))
+        return recording.arrive(kind, text, users=True, durable=kind is Kind.COMMIT or (alone and may_write(text)))
 
     def _through(
         self, driver: Any, text: str, do: Callable[[], Generator[Any, Any, Any]],

@@ -1,0 +1,79 @@
+"""Compares what stays the same in values that differ from run to run: how far ahead a date is, and how long lists are."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator
+from datetime import date, timedelta
+from typing import NamedTuple, TypeVar
+
+__all__ = ["Column", "change", "is_steady"]
+
+T = TypeVar("T", date, int)
+_DATE = re.compile(r"(?:'|datetime\.date(?:time)?\()(\d{4})(?:-|, )(\d\d?)(?:-|, )(\d\d?)(?!\d)")
+_CALENDAR = timedelta(days=3)
+"""How far a weekend or the length of a month moves a date."""
+
+
+class Column(NamedTuple):
+    """The values of a column after one run, with the days on which that run began and ended."""
+
+    values: Counter[str]
+    began: date
+    ended: date
+
+
+def is_steady(first: Column, second: Column) -> bool:
+    """Returns whether two undisturbed runs have dates as far ahead, and lists as long."""
+    later = second.began - first.began
+    return all(abs(b - a - later) <= _CALENDAR for a, b in _pairs(_date, first, second)) and all(
+        a == b for a, b in _pairs(_length, first, second))
+
+
+def change(undisturbed: Column, disturbed: Column) -> tuple[str, str] | None:
+    """Describes a value of each run, if they differ by more than the time that the runs took explains."""
+    horizon = max(undisturbed.ended, disturbed.ended) + _CALENDAR
+    for a, b in _pairs(_date, undisturbed, disturbed):
+        if min(a, b) > horizon and abs(b - a) > horizon - undisturbed.began:
+            return str(a), str(b)
+    return next(((_items(a), _items(b)) for a, b in _pairs(_length, undisturbed, disturbed) if a != b), None)
+
+
+def _pairs(measure: Callable[[str], T | None], first: Column, second: Column) -> Iterator[tuple[T, T]]:
+    """Pairs the measures of the values that only one run has, by size."""
+    a, b = (
+        sorted(found for found in map(measure, own.elements()) if found is not None)
+        for own in (first.values - second.values, second.values - first.values))
+    if len(a) == len(b):
+        yield from zip(a, b, strict=True)
+
+
+def _date(text: str) -> date | None:
+    try:
+        return date(*map(int, found.groups())) if (found := _DATE.match(text)) else None
+    except ValueError:  # it only looks like one
+        return None
+
+
+def _length(text: str) -> int | None:
+    """Counts the items of all lists in a JSON value, which the driver may have decoded."""
+    if not text.startswith(("[", "{", "'[", "'{")):
+        return None
+    try:
+        value = ast.literal_eval(text)
+        return _count(json.loads(value) if isinstance(value, str) else value)
+    except (ValueError, SyntaxError, RecursionError, MemoryError):  # it is no JSON, or nested too deeply for the parser
+        return None
+
+
+def _count(value: object) -> int:
+    if isinstance(value, dict):
+        return sum(map(_count, value.values()))
+    return len(value) + sum(map(_count, value)) if isinstance(value, list) else 0
+
+
+def _items(count: int) -> str:
+    return "‹1 item›" if count == 1 else f"‹{count} items›"
