@@ -95,10 +95,16 @@ def _flushed(watching: psycopg.Connection[Any]) -> str:
 
 
 def _written(watching: psycopg.Connection[Any], begin: str, end: str) -> tuple[float, float]:
-    """Bytes of records and of page images that transactions of this database wrote: others write to the same log."""
+    """Bytes of records and of page images of the transactions that changed rows in our tables.
+
+    Other databases write to the same log. So does autovacuum in this one, whose transactions change the catalogue alone.
+    """
     row = watching.execute(
-        "with r as materialized (select * from pg_get_wal_records_info(%s, %s)), ours as (select distinct xid from r where "
-        "xid <> '0' and block_ref like '%%/' || (select oid from pg_database where datname = current_database()) || '/%%') "
+        "with r as materialized (select * from pg_get_wal_records_info(%s, %s)), "
+        "files as (select d.oid || '/' || pg_relation_filenode(t.relid) from pg_stat_user_tables t, pg_database d "
+        "where d.datname = current_database()), "
+        "ours as (select distinct xid from r where xid <> '0' and resource_manager = 'Heap' "
+        "and substring(block_ref from 'rel [0-9]+/([0-9]+/[0-9]+)') in (table files)) "
         "select coalesce(sum(record_length - fpi_length), 0), coalesce(sum(fpi_length), 0) from r join ours using (xid)",
         [begin, end]).fetchone()
     assert row is not None

@@ -11,7 +11,7 @@ import pytest
 
 from bench import places, scale, scale_page
 from bench.__main__ import RESULTS
-from bench.counted import counted
+from bench.counted import _flushed, counted
 from bench.lanes import history
 from bench.page import OWN_PAGES
 from bothends.core.relaying import fair_share
@@ -89,12 +89,18 @@ def test_statements_and_round_trips_are_counted_apart() -> None:
 
 @pytest.mark.needs("postgresql")
 def test_what_is_counted_is_ours(monkeypatch: pytest.MonkeyPatch) -> None:
+    def after_autovacuum(watching):
+        """What it may do during any turn, it does during each."""
+        watching.execute("vacuum analyze bothends.outbox")
+        return _flushed(watching)
+
+    monkeypatch.setattr("bench.counted._flushed", after_autovacuum)
     found = scale.measure(1, True)["figures"]
     assert found["add_statements"]["median"] == found["bare_statements"]["median"] + 1
     assert found["add_trips"]["median"] == found["bare_trips"]["median"] + 1
     assert found["pipelined_add_trips"]["median"] < found["add_trips"]["median"]
     assert found["page_of_2000_trips"]["median"] == found["page_of_1_trips"]["median"] == 2
-    assert found["page_of_2000_wal_bytes"]["median"] < 2_000, "a page's cursor is stored once"
+    assert 0 < found["page_of_2000_wal_bytes"]["median"] < 2_000, "a page's cursor is stored once"
     assert found["batch_of_100_trips"]["median"] < 100 * found["batch_of_1_trips"]["median"] / 2
 
 
