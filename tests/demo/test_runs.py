@@ -82,7 +82,7 @@ def test_lost_acknowledgements_on_files_with_orders_from_a_file(tmp_path: Path) 
     file = written(tmp_path / "orders.csv", orders)
     result = demo("--orders", str(file), "--faults", "acks", folder=tmp_path)
     assert_good(result, 150)
-    assert result["acks_lost"] >= 3
+    assert result["acks_lost"] >= 3, result["problems"]
     assert result["duplicates"] >= 1
     assert result["kills"] == 0
 
@@ -132,7 +132,7 @@ def test_everything_on_servers(tmp_path: Path, pg_database: str, kafka_url: str,
     )  # fmt: skip
     assert_good(result, 150)
     assert result["kills"] >= 5
-    assert result["acks_lost"] >= 3
+    assert result["acks_lost"] >= 3, result["problems"]
     assert result["outages"] == 2
     assert read_export(export) == plain_sums(make_orders(13, 150))
     with psycopg.connect(pg_database) as db:
@@ -151,7 +151,7 @@ def test_everything_on_the_other_brokers(
     )  # fmt: skip
     assert_good(result, 150)
     assert result["kills"] >= 5
-    assert result["acks_lost"] >= 3
+    assert result["acks_lost"] >= 3, result["problems"]
     assert result["outages"] == 2
 
 

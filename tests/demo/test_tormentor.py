@@ -4,6 +4,7 @@ import os
 import random
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,10 +13,13 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.demo.deployment import Deployment
 from bothends.demo.faults import PlannedFault
+from bothends.demo.forgetful import Forgetting
 from bothends.demo.processes import Fleet, children_of
 from bothends.demo.report import Display
 from bothends.demo.rewinding import Rewinding
 from bothends.demo.tormentor import Tormentor
+from bothends.demo.unsettling import Unsettling
+from bothends.errors import BothendsError
 from bothends.message import RecordPosition
 from tests.waiting import HANG_S, until
 
@@ -183,3 +187,34 @@ def test_closing_ends_what_was_going_on(torment: Callable[..., Tormentor], monke
         pid for pid in children_of(os.getpid()) if b"lockholder" in Path(f"/proc/{pid}/cmdline").read_bytes()])
     tormentor.close()
     assert not [pid for pid in holders if Path(f"/proc/{pid}").exists()]
+
+
+@pytest.mark.parametrize("module", ["forgetful", "unsettling"])
+def test_a_process_that_loses_acknowledgements_has_its_time_and_its_share_of_the_processors(
+    fresh_deployment, fleet, monkeypatch, module
+):
+    (fresh_deployment.folder / "logs").mkdir(exist_ok=True)
+    slow, environ = fleet.processes["work-inventory"], fresh_deployment.environ({})
+    with monkeypatch.context() as stopping:
+        stopping.setattr(f"bothends.demo.{module}.PATIENCE_S", -1.0)
+        stopping.setattr(slow, "has_stopped", lambda: False)
+        fault = (Forgetting("orders", [slow], environ, fresh_deployment.folder) if module == "forgetful"
+                 else Unsettling(fresh_deployment, GROUP, slow, environ))
+        assert not fault.ended()
+    until(slow.has_stopped)
+    with closing(fault):
+        assert not fault.ended()
+        assert os.getsid(fault._process.pid) == fault._process.pid
+
+
+def test_the_wait_for_an_empty_group_begins_when_its_workers_have_stopped(fresh_deployment, fleet, monkeypatch):
+    def refused(self):
+        raise BothendsError("the group has a member")
+
+    monkeypatch.setattr(Rewinding, "_rewind", refused)
+    workers = fleet.processes["work-inventory"]
+    with monkeypatch.context() as stopping:
+        stopping.setattr("bothends.demo.rewinding.PATIENCE_S", -1.0)
+        rewinding = Rewinding(fresh_deployment, GROUP, 1, workers)
+        until(workers.has_stopped)
+    assert not rewinding.ended()

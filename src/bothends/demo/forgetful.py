@@ -8,6 +8,7 @@ with SIGKILL. It prints how many records were confirmed.
 
 from __future__ import annotations
 
+import math
 import os
 import signal
 import subprocess
@@ -19,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from bothends.brokers.contract import BatchReport, Broker, Outgoing, Publisher
-from bothends.demo.processes import Process
+from bothends.demo.processes import Process, start_doomed
 
 __all__ = ["DyingPublisher", "ForgetfulBroker", "Forgetting", "main"]
 
@@ -64,18 +65,15 @@ class Forgetting:
 
     def __init__(self, service: str, relays: Sequence[Process], environ: Mapping[str, str], folder: Path) -> None:
         self._service, self._relays, self._environ, self._folder = service, relays, environ, folder
-        self._until = time.monotonic() + PATIENCE_S
+        self._until = math.inf
         self._process: subprocess.Popen[str] | None = None
         for relay in relays:
             relay.begin_stop()
 
     def ended(self) -> bool:
         if self._process is None and all([relay.has_stopped() for relay in self._relays]):
-            with (self._folder / "logs" / "forgetful.log").open("ab") as log:
-                self._process = subprocess.Popen(
-                    [sys.executable, "-m", "bothends.demo.forgetful", self._service], env=dict(self._environ),
-                    cwd=self._folder, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, text=True,
-                )
+            self._process = start_doomed("forgetful", self._service, self._environ, self._folder)
+            self._until = time.monotonic() + PATIENCE_S
         return (self._process is not None and self._process.poll() is not None) or time.monotonic() > self._until
 
     def close(self, *, go_on: bool = True) -> int:

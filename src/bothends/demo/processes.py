@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-__all__ = ["Fleet", "Killed", "Process", "children_of", "end_with_us"]
+__all__ = ["Fleet", "Killed", "Process", "children_of", "end_with_us", "start_doomed"]
 
 STOP_S = 30.0
 OUTCOMES = ("processed", "duplicate", "conflict", "parked", "dead", "ignored")
@@ -38,6 +38,15 @@ def end_with_us() -> None:
     program begins."""
     with contextlib.suppress(AttributeError):
         _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
+
+
+def start_doomed(module: str, argument: str, environ: Mapping[str, str], folder: Path) -> subprocess.Popen[str]:
+    """Starts the demo's relay or worker that kills itself. Like a supervisor's child it has a session of its own, and so a full
+    share of processor time."""
+    with (folder / "logs" / f"{module}.log").open("ab") as log:
+        return subprocess.Popen(
+            [sys.executable, "-m", f"bothends.demo.{module}", argument], env=dict(environ), cwd=folder, text=True,
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, start_new_session=True, preexec_fn=end_with_us)
 
 
 def children_of(pid: int) -> list[int]:

@@ -5,6 +5,7 @@ It works in small steps, so that the rest of the run, including other faults, go
 
 from __future__ import annotations
 
+import math
 import time
 
 from bothends.demo import names
@@ -29,7 +30,7 @@ class Rewinding:
 
     def __init__(self, deployment: Deployment, consumer: str, size: int, workers: Process) -> None:
         self._deployment, self._consumer, self._size, self._workers = deployment, consumer, size, workers
-        self._until = time.monotonic() + PATIENCE_S
+        self._until = math.inf
         self._again_at = 0.0
         self.forgotten = 0
         self.how = ""
@@ -39,6 +40,7 @@ class Rewinding:
         now = time.monotonic()
         if not self._workers.has_stopped() or now < self._again_at:
             return False
+        self._until = min(self._until, now + PATIENCE_S)
         try:
             self._rewind()
         except BothendsError as error:

@@ -7,6 +7,7 @@ It is the real worker with a changed subscription. It prints how many settlement
 
 from __future__ import annotations
 
+import math
 import os
 import signal
 import subprocess
@@ -18,7 +19,7 @@ from typing import Any
 
 from bothends.brokers.contract import Broker, Subscription, queues_for
 from bothends.demo.deployment import Deployment
-from bothends.demo.processes import Process
+from bothends.demo.processes import Process, start_doomed
 from bothends.message import RecordPosition
 
 __all__ = ["Unsettling", "main"]
@@ -58,7 +59,7 @@ class Unsettling:
 
     def __init__(self, deployment: Deployment, consumer: str, workers: Process, environ: Mapping[str, str]) -> None:
         self._folder, self._consumer, self._workers, self._environ = deployment.folder, consumer, workers, environ
-        self._until = time.monotonic() + PATIENCE_S
+        self._until = math.inf
         self._process: subprocess.Popen[str] | None = None
         self.forgotten = 0
         self.how = ""
@@ -66,10 +67,8 @@ class Unsettling:
 
     def ended(self) -> bool:
         if self._process is None and self._workers.has_stopped():
-            with (self._folder / "logs" / "unsettling.log").open("ab") as log:
-                self._process = subprocess.Popen(
-                    [sys.executable, "-m", __name__, self._consumer], env=dict(self._environ), cwd=self._folder,
-                    stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, text=True)
+            self._process = start_doomed("unsettling", self._consumer, self._environ, self._folder)
+            self._until = time.monotonic() + PATIENCE_S
         if (self._process is None or self._process.poll() is None) and time.monotonic() < self._until:
             return False
         self.close()
