@@ -87,6 +87,31 @@ def test_a_pragma_on_a_connection_that_was_open(lite):
         assert db.execute("pragma user_version").fetchall() == [(0,)]
 
 
+@pytest.mark.parametrize(("body", "refusal"), [
+    ("with held.get().blobopen('scans', 'page', 1) as blob: blob.write(b'new')", "attempt to write a readonly database"),
+    ("sqlite3.connect(':memory:').backup(held.get())", "a connection that was open before the check"),
+], ids=["blob", "backup"])
+def test_a_write_without_a_statement_on_a_connection_that_was_open(lite, body, refusal):
+    lite.write("conftest.py", 'pytest_plugins = ["bothends.explorer.pytest_plugin"]')
+    lite.write("test_app.py", f"""
+        import contextvars, sqlite3, pytest
+        held = contextvars.ContextVar("db", default=sqlite3.connect("shop.db"))
+        reader = sqlite3.connect("shop.db")
+        def f():
+            {body}
+        def test(survives_every_crash):
+            reader.execute("pragma query_only = 1")
+            held.get().executescript("create table scans (page); insert into scans values ('old')")
+            with pytest.raises(BaseException) as failure:
+                survives_every_crash(f, [()])
+            assert reader.execute("select page from scans").fetchall() == [("old",)]
+            assert {refusal!r} in str(failure.value)
+            assert [db.execute("pragma query_only").fetchone() for db in (held.get(), reader)] == [(0,), (1,)]
+    """)
+    done = lite.run("pytest", "-q")
+    assert done.returncode == 0, done.stdout
+
+
 def test_an_open_pool_of_psycopg2(server):
     server.write(
         "app.py", f"import psycopg2.pool\npool = psycopg2.pool.SimpleConnectionPool(1, 1, {server.url!r})\ndef f(): ...")

@@ -15,6 +15,7 @@ from contextlib import ExitStack, contextmanager
 from typing import Any, NoReturn
 
 from bothends.errors import ConfigError
+from bothends.explorer.databases.sqlite.drivers import probed_sqlite
 from bothends.explorer.functions.sources import has_class
 from bothends.stores.guard import Guard
 from bothends.testing.guard import OutsideRefused
@@ -66,14 +67,20 @@ class Sealed:
         def asking(plain: Any) -> Any:
             return lambda one, *given, **options: refuse() if id(one) in self._others else plain(one, *given, **options)
 
+        def backup(source: sqlite3.Connection, target: sqlite3.Connection, **options: Any) -> None:
+            if target in self._sqlite:  # SQLite asks neither its authorizer nor its query_only
+                refuse()
+            sqlite3.Connection.backup(source, target, **options)
+
         with replacing() as put, ExitStack() as stack:
+            put(probed_sqlite(sqlite3.Connection), "backup", backup)
             for (module, name), methods in _METHODS.items():
                 for method in methods if (kind := getattr(sys.modules.get(module), name, None)) is not None else ():
                     put(kind, method, asking(getattr(kind, method)))
             for connection in self._sqlite:
                 with contextlib.suppress(sqlite3.ProgrammingError):  # it is closed, or only its own thread can use it
+                    stack.callback(_release, connection, _set_query_only(connection, 1))  # blobopen asks no authorizer
                     connection.set_authorizer(authorize)
-                    stack.callback(_release, connection)
             yield
 
 
@@ -87,6 +94,15 @@ def _other_thread(connection: sqlite3.Connection) -> str | None:
     return None
 
 
-def _release(connection: sqlite3.Connection) -> None:
+def _set_query_only(connection: sqlite3.Connection, value: int) -> int:
+    """Removes the authorizer, sets the pragma and returns its former value."""
+    connection.set_authorizer(None)
+    cursor = sqlite3.Cursor(connection)
+    former: int = cursor.execute("pragma query_only").fetchall()[0][0]
+    cursor.execute(f"pragma query_only = {value}")
+    return former
+
+
+def _release(connection: sqlite3.Connection, query_only: int) -> None:
     with contextlib.suppress(sqlite3.ProgrammingError):  # the code has closed it
-        connection.set_authorizer(None)
+        _set_query_only(connection, query_only)
