@@ -11,6 +11,16 @@ from tests.releases.surface import declared, lines, python
 
 part, *recordings = sys.argv[1:]
 tree = Path(bothends.__file__).parents[2]
+if part != "json" and (tree / "src/bothends/django").is_dir():  # some of its names exist only in a project
+    import django
+    from django.conf import settings
+
+    settings.configure(
+        INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "bothends.django"],
+        DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "project.db"}},
+        BOTHENDS={"SERVICE": "project"},
+    )
+    django.setup()
 if part == "json":
     from tests.releases.surface import story
 
