@@ -22,8 +22,25 @@ from typing import Any
 from bench import machine
 
 NAMES = (
-    "peers", "latency", "consumers", "worker", "enqueue", "brokers", "embedded", "idempotency", "kill", "rebalance",
-    "failing_key", "backlog", "growth", "keeping", "pinned", "dashboard", "upgrade", "check", "scale",
+    "peers",
+    "latency",
+    "consumers",
+    "worker",
+    "enqueue",
+    "brokers",
+    "embedded",
+    "idempotency",
+    "kill",
+    "rebalance",
+    "failing_key",
+    "backlog",
+    "growth",
+    "keeping",
+    "pinned",
+    "dashboard",
+    "upgrade",
+    "check",
+    "scale",
 )
 RESULTS = Path(__file__).parent / "results"
 PAGE = Path(__file__).parents[1] / "docs" / "benchmarks.md"
@@ -39,8 +56,12 @@ def run(name: str, rounds: int | None, quick: bool, **options: Any) -> dict[str,
     with machine.Load() as load:
         measured: dict[str, Any] = bench.measure(rounds, quick, **{key: value for key, value in options.items() if value})
     return {
-        "bench": name, "quick": quick, "measured_at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
-        **measured, "load": load.figures() | busy, "machine": machine.describe(),
+        "bench": name,
+        "quick": quick,
+        "measured_at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
+        **measured,
+        "load": load.figures() | busy,
+        "machine": machine.describe(),
     }
 
 
@@ -69,8 +90,10 @@ def summary(result: dict[str, Any]) -> str:
     for name, figure in result["figures"].items():
         lines.append(f"  {name:32} {figure['median']:>12,} {figure['unit']} ({figure['min']:,} to {figure['max']:,})")
     for goal in result["goals"]:
-        lines.append(f"  {goal['what']}: {goal['measured']} {goal['unit']}, {goal['sense']} {goal['limit']}: "
-                     + ("met" if goal["met"] else "MISSED"))
+        lines.append(
+            f"  {goal['what']}: {goal['measured']} {goal['unit']}, {goal['sense']} {goal['limit']}: "
+            + ("met" if goal["met"] else "MISSED")
+        )
     return "\n".join(lines)
 
 

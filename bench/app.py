@@ -21,11 +21,13 @@ create index on effects (part, sent)"""
 
 service = Service("bench")
 stock = service.consumer(
-    "stock", topic=os.environ.get("BENCH_TOPIC", "bench.sales"), owner="bench", retry=Retry(attempts=None, crashes=None))
+    "stock", topic=os.environ.get("BENCH_TOPIC", "bench.sales"), owner="bench", retry=Retry(attempts=None, crashes=None)
+)
 
 
 @stock.handle(Sold)
 def take(sold: Sold, ctx: Context[psycopg.Connection[Any]]) -> None:
     ctx.connection.execute(
         "insert into effects values (%s, %s, %s, %s, %s)",
-        (sold.order, ctx.message.partition, sold.at, time.monotonic(), os.getpid()))
+        (sold.order, ctx.message.partition, sold.at, time.monotonic(), os.getpid()),
+    )

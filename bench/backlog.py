@@ -41,8 +41,10 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         grown.append(growth(drained))
         points = [[round(s.at - drained[0].at, 3), s.done, round(s.rss_kb / 1024, 1)] for s in drained]
     figures = {
-        "small_per_s": figure(small, "events/s"), "large_per_s": figure(large, "events/s"),
-        "slowest_window_per_s": figure(slowest, "events/s"), "rss_max_mb": figure(memory, "MB", 1),
+        "small_per_s": figure(small, "events/s"),
+        "large_per_s": figure(large, "events/s"),
+        "slowest_window_per_s": figure(slowest, "events/s"),
+        "rss_max_mb": figure(memory, "MB", 1),
         "rss_growth_mb": figure(grown, "MB", 1),
     }
     ratio = figure([figures["large_per_s"]["median"] / figures["small_per_s"]["median"]], "of the small backlog's rate", 3)
@@ -71,7 +73,9 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
 def one_round(waiting: int, times: int) -> tuple[list[float], list[Sample], list[float]]:
     """Rates with small backlogs, the samples of draining the large one, and small ones again."""
     with (
-        places.broker() as broker, places.topic(broker, PARTITIONS) as topic, places.database() as url,
+        places.broker() as broker,
+        places.topic(broker, PARTITIONS) as topic,
+        places.database() as url,
         psycopg.connect(url, autocommit=True) as connection,
     ):
         task = {"database": url, "broker": places.service_url("kafka")}

@@ -82,9 +82,17 @@ class _Kafka:
 
     def publish(self, records: Sequence[Outgoing], meter: Meter) -> None:
         failed: list[Any] = []
-        producer: Any = Producer({
-            **self._servers, **PRODUCER_DEFAULTS, **PRODUCER, "queue.buffering.max.messages": len(records), "log_level": 0,
-            "delivery.report.only.error": True, "on_delivery": lambda error, _: failed.append(error)})
+        producer: Any = Producer(
+            {
+                **self._servers,
+                **PRODUCER_DEFAULTS,
+                **PRODUCER,
+                "queue.buffering.max.messages": len(records),
+                "log_level": 0,
+                "delivery.report.only.error": True,
+                "on_delivery": lambda error, _: failed.append(error),
+            }
+        )
         for some in (records[:1], records[1:]):  # the first one waits for the producer's id
             for topic, key, value, headers in some:
                 producer.produce(topic, value, key, headers=headers)
@@ -114,7 +122,7 @@ class _PostgreSQL:
     def publish(self, records: Sequence[Outgoing], meter: Meter) -> None:
         meter.begin()
         for start in range(0, len(records), _AT_ONCE):
-            some = records[start:start + _AT_ONCE]
+            some = records[start : start + _AT_ONCE]
             with self._connection.cursor().copy("copy bare from stdin (format binary)") as copying:
                 copying.set_types(["int8", "bytea", "bytea", "bytea"])
                 for position, (_, key, value, headers) in enumerate(some, start):
@@ -125,7 +133,9 @@ class _PostgreSQL:
         meter.begin()
         after = -1
         while rows := self._connection.execute(
-            "select * from bare where position > %s and position <= %s order by 1", [after, after + _AT_ONCE], binary=True,
+            "select * from bare where position > %s and position <= %s order by 1",
+            [after, after + _AT_ONCE],
+            binary=True,
         ).fetchall():
             after = rows[-1][0]
             meter.count(len([(key, body, msgpack.decode(headers)) for _, key, body, headers in rows]))
@@ -145,9 +155,17 @@ class _Redis:
         meter.begin()
         for start in range(0, len(records), _AT_ONCE):
             with self._client.pipeline(transaction=False) as pipe:
-                for number, (_, key, value, headers) in enumerate(records[start:start + _AT_ONCE]):
-                    pipe.execute_command("XADD", self._streams[number % PARTITIONS], "0-*", b"body", value, b"key", key,
-                                         *[part for header in headers for part in header])
+                for number, (_, key, value, headers) in enumerate(records[start : start + _AT_ONCE]):
+                    pipe.execute_command(
+                        "XADD",
+                        self._streams[number % PARTITIONS],
+                        "0-*",
+                        b"body",
+                        value,
+                        b"key",
+                        key,
+                        *[part for header in headers for part in header],
+                    )
                 meter.count(len(pipe.execute()))
 
     def read(self, meter: Meter) -> None:
@@ -187,10 +205,14 @@ class _RabbitMQ:
 
         def write(channel: Any) -> None:
             nonlocal sent
-            for _, key, value, headers in records[sent:sent + _AT_ONCE // 10]:
+            for _, key, value, headers in records[sent : sent + _AT_ONCE // 10]:
                 waiting.add(sent := sent + 1)
-                channel.basic_publish("", self._streams[sent % PARTITIONS], value,
-                                      pika.BasicProperties(headers=dict(headers, key=key), delivery_mode=2))
+                channel.basic_publish(
+                    "",
+                    self._streams[sent % PARTITIONS],
+                    value,
+                    pika.BasicProperties(headers=dict(headers, key=key), delivery_mode=2),
+                )
             if sent < len(records):
                 channel.connection.ioloop.call_later(0, lambda: write(channel))
 
@@ -264,7 +286,7 @@ class _Mqtt:
             client.on_publish = lambda _, __, ___, reason, ____: meter.count(not reason.is_failure)
             meter.begin()
             for start in range(0, len(records), _AT_ONCE):
-                for number, (topic, key, value, headers) in enumerate(records[start:start + _AT_ONCE]):
+                for number, (topic, key, value, headers) in enumerate(records[start : start + _AT_ONCE]):
                     properties = _properties(PacketTypes.PUBLISH)
                     properties.UserProperty = [(name, text.decode()) for name, text in (("key", key or b""), *headers)]
                     client.publish(f"{topic}/{number % PARTITIONS}", value, 1, properties=properties)
@@ -282,6 +304,10 @@ class _Mqtt:
 
 _properties: Callable[[int], Any] = Properties
 BARE: dict[str, Callable[[str, str], Bare]] = {
-    "postgresql": _PostgreSQL, "kafka": _Kafka, "redis": _Redis, "amqp": _RabbitMQ, "mqtt": _Mqtt,
+    "postgresql": _PostgreSQL,
+    "kafka": _Kafka,
+    "redis": _Redis,
+    "amqp": _RabbitMQ,
+    "mqtt": _Mqtt,
 }
 """By the name of the service. Each is given its URL, and a topic that the adapter has created."""

@@ -77,9 +77,12 @@ def count(service: str, idle_s: float) -> tuple[int, float | None]:
     cloud, url = CLOUDS[service], places.service_url(service)
     hasty = f"{url}{'&' if '?' in url else '?'}wait_s={_WAIT_S}"
     with (
-        patch.dict(os.environ, _NO_SEARCH), closing(open_broker(hasty)) as broker,
-        places.topic(broker, 1) as topic, traffic.consumer(broker, topic) as subscribe,
-        traffic.records(topic, EVENTS, KEYS) as records, cloud.counting(url, topic) as so_far,
+        patch.dict(os.environ, _NO_SEARCH),
+        closing(open_broker(hasty)) as broker,
+        places.topic(broker, 1) as topic,
+        traffic.consumer(broker, topic) as subscribe,
+        traffic.records(topic, EVENTS, KEYS) as records,
+        cloud.counting(url, topic) as so_far,
     ):
         before, read = so_far(), Meter(EVENTS)
         traffic.publish(broker, [records], Meter(EVENTS))

@@ -51,8 +51,10 @@ def measure(
             continue
         events[name] = EVENTS_QUICK if quick else EVENTS[service]
         figures |= {f"{name}_{what}": found for what, found in compare(service, events[name], rounds)}
-        goals += [goal(f"{name}: {what} against the bare client", figures[f"{name}_{step}_ratio"], "at least", 0.6)
-                  for step, what in (("publish", "publishing"), ("read", "reading"))]
+        goals += [
+            goal(f"{name}: {what} against the bare client", figures[f"{name}_{step}_ratio"], "at least", 0.6)
+            for step, what in (("publish", "publishing"), ("read", "reading"))
+        ]
     if against:
         figures |= batch_handler(against, HANDLED_QUICK if quick else HANDLED, rounds)
         goals.append(goal(f"rabbitmq: batch handler against {against}", figures["batch_gain"], "at least", 1.5))
@@ -67,16 +69,21 @@ def measure(
         handler of the bench `worker` also runs on RabbitMQ, and each version publishes and reads with its own code.""",
         """The server shares the processors, has no replica, and is reached without a network's delay. Nothing is decoded or
         handled. CPU is that of the client's process. Pub/Sub has no idle hour, since its emulator ends each wait early.""",
-        setting={"events": events, "rounds": rounds, "older_commit": against}, figures=figures, goals=goals)
+        setting={"events": events, "rounds": rounds, "older_commit": against},
+        figures=figures,
+        goals=goals,
+    )
 
 
 def compare(service: str, events: int, rounds: int) -> Iterator[tuple[str, dict[str, Any]]]:
     speeds: dict[tuple[str, str], list[Speed]] = defaultdict(list)
     for number in range(rounds):
-        for side, run in [("adapter", adapter), ("bare", bare)][::-1 if number % 2 else 1]:
+        for side, run in [("adapter", adapter), ("bare", bare)][:: -1 if number % 2 else 1]:
             with (
-                places.broker_url(service) as url, closing(open_broker(url)) as broker,
-                places.topic(broker, PARTITIONS) as topic, traffic.records(topic, events, KEYS) as records,
+                places.broker_url(service) as url,
+                closing(open_broker(url)) as broker,
+                places.topic(broker, PARTITIONS) as topic,
+                traffic.records(topic, events, KEYS) as records,
             ):
                 meters = {"publish": Meter(events), "read": Meter(events)}
                 run(service, url, records, *meters.values())
@@ -97,7 +104,7 @@ def bare(service: str, url: str, records: list[Outgoing], published: Meter, read
 
 
 def adapter(service: str, url: str, records: list[Outgoing], published: Meter, read: Meter) -> None:
-    batches = [records[:1], *(records[start:start + BATCH] for start in range(1, len(records), BATCH))]
+    batches = [records[:1], *(records[start : start + BATCH] for start in range(1, len(records), BATCH))]
     with closing(open_broker(url)) as broker, traffic.consumer(broker, records[0].topic) as subscribe:
         traffic.publish(broker, batches, published)
         # A queue's reader receives while others still connect, so its first records would come from memory.
@@ -118,16 +125,23 @@ def batch_handler(commit: str, events: int, rounds: int) -> dict[str, dict[str, 
     now, before = list[float](), list[float]()
     with code_of(commit) as older:
         for number in range(rounds):
-            for rates, root in [(now, ROOT), (before, older.parent)][::-1 if number % 2 else 1]:
+            for rates, root in [(now, ROOT), (before, older.parent)][:: -1 if number % 2 else 1]:
                 rates.append(_handled(root, events, number))
-    return {"batch_per_s": figure(now, "events/s"), "batch_before_per_s": figure(before, "events/s"),
-            "batch_gain": figure(ratios(now, before), "times the older commit", 2)}
+    return {
+        "batch_per_s": figure(now, "events/s"),
+        "batch_before_per_s": figure(before, "events/s"),
+        "batch_gain": figure(ratios(now, before), "times the older commit", 2),
+    }
 
 
 def _handled(root: Path, events: int, seed: int) -> float:
     done = subprocess.run(
-        [sys.executable, "-c", _BATCH_HANDLER, str(events), str(seed)], cwd=root, stdout=subprocess.PIPE, timeout=WAIT_S,
-        env=os.environ | {"PYTHONPATH": str(root / "src")})
+        [sys.executable, "-c", _BATCH_HANDLER, str(events), str(seed)],
+        cwd=root,
+        stdout=subprocess.PIPE,
+        timeout=WAIT_S,
+        env=os.environ | {"PYTHONPATH": str(root / "src")},
+    )
     if done.returncode:
         raise SystemExit(f"the batch handler of {root} broke; what it said is above")
     return float(done.stdout)

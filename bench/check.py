@@ -31,9 +31,12 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         settings. The time includes Python's start, the imports and the copy of the database.""",
         """The programs have a few tables and a dozen steps. The role is a superuser, so each run's start state is restored
         without a clone.""",
-        setting={"rounds": count}, figures=figures,
-        goals=[goal(f"the check of {what}", figures[name], "at most", LIMIT_S)
-               for what, name in (("a Celery task", "celery_s"), ("a Django view", "django_s"))],
+        setting={"rounds": count},
+        figures=figures,
+        goals=[
+            goal(f"the check of {what}", figures[name], "at most", LIMIT_S)
+            for what, name in (("a Celery task", "celery_s"), ("a Django view", "django_s"))
+        ],
     )
 
 
@@ -47,7 +50,8 @@ def checked_s(name: str) -> float:
         subprocess.run([sys.executable, "prepare.py"], cwd=folder, env=environment, check=True, capture_output=True)
         began = time.perf_counter()
         done = subprocess.run(
-            [sys.executable, "-m", "bothends", "check", *about["arguments"]], cwd=folder, env=environment, capture_output=True)
+            [sys.executable, "-m", "bothends", "check", *about["arguments"]], cwd=folder, env=environment, capture_output=True
+        )
         if done.returncode != 1:
             raise RuntimeError(f"the check of {name} has not found its bug: {done.stderr.decode()}")
         return time.perf_counter() - began

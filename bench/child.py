@@ -65,10 +65,16 @@ class State:
             now = (self.assigned, self.done, self.duplicates, self.source)
             if now != said:
                 said = now
-                _print({
-                    "assigned": self.assigned, "done": self.done, "duplicates": self.duplicates, "at": self.at,
-                    "source": self.source, "rss_kb": _rss_kb(),
-                })
+                _print(
+                    {
+                        "assigned": self.assigned,
+                        "done": self.done,
+                        "duplicates": self.duplicates,
+                        "at": self.at,
+                        "source": self.source,
+                        "rss_kb": _rss_kb(),
+                    }
+                )
             if over:
                 return
 
@@ -142,7 +148,8 @@ def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
         import_module("bothends.relay.listing").EVERY_S = 0.25  # type: ignore[attr-defined]
     Relay(
         TimedStore(store, noted) if task.get("timed") else store,
-        Stamped(broker, confirmed) if task.get("stamp") else broker, observe=observe,
+        Stamped(broker, confirmed) if task.get("stamp") else broker,
+        observe=observe,
         settings=RelaySettings(source=task.get("source", "poll"), **keeps),
     ).run(stop)
     broker.close()
@@ -152,21 +159,33 @@ def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
 
 
 def consumer_of(
-    topic: str, *, failing: int | None, concurrency: int, pending: Any = None, batch: bool = False, pipeline: bool = False,
+    topic: str,
+    *,
+    failing: int | None,
+    concurrency: int,
+    pending: Any = None,
+    batch: bool = False,
+    pipeline: bool = False,
 ) -> Consumer:
     """The consumer that is measured: one UPDATE per sale; the sales of the order ``failing`` cannot be handled."""
     consumer = service().consumer(
-        "stock", topic=topic, concurrency=concurrency, retry=Retry(attempts=5, first_s=0.2, factor=1.5, then="hold"),
+        "stock",
+        topic=topic,
+        concurrency=concurrency,
+        retry=Retry(attempts=5, first_s=0.2, factor=1.5, then="hold"),
     )
 
     if batch:
+
         @consumer.handle(Sold, batch=True)
         def take_all(sold: list[Sold], ctx: Any) -> None:
             taken = Counter(one.sku for one in sold)
             ctx.connection.execute(
                 "update stock set amount = amount - sold "
                 "from (select * from unnest(%s::int[], %s::int[]) as t (sku, sold) order by sku) as taken "
-                "where stock.sku = taken.sku", (list(taken), list(taken.values())))
+                "where stock.sku = taken.sku",
+                (list(taken), list(taken.values())),
+            )
 
         return consumer
 
@@ -207,8 +226,12 @@ def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
             pending.sold.clear()
 
     consumer = consumer_of(
-        task["topic"], failing=task.get("failing"), concurrency=task["concurrency"], pending=pending,
-        batch=bool(task.get("batch")), pipeline=bool(task.get("pipeline")),
+        task["topic"],
+        failing=task.get("failing"),
+        concurrency=task["concurrency"],
+        pending=pending,
+        batch=bool(task.get("batch")),
+        pipeline=bool(task.get("pipeline")),
     )
     store = open_store(task["database"])
     broker = open_broker(task["broker"]).grouped(store)
@@ -250,14 +273,16 @@ def one_by_one(task: dict[str, Any], state: State, stop: threading.Event) -> Non
         state.assigned = len(partitions)
 
     subscription = broker.subscribe(
-        f"{task['topic']}.one-by-one", [task["topic"]], start=StartAt(), assigned=assigned, revoked=revoked)
+        f"{task['topic']}.one-by-one", [task["topic"]], start=StartAt(), assigned=assigned, revoked=revoked
+    )
     with psycopg.connect(task["database"]) as connection:
         while not stop.is_set():
             records = subscription.poll(_POLL_MAX, _POLL_S)
             for record in records:
                 delivery = read(consumer, record)
                 fresh = connection.execute(
-                    "insert into one_by_one values (%s) on conflict do nothing returning 1", [delivery.name[1]]).fetchone()
+                    "insert into one_by_one values (%s) on conflict do nothing returning 1", [delivery.name[1]]
+                ).fetchone()
                 if fresh:
                     connection.execute("update stock set amount = amount - 1 where sku = %s", [delivery.event.sku])
                 connection.commit()

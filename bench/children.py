@@ -92,7 +92,10 @@ def child(role: str, *, code: Path | None = None, **task: Any) -> Iterator[Child
     with another version of bothends, whose own ``bench`` is beside it."""
     process = subprocess.Popen(
         [sys.executable, "-m", "bench.child", json.dumps({"role": role, **task})],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=ROOT if code is None else code.parent,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        cwd=ROOT if code is None else code.parent,
         env=None if code is None else os.environ | {"PYTHONPATH": str(code)},
     )
     started = Child(process)

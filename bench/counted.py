@@ -61,13 +61,19 @@ def measure(url: str, turns: int) -> dict[str, Cost]:
     with psycopg.connect(url, autocommit=True) as watching:
         watching.execute("create extension pg_walinspect")
         return {
-            **_transactions(url, watching, turns), **_pages(url, watching, turns), **_batches(url, watching, turns),
+            **_transactions(url, watching, turns),
+            **_pages(url, watching, turns),
+            **_batches(url, watching, turns),
         }
 
 
 def _cost(
-    watching: psycopg.Connection[Any], driver: psycopg.Connection[Any], turns: int, turn: Callable[[], None],
-    together: int = 1, prepare: Callable[[], None] | None = None,
+    watching: psycopg.Connection[Any],
+    driver: psycopg.Connection[Any],
+    turns: int,
+    turn: Callable[[], None],
+    together: int = 1,
+    prepare: Callable[[], None] | None = None,
 ) -> Cost:
     """The mean of ``turns`` times ``together`` turns. What ``prepare`` writes before each is not counted."""
     wal = images = 0.0
@@ -106,7 +112,8 @@ def _written(watching: psycopg.Connection[Any], begin: str, end: str) -> tuple[f
         "ours as (select distinct xid from r where xid <> '0' and resource_manager = 'Heap' "
         "and substring(block_ref from 'rel [0-9]+/([0-9]+/[0-9]+)') in (table files)) "
         "select coalesce(sum(record_length - fpi_length), 0), coalesce(sum(fpi_length), 0) from r join ours using (xid)",
-        [begin, end]).fetchone()
+        [begin, end],
+    ).fetchone()
     assert row is not None
     return float(row[0]), float(row[1])
 
@@ -115,7 +122,8 @@ def _transactions(url: str, watching: psycopg.Connection[Any], turns: int) -> di
     kinds = transactions()
     with psycopg.connect(url) as connection:
         connection.execute(
-            "create table orders (id bigint generated always as identity primary key, customer text, amount numeric)")
+            "create table orders (id bigint generated always as identity primary key, customer text, amount numeric)"
+        )
         connection.commit()
         found = {}
         for kind in ("bare", "add", "pipelined_add"):
@@ -132,8 +140,7 @@ def _pages(url: str, watching: psycopg.Connection[Any], turns: int) -> dict[str,
     steps = store.relay
     connection = store.connect(factory=steps.connection_factory)
     executor = steps.executor(connection)
-    me = run(steps.leases.register(
-        name="bench", pid=0, host="bench", lease_s=600.0, former=None), executor)
+    me = run(steps.leases.register(name="bench", pid=0, host="bench", lease_s=600.0, former=None), executor)
     streams = run(steps.rows.fetch([Stream(EVERY_LANE, 0, "1:1:")], limit=10_000), executor).streams
     used = 1_000_000
 
@@ -175,6 +182,7 @@ def _batches(url: str, watching: psycopg.Connection[Any], turns: int) -> dict[st
                 seed += 1
                 some = records(sales(size, ROWS, seed), "topic")
                 one.drive(Batch(one.config, [read(consumer, record) for record in some]).commands())
+
             return turn
 
         for size in (1, BATCH):
@@ -193,8 +201,7 @@ def open_runner(url: str, topic: str) -> Iterator[Runner]:
     store = open_store(url)
     consumer = consumer_of(topic, failing=None, concurrency=1)
     ours = store.connect()
-    number = run(store.inbox.register(
-        name=consumer.name, service="bench", owner="", start_at="", topics=[topic]), ours).id
+    number = run(store.inbox.register(name=consumer.name, service="bench", owner="", start_at="", topics=[topic]), ours).id
     ours.close()
     made = Runner(ConsumerConfig(consumer, number, consumer.name, store, "bench", 60.0, lambda: "", random.random))
     made.connect()
@@ -211,7 +218,9 @@ def row_bytes(url: str) -> dict[str, float]:
         for table, parts in (("outbox", "outbox_[0-9]"), ("inbox", "inbox")):
             size = watching.execute(
                 "select sum(pg_total_relation_size(oid)) from pg_class where relnamespace = 'bothends'::regnamespace and "
-                "relkind = 'r' and relname ~ %s", [f"^{parts}$"]).fetchone()
+                "relkind = 'r' and relname ~ %s",
+                [f"^{parts}$"],
+            ).fetchone()
             rows = watching.execute(f"select count(*) from bothends.{table}".encode()).fetchone()
             assert size is not None
             assert rows is not None

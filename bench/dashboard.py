@@ -26,9 +26,17 @@ INBOX, INBOX_QUICK = 1_000_000, 20_000
 """Inbox rows of handled messages. There are a tenth as many dead letters, and a thousandth as many held keys."""
 CONSUMERS, CAUSES, PARTITIONS, ROUNDS = 5, 20, 8, 100
 _TOKEN = "the-token-of-the-bench"
-_HISTORY = json.dumps([{
-    "at": "2026-01-01T00:00:00Z", "attempt": 1, "error": "KeyError: 'sku'",
-    "traceback": "Traceback (most recent call last):\n" + '  File "/app/shop.py", line 12, in deduct\n    stock[sku]\n' * 8}])
+_HISTORY = json.dumps(
+    [
+        {
+            "at": "2026-01-01T00:00:00Z",
+            "attempt": 1,
+            "error": "KeyError: 'sku'",
+            "traceback": "Traceback (most recent call last):\n"
+            + '  File "/app/shop.py", line 12, in deduct\n    stock[sku]\n' * 8,
+        }
+    ]
+)
 _FILL = (
     "select set_config('bothends.commit', pg_current_xact_id()::text, true)",
     "set constraints all immediate",
@@ -62,28 +70,50 @@ def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
             shop.consumer(f"c{number}", topic=topic).handle(Shown)(lambda _: None)
         with psycopg.connect(url) as connection:
             for statement in _FILL:
-                connection.execute(statement, {
-                    "names": [one.name for one in shop.consumers.values()], "topic": topic, "topics": json.dumps([topic]),
-                    "inbox": inbox, "consumers": CONSUMERS, "causes": CAUSES, "history": _HISTORY})
+                connection.execute(
+                    statement,
+                    {
+                        "names": [one.name for one in shop.consumers.values()],
+                        "topic": topic,
+                        "topics": json.dumps([topic]),
+                        "inbox": inbox,
+                        "consumers": CONSUMERS,
+                        "causes": CAUSES,
+                        "history": _HISTORY,
+                    },
+                )
         with closing(Backend(lambda: of(shop))) as backend:
             first, *later = asyncio.run(_visits(backend, rounds + 1, dead=inbox // 10))
-    figures = {"page_ms": figure(later, "ms", 1), "page_p99_ms": figure([percentile(later, 99)], "ms", 1),
-               "after_start_ms": figure([first], "ms")}
+    figures = {
+        "page_ms": figure(later, "ms", 1),
+        "page_p99_ms": figure([percentile(later, 99)], "ms", 1),
+        "after_start_ms": figure([first], "ms"),
+    }
     return report(
         "The dashboard's first page",
         """GET / of the ASGI application, to its last byte. The shared reading of the status is dropped before each request,
         so PostgreSQL and Kafka are asked for everything. The first request also connects, and compiles the templates.""",
         "A network, a browser, tables that do not fit into memory, and workers that write meanwhile.",
-        setting={"inbox_rows": inbox, "dead_letters": inbox // 10, "held_keys": inbox // 1000, "consumers": CONSUMERS,
-                 "causes": CAUSES, "rounds": rounds},
-        figures=figures, goals=[goal("first page of the dashboard", figures["page_ms"], "at most", 100)])
+        setting={
+            "inbox_rows": inbox,
+            "dead_letters": inbox // 10,
+            "held_keys": inbox // 1000,
+            "consumers": CONSUMERS,
+            "causes": CAUSES,
+            "rounds": rounds,
+        },
+        figures=figures,
+        goals=[goal("first page of the dashboard", figures["page_ms"], "at most", 100)],
+    )
 
 
 async def _visits(backend: Backend, count: int, *, dead: int) -> list[float]:
     transport = httpx.ASGITransport(Dashboard(backend, Access({_TOKEN: User("bench", "viewer")})))
     times_ms = []
     async with httpx.AsyncClient(
-        transport=transport, base_url="http://localhost", headers={"Authorization": f"Bearer {_TOKEN}"},
+        transport=transport,
+        base_url="http://localhost",
+        headers={"Authorization": f"Bearer {_TOKEN}"},
     ) as client:
         for _ in range(count):
             backend.changed()

@@ -23,7 +23,8 @@ GROUPS = 5
 BODY = {"order_id": 17, "customer": "anna", "city": "girona", "note": "x" * 120}
 INSERT_ROW = (
     "insert into bothends.outbox (id, source, type, topic, key, body, content_type, time) "
-    "values (%s, %s, %s, %s, %s, %s, %s, %s)")
+    "values (%s, %s, %s, %s, %s, %s, %s, %s)"
+)
 Connection = psycopg.Connection[Any]
 
 
@@ -35,9 +36,12 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
     ratio = {
         name: figure([a / b for a, b in zip(medians[kind], medians[reference], strict=True)], f"of {reference}", 3)
         for name, kind, reference in (
-            ("add_over_insert", "add", "bare+insert"), ("add_over_trip", "add", "bare+trip"), ("add_over_bare", "add", "bare"),
+            ("add_over_insert", "add", "bare+insert"),
+            ("add_over_trip", "add", "bare+trip"),
+            ("add_over_bare", "add", "bare"),
             ("pipelined_add_over_bare", "pipelined_add", "pipelined_bare"),
-            ("message_over_trip", "message", "bare+trip"), ("message_over_bare", "message", "bare"),
+            ("message_over_trip", "message", "bare+trip"),
+            ("message_over_bare", "message", "bare"),
             ("pipelined_message_over_bare", "pipelined_message", "pipelined_bare"),
         )
     }
@@ -55,18 +59,16 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         figures={f"{kind}_us": figure([m * 1e6 for m in each], "µs", 1) for kind, each in medians.items()} | ratio,
         goals=[
             goal("add against a bare INSERT", ratio["add_over_insert"], "at most", 1.10),
-            goal("pipelined: add against no add", ratio["pipelined_add_over_bare"],
-                 "at most", 1.10),
+            goal("pipelined: add against no add", ratio["pipelined_add_over_bare"], "at most", 1.10),
             goal("message against an empty query", ratio["message_over_trip"], "at most", 1.08),
-            goal("pipelined: message against no add", ratio["pipelined_message_over_bare"],
-                 "at most", 1.05),
+            goal("pipelined: message against no add", ratio["pipelined_message_over_bare"], "at most", 1.05),
         ],
     )
 
 
 def _medians(times: list[float]) -> list[float]:
     size = max(1, len(times) // GROUPS)
-    return [percentile(times[at:at + size], 50) for at in range(0, size * min(GROUPS, len(times)), size)]
+    return [percentile(times[at : at + size], 50) for at in range(0, size * min(GROUPS, len(times)), size)]
 
 
 def transactions(ids: Iterable[str] = ()) -> dict[str, Callable[[Connection], None]]:
@@ -120,8 +122,14 @@ def transactions(ids: Iterable[str] = ()) -> dict[str, Callable[[Connection], No
             connection.commit()
 
     return {
-        "bare": bare, "bare+trip": trip, "bare+insert": with_insert, "add": with_add, "message": message,
-        "pipelined_bare": pipelined, "pipelined_add": pipelined_add, "pipelined_message": pipelined_message,
+        "bare": bare,
+        "bare+trip": trip,
+        "bare+insert": with_insert,
+        "add": with_add,
+        "message": message,
+        "pipelined_bare": pipelined,
+        "pipelined_add": pipelined_add,
+        "pipelined_message": pipelined_message,
     }
 
 
@@ -130,11 +138,12 @@ def run(url: str, rounds: int) -> dict[str, list[float]]:
     seconds: dict[str, list[float]] = {name: [] for name in kinds}
     with psycopg.connect(url) as connection:
         connection.execute(
-            "create table orders (id bigint generated always as identity primary key, customer text, amount numeric)")
+            "create table orders (id bigint generated always as identity primary key, customer text, amount numeric)"
+        )
         connection.commit()
         names = list(kinds)
         for number in range(-WARM_ROUNDS, rounds):
-            for name in names[number % len(names):] + names[:number % len(names)]:
+            for name in names[number % len(names) :] + names[: number % len(names)]:
                 for _ in range(ROUND):
                     began = time.perf_counter()
                     kinds[name](connection)

@@ -29,13 +29,16 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
     found: dict[bool, list[tuple[float, float]]] = {False: [], True: []}
     for number in range(rounds):
         for failing in (False, True) if number % 2 == 0 else (True, False):
-            found[failing].append(one_round(
-                failing, EVENTS_QUICK if quick else EVENTS, PACED_SECONDS_QUICK if quick else PACED_SECONDS))
+            found[failing].append(
+                one_round(failing, EVENTS_QUICK if quick else EVENTS, PACED_SECONDS_QUICK if quick else PACED_SECONDS)
+            )
     rate = {failing: [rate for rate, _ in each] for failing, each in found.items()}
     p99 = {failing: [ms for _, ms in each] for failing, each in found.items()}
     figures = {
-        "healthy_per_s": figure(rate[False], "events/s"), "failing_per_s": figure(rate[True], "events/s"),
-        "healthy_p99_ms": figure(p99[False], "ms", 1), "failing_p99_ms": figure(p99[True], "ms", 1),
+        "healthy_per_s": figure(rate[False], "events/s"),
+        "failing_per_s": figure(rate[True], "events/s"),
+        "healthy_p99_ms": figure(p99[False], "ms", 1),
+        "failing_p99_ms": figure(p99[True], "ms", 1),
         "throughput_ratio": figure(ratios(rate[True], rate[False]), "of the healthy rate", 3),
         "p99_ratio": figure(ratios(p99[True], p99[False]), "of the healthy p99", 3),
     }
@@ -47,8 +50,13 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         time from sending to COMMIT of the good ones taken. The order of the two kinds alternates.""",
         """One failing key of a thousand, as after a bad event. Where a large share of all keys fails (a dependency is
         away), each failure costs a rolled back batch, and the rate falls.""",
-        setting={"events": EVENTS_QUICK if quick else EVENTS, "keys": KEYS, "paced_per_s": PACE,
-                 "paced_seconds": PACED_SECONDS_QUICK if quick else PACED_SECONDS, "rounds": rounds},
+        setting={
+            "events": EVENTS_QUICK if quick else EVENTS,
+            "keys": KEYS,
+            "paced_per_s": PACE,
+            "paced_seconds": PACED_SECONDS_QUICK if quick else PACED_SECONDS,
+            "rounds": rounds,
+        },
         figures=figures,
         goals=[
             goal("rate beside a failing key", figures["throughput_ratio"], "at least", 0.95),
@@ -63,7 +71,11 @@ def one_round(failing: bool, events: int, seconds: int) -> tuple[float, float]:
         with psycopg.connect(url) as connection:
             stock(connection, KEYS)
         with child(
-            "worker", database=url, broker=places.service_url("kafka"), topic=topic, concurrency=4,
+            "worker",
+            database=url,
+            broker=places.service_url("kafka"),
+            topic=topic,
+            concurrency=4,
             failing=FAILING if failing else None,
         ) as worker:
             until(lambda: worker.assigned == PARTITIONS, worker)

@@ -11,11 +11,15 @@ __all__ = ["figure", "goal", "percentile", "ratios", "report"]
 
 def figure(values: Sequence[float], unit: str, digits: int = 0) -> dict[str, Any]:
     """The median of the rounds, the lowest, the highest, and each one."""
+
     def rounded(value: float) -> float:
         return round(value, digits) if digits else round(value)
 
     return {
-        "unit": unit, "median": rounded(statistics.median(values)), "min": rounded(min(values)), "max": rounded(max(values)),
+        "unit": unit,
+        "median": rounded(statistics.median(values)),
+        "min": rounded(min(values)),
+        "max": rounded(max(values)),
         "all": [rounded(value) for value in values],
     }
 
@@ -35,19 +39,37 @@ def goal(what: str, measured: dict[str, Any], sense: Literal["at least", "at mos
     """Compares the median of ``measured`` with ``limit``. A missed goal is reported, and fails nothing."""
     median = measured["median"]
     return {
-        "what": what, "sense": sense, "limit": limit, "measured": median, "min": measured["min"],
-        "max": measured["max"], "unit": measured["unit"], "met": median >= limit if sense == "at least" else median <= limit,
+        "what": what,
+        "sense": sense,
+        "limit": limit,
+        "measured": median,
+        "min": measured["min"],
+        "max": measured["max"],
+        "unit": measured["unit"],
+        "met": median >= limit if sense == "at least" else median <= limit,
     }
 
 
 def report(
-    title: str, how: str, silent_on: str, *, setting: dict[str, Any], figures: dict[str, dict[str, Any]],
-    goals: Sequence[dict[str, Any]] = (), series: dict[str, Any] | None = None, table: dict[str, Any] | None = None,
+    title: str,
+    how: str,
+    silent_on: str,
+    *,
+    setting: dict[str, Any],
+    figures: dict[str, dict[str, Any]],
+    goals: Sequence[dict[str, Any]] = (),
+    series: dict[str, Any] | None = None,
+    table: dict[str, Any] | None = None,
 ) -> dict[str, Any]:
     """What ``measure`` returns. ``silent_on``: what the figures don't say. ``series``: points for a plot. ``table``: what
     the page shows instead of the list of figures."""
     return {
-        "title": title, "how": " ".join(how.split()), "silent_on": " ".join(silent_on.split()), "setting": setting,
-        "figures": figures, "goals": list(goals), "series": series or {},
+        "title": title,
+        "how": " ".join(how.split()),
+        "silent_on": " ".join(silent_on.split()),
+        "setting": setting,
+        "figures": figures,
+        "goals": list(goals),
+        "series": series or {},
         "table": table or {},
     }

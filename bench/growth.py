@@ -54,9 +54,10 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
     with contextlib.ExitStack() as stack:
         sites = [stack.enter_context(site(size)) for size in sizes]
         for number in range(-1, rounds):  # the first one warms up
-            for each in sites[number % len(sites):] + sites[:number % len(sites)]:
+            for each in sites[number % len(sites) :] + sites[: number % len(sites)]:
                 found = {
-                    "add": adding(each, ADDED_QUICK if quick else ADDED), "relay": relaying(each),
+                    "add": adding(each, ADDED_QUICK if quick else ADDED),
+                    "relay": relaying(each),
                     "handle": handling(each, HANDLED_QUICK if quick else HANDLED),
                 }
                 if number >= 0:
@@ -67,7 +68,8 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
     goals = []
     for what in ("add", "relay", "handle"):
         ratio = figures[f"{what}_ratio"] = figure(
-            ratios(costs[what, largest], costs[what, 0]), f"of the cost at 0, at {largest:,}", 3)
+            ratios(costs[what, largest], costs[what, 0]), f"of the cost at 0, at {largest:,}", 3
+        )
         goals.append(goal(f"cost of {what} with {largest:,} old rows", ratio, "at most", 1.10))
     return report(
         "Growth: cost per event against what was delivered before",
@@ -78,16 +80,23 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         """The requirement names no number; 10 % is what these measurements can tell from noise. Vacuum has run on
         everything, as autovacuum would have.""",
         setting={"sizes": list(sizes), "handled": HANDLED_QUICK if quick else HANDLED, "relayed": SMALL, "rounds": rounds},
-        figures=figures, goals=goals,
-        series={"columns": ["delivered", "add_us", "relay_us", "handle_us"], "points": [
-            [size, *(figures[f"{what}_{size}_us"]["median"] for what in ("add", "relay", "handle"))] for size in sizes]},
+        figures=figures,
+        goals=goals,
+        series={
+            "columns": ["delivered", "add_us", "relay_us", "handle_us"],
+            "points": [
+                [size, *(figures[f"{what}_{size}_us"]["median"] for what in ("add", "relay", "handle"))] for size in sizes
+            ],
+        },
     )
 
 
 @contextmanager
 def site(size: int) -> Iterator[Site]:
     with (
-        places.broker() as broker, places.topic(broker, 8) as topic, places.database() as url,
+        places.broker() as broker,
+        places.topic(broker, 8) as topic,
+        places.database() as url,
         psycopg.connect(url, autocommit=True) as connection,
     ):
         stock(connection, ROWS)
@@ -105,28 +114,39 @@ def deliver(connection: psycopg.Connection[Any], topic: str, size: int, consumer
     backlog(connection, topic, size, keys=size)
     connection.execute(
         "insert into bothends.relay_progress (relay, lanes, hwm, snapshot, published) "
-        "select 0, -1, last_value, pg_current_snapshot(), %s from bothends.outbox_seq", [size])
+        "select 0, -1, last_value, pg_current_snapshot(), %s from bothends.outbox_seq",
+        [size],
+    )
     tenth = size // 10
     connection.execute("set session_replication_role = replica")  # no worker wrote these rows, so its trigger would object
     connection.execute(
         "insert into bothends.held (seq, lane, id, source, type, topic, key, body, time, version, state, attempts, reason) "
         "select seq, get_byte(sha256(dead), 0) & 63, id, source, type, topic, dead, body, time, version, 'dead', 10, "
-        "'too_large' from bothends.outbox, convert_to('dead-' || seq, 'UTF8') dead order by seq limit %s", [tenth])
+        "'too_large' from bothends.outbox, convert_to('dead-' || seq, 'UTF8') dead order by seq limit %s",
+        [tenth],
+    )
     connection.execute(
         "insert into bothends.inbox (consumer, source, id, hash) "
         "select %s, 'bench', gen_random_uuid()::text, sha256(g::text::bytea) from generate_series(1, %s) g",
-        [consumer, size - tenth])
+        [consumer, size - tenth],
+    )
     connection.execute(
         "insert into bothends.inbox (consumer, source, id, state, hash) "
-        "select %s, 'bench', 'dead-' || g, 'd', sha256(g::text::bytea) from generate_series(1, %s) g", [consumer, tenth])
+        "select %s, 'bench', 'dead-' || g, 'd', sha256(g::text::bytea) from generate_series(1, %s) g",
+        [consumer, tenth],
+    )
     connection.execute(
         "insert into bothends.dead_letters (consumer, reason, fingerprint, source, message_id, type, topic, "
         "record_log, record_partition, record_offset, keyed, key, headers, body) "
         "select %s, 'permanent', 'f' || g %% 10, 'bench', 'dead-' || g, 'bench.sold', %s, '', 0, g, true, "
-        "convert_to('dead-' || g, 'UTF8'), '\\x90', '{}' from generate_series(1, %s) g", [consumer, topic, tenth])
+        "convert_to('dead-' || g, 'UTF8'), '\\x90', '{}' from generate_series(1, %s) g",
+        [consumer, topic, tenth],
+    )
     connection.execute(
         "insert into bothends.blocked_keys (consumer, topic, keyed, key, state, next_at) select %s, %s, true, "
-        "convert_to('dead-' || g, 'UTF8'), 'held', now() from generate_series(1, %s) g", [consumer, topic, tenth])
+        "convert_to('dead-' || g, 'UTF8'), 'held', now() from generate_series(1, %s) g",
+        [consumer, topic, tenth],
+    )
     connection.execute("reset session_replication_role")
     for table in ("outbox", "held", "inbox", "dead_letters", "blocked_keys"):
         connection.execute(SQL("vacuum analyze {}").format(Identifier("bothends", table)))
@@ -161,5 +181,5 @@ def handling(at: Site, events: int) -> float:
     consumer = at.runner.config.consumer
     began = time.perf_counter()
     for first in range(0, events, BATCH):
-        at.runner.drive(Batch(at.runner.config, [read(consumer, record) for record in some[first:first + BATCH]]).commands())
+        at.runner.drive(Batch(at.runner.config, [read(consumer, record) for record in some[first : first + BATCH]]).commands())
     return (time.perf_counter() - began) / events

@@ -38,8 +38,8 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         Kafka, with caller, relay and workers in one process.""",
         "One connection and one request at a time: nothing is said about contention.",
         setting={"rounds": rounds, "transactions_each": TRANSACTIONS, "requests": REQUESTS},
-        figures={f"{kind}_us": figure([s * 1e6 for s in each], "µs", 0) for kind, each in medians.items()} | {
-            "ratio": figure(ratios, "of by_hand", 2), "ask_ms": figure([s * 1e3 for s in asked], "ms", 1)},
+        figures={f"{kind}_us": figure([s * 1e6 for s in each], "µs", 0) for kind, each in medians.items()}
+        | {"ratio": figure(ratios, "of by_hand", 2), "ask_ms": figure([s * 1e3 for s in asked], "ms", 1)},
         goals=[],
     )
 
@@ -95,4 +95,4 @@ async def _requests(url: str, topic: str, rounds: int) -> list[float]:
 
 
 def _medians(seconds: list[float], size: int) -> list[float]:
-    return [percentile(seconds[at:at + size], 50) for at in range(0, len(seconds), size)]
+    return [percentile(seconds[at : at + size], 50) for at in range(0, len(seconds), size)]

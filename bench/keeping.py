@@ -74,8 +74,11 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
     names = (*SOURCES, "full", "add", "worker", "batch")
     figures = {f"{name}_ratio": figure(ratios(found[f"{name}_on"], found[f"{name}_off"]), "of the rate", 2) for name in names}
     figures |= {f"{name}_per_s": figure(values, "events/s") for name, values in found.items()}
-    figures |= {"few_mb": figure(memory[:1], "MB"), "many_mb": figure(memory[1:], "MB"),
-                "stored_bytes": figure([float(stored)], "bytes per event")}
+    figures |= {
+        "few_mb": figure(memory[:1], "MB"),
+        "many_mb": figure(memory[1:], "MB"),
+        "stored_bytes": figure([float(stored)], "bytes per event"),
+    }
     return report(
         "Keeping and verifying: the same code with outbox_keep and without",
         f"""Both take turns, after one round that warms up. A running relay drains {relayed:,} events, committed at once, to
@@ -84,9 +87,14 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         backlog. For `full`, both relays keep, and one database has {kept:,} kept events, as copies of its first pages.""",
         """Purging is not measured. The comparison of a worker's last two seconds lies outside the clock. Database, broker and
         the measured process share the processors.""",
-        setting={"relayed": relayed, "handled": handled, "kept": kept, "rounds": rounds}, figures=figures,
-        goals=[goal(f"{name}, with against without", figures[f"{name}_ratio"], "at least", 0.9)
-               for name in names if name != "message"])
+        setting={"relayed": relayed, "handled": handled, "kept": kept, "rounds": rounds},
+        figures=figures,
+        goals=[
+            goal(f"{name}, with against without", figures[f"{name}_ratio"], "at least", 0.9)
+            for name in names
+            if name != "message"
+        ],
+    )
 
 
 def compare(found: dict[str, list[float]], name: str, rounds: int, **contenders: Any) -> None:
@@ -110,7 +118,9 @@ def topics(broker: Broker) -> Iterator[str]:
 @contextlib.contextmanager
 def site(source: str, *, keep: bool) -> Iterator[Site]:
     with (
-        places.broker() as broker, topics(broker) as topic, places.database() as url,
+        places.broker() as broker,
+        topics(broker) as topic,
+        places.database() as url,
         psycopg.connect(url, autocommit=True) as connection,
         child("relay", database=url, broker=places.service_url("kafka"), source=source, keep=keep) as relay,
     ):
@@ -163,7 +173,9 @@ def fill(at: Site, events: int) -> None:
     for _ in range(events // count):
         at.connection.execute(
             "insert into bothends.kept (source, topic, at, count, size, manifest, pages, ids, events) "
-            "select source, topic, at, count, size, 0, 0, ids, events from bothends.kept where id <= %s", [last])
+            "select source, topic, at, count, size, 0, 0, ids, events from bothends.kept where id <= %s",
+            [last],
+        )
     at.connection.execute("vacuum analyze bothends.kept")
     at.connection.execute("checkpoint")
 
@@ -185,18 +197,29 @@ def consume(events: int, batch: bool, verify: bool) -> float:
             stock(connection, ROWS)
         task = {"database": url, "broker": places.service_url("kafka"), "topic": topic, "concurrency": 1, "batch": batch}
         with child("worker", **task, verify=verify) as worker, psycopg.connect(url, autocommit=True) as connection:
+
             def compares() -> bool:
                 return connection.execute("select 1 from bothends.sources").fetchone() is not None
 
             publisher = warmed(broker, "bench", _manifest(topic, 1, []))
             until(lambda: worker.assigned == PARTITIONS and (not verify or compares()), worker)
             ids = [str(uuid.uuid4()) for _ in range(events)]
-            publisher.send(1, [Outgoing(topic, b"%d" % order, body(order, sku), envelope(id))
-                               for id, (order, sku) in zip(ids, sales(events, ROWS, 0), strict=True)])
+            publisher.send(
+                1,
+                [
+                    Outgoing(topic, b"%d" % order, body(order, sku), envelope(id))
+                    for id, (order, sku) in zip(ids, sales(events, ROWS, 0), strict=True)
+                ],
+            )
             while publisher.pending():
                 publisher.poll(1)
-            publisher.send(2, [_manifest(topic, number, ids[begin:begin + manifests.IDS_MAX])
-                               for number, begin in enumerate(range(0, events, manifests.IDS_MAX), 2)])
+            publisher.send(
+                2,
+                [
+                    _manifest(topic, number, ids[begin : begin + manifests.IDS_MAX])
+                    for number, begin in enumerate(range(0, events, manifests.IDS_MAX), 2)
+                ],
+            )
             publisher.close(10)
             until(lambda: worker.done >= events, worker)
             until(lambda: connection.execute("select 1 from bothends.manifests").fetchone() is None, worker)

@@ -73,7 +73,9 @@ class Scene:
         while True:
             row = self.watching.execute(
                 "select count(*) from generate_series(0, %s) p where exists (select from effects e where e.part = p and "
-                "e.sent > %s)", [PARTITIONS - 1, since]).fetchone()
+                "e.sent > %s)",
+                [PARTITIONS - 1, since],
+            ).fetchone()
             if row == (PARTITIONS,):
                 return
             if time.monotonic() > deadline:
@@ -133,15 +135,17 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
     run = one_run(rounds, rate, quiet_s)
     kills, effects = run.kills, run.effects
     figures: dict[str, dict[str, Any]] = {}
-    calm = [done - sent for _, sent, done in effects if sent > run.started + CALM_S and not any(
-        sent <= kill.back + CALM_S and done >= kill.at - AROUND_S for kill in kills)]
+    calm = [
+        done - sent
+        for _, sent, done in effects
+        if sent > run.started + CALM_S and not any(sent <= kill.back + CALM_S and done >= kill.at - AROUND_S for kill in kills)
+    ]
     for percent in (50, 99):
         figures[f"calm_p{percent}_ms"] = figure([percentile(calm, percent) * 1000], "ms", 1)
     gaps = {kind: [gap(effects, kill) for kill in kills if kill.kind == kind] for kind in KINDS}
     for kind in KINDS:
         near = [
-            [done - sent for _, sent, done in effects if abs(sent - kill.at) <= AROUND_S]
-            for kill in kills if kill.kind == kind
+            [done - sent for _, sent, done in effects if abs(sent - kill.at) <= AROUND_S] for kill in kills if kill.kind == kind
         ]
         for percent in (50, 99, 100):
             figures[f"{kind}_p{percent}_ms"] = figure([percentile(each, percent) * 1000 for each in near if each], "ms")
@@ -198,8 +202,7 @@ def one_run(rounds: int, rate: int, quiet_s: float) -> Run:
         over = threading.Event()
         sent: list[int] = [0] * PRODUCERS
         start = time.monotonic() + 0.2
-        threads = [
-            threading.Thread(target=produce, args=(url, topic, n, rate, start, over, sent)) for n in range(PRODUCERS)]
+        threads = [threading.Thread(target=produce, args=(url, topic, n, rate, start, over, sent)) for n in range(PRODUCERS)]
         for thread in threads:
             thread.start()
         try:
@@ -254,15 +257,21 @@ def ready(scene: Scene, supervisor: int) -> None:
 @contextmanager
 def stage() -> Iterator[tuple[Scene, str, str]]:
     with (
-        places.broker() as broker, places.topic(broker, PARTITIONS) as topic, places.database() as url,
-        psycopg.connect(url, autocommit=True) as watching, tempfile.TemporaryDirectory(prefix="bothends-bench-") as scratch,
+        places.broker() as broker,
+        places.topic(broker, PARTITIONS) as topic,
+        places.database() as url,
+        psycopg.connect(url, autocommit=True) as watching,
+        tempfile.TemporaryDirectory(prefix="bothends-bench-") as scratch,
     ):
         watching.execute(EFFECTS)
         watching.execute("create table orders (id bigint generated always as identity primary key, customer text)")
         folder = Path(scratch)
         environ = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")} | {
-            "BOTHENDS_DATABASE_URL": url, "BOTHENDS_BROKER_URL": places.service_url("kafka"), "BENCH_TOPIC": topic,
-            "BOTHENDS_RUNTIME_DIR": str(folder / "run"), "BOTHENDS_LOG_FORMAT": "json",
+            "BOTHENDS_DATABASE_URL": url,
+            "BOTHENDS_BROKER_URL": places.service_url("kafka"),
+            "BENCH_TOPIC": topic,
+            "BOTHENDS_RUNTIME_DIR": str(folder / "run"),
+            "BOTHENDS_LOG_FORMAT": "json",
             "BOTHENDS_GROUP_PREFIX": f"{topic[-10:]}.",  # a group belongs to one database
             "PYTHONPATH": os.pathsep.join([str(ROOT), *filter(None, sys.path)]),
         }

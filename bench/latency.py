@@ -34,8 +34,13 @@ SOURCES: tuple[Source, ...] = ("poll", "wal", "message")
 GOALS = {"poll": (6.0, 15.0), "wal": (3.0, 10.0), "message": (3.0, 10.0)}
 """Milliseconds, of the median and of 99 in 100."""
 _UNITS = (
-    ("rate_per_s", "events/s", 0), ("p50_ms", "ms", 2), ("p99_ms", "ms", 2), ("max_ms", "ms", 1),
-    ("with_commit_p50_ms", "ms", 2), ("with_commit_p99_ms", "ms", 2), ("commit_p50_ms", "ms", 2),
+    ("rate_per_s", "events/s", 0),
+    ("p50_ms", "ms", 2),
+    ("p99_ms", "ms", 2),
+    ("max_ms", "ms", 1),
+    ("with_commit_p50_ms", "ms", 2),
+    ("with_commit_p99_ms", "ms", 2),
+    ("commit_p50_ms", "ms", 2),
 )
 
 
@@ -49,7 +54,8 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
             found[source].append(one_round(source, seconds))
     figures = {
         f"{source}_{name}": figure([each[name] for each in found[source]], unit, digits)
-        for source in SOURCES for name, unit, digits in _UNITS
+        for source in SOURCES
+        for name, unit, digits in _UNITS
     } | {f"wake_p{percent}_ms": figure([percentile(each, percent) for each in woken], "ms", 2) for percent in (50, 99)}
     goals = []
     for source, (middle, most) in GOALS.items():
@@ -68,9 +74,15 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         and counted is from before that call until a waiting worker, a process of its own, calls the handler.""",
         """A thread that is woken late after its COMMIT makes an event look faster than it was: with_commit_ is the upper
         bound. Whether the database's disk is quick shows in commit_p50_ms, not in the goal.""",
-        setting={"rate_per_s": RATE, "seconds": seconds, "producers": PRODUCERS, "rounds": len(found["poll"]),
-                 "appends_per_s": APPENDS_PER_S},
-        figures=figures, goals=goals,
+        setting={
+            "rate_per_s": RATE,
+            "seconds": seconds,
+            "producers": PRODUCERS,
+            "rounds": len(found["poll"]),
+            "appends_per_s": APPENDS_PER_S,
+        },
+        figures=figures,
+        goals=goals,
     )
 
 
@@ -98,8 +110,11 @@ def one_round(source: Source, seconds: int) -> dict[str, float]:
     whole = [(confirmed[n] - called[n]) * 1000 for n in counted]
     return {
         "rate_per_s": len(counted) / (max(returned) - min(returned[n] for n in counted)),
-        "p50_ms": percentile(after, 50), "p99_ms": percentile(after, 99), "max_ms": max(after),
-        "with_commit_p50_ms": percentile(whole, 50), "with_commit_p99_ms": percentile(whole, 99),
+        "p50_ms": percentile(after, 50),
+        "p99_ms": percentile(after, 99),
+        "max_ms": max(after),
+        "with_commit_p50_ms": percentile(whole, 50),
+        "with_commit_p99_ms": percentile(whole, 99),
         "commit_p50_ms": percentile([(returned[n] - called[n]) * 1000 for n in counted], 50),
     }
 
@@ -123,11 +138,17 @@ def appended(seconds: int) -> list[float]:
             finally:
                 publisher.close(1)
             until(lambda: worker.done >= events, worker)
-            return [waited * 1000 for waited in worker.stop()["reached"][APPENDS_PER_S * WARM_SECONDS:]]
+            return [waited * 1000 for waited in worker.stop()["reached"][APPENDS_PER_S * WARM_SECONDS :]]
 
 
 def produce(
-    url: str, topic: str, number: int, start: float, called: list[float], returned: list[float], rate: int,
+    url: str,
+    topic: str,
+    number: int,
+    start: float,
+    called: list[float],
+    returned: list[float],
+    rate: int,
     source: Source = "poll",
 ) -> None:
     """Every ``PRODUCERS``-th event, each at its time, ``rate`` a second of all producers. What was late is not made up for

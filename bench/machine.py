@@ -25,9 +25,11 @@ def describe() -> dict[str, Any]:
     with psycopg.connect(service_url("postgresql")) as server:
         row = server.execute("show server_version").fetchone()
     return {
-        "cpu": _first("/proc/cpuinfo", "model name") or platform.machine(), "cores": os.cpu_count() or 0,
+        "cpu": _first("/proc/cpuinfo", "model name") or platform.machine(),
+        "cores": os.cpu_count() or 0,
         "memory_gb": round(int((_first("/proc/meminfo", "MemTotal") or "0 kB").split()[0]) / 1024 / 1024, 1),
-        "kernel": platform.release(), "python": platform.python_version(),
+        "kernel": platform.release(),
+        "python": platform.python_version(),
         "postgresql": str(row[0]).split()[0] if row else "?",
         **{name: version(name) for name in ("psycopg", "confluent-kafka", "bothends")},
     }
@@ -90,6 +92,8 @@ class Load:
 
     def figures(self) -> dict[str, float]:
         return {
-            "before": round(self.before, 1), "mean": round(sum(self._seen) / len(self._seen), 1),
-            "max": round(max(self._seen), 1), "seconds": round(self.seconds, 1),
+            "before": round(self.before, 1),
+            "mean": round(sum(self._seen) / len(self._seen), 1),
+            "max": round(max(self._seen), 1),
+            "seconds": round(self.seconds, 1),
         }

@@ -25,9 +25,7 @@ OWN_PAGES = {"scale": "explanation/scale.md"}
 
 def load(names: Sequence[str], results: Path) -> list[dict[str, Any]]:
     """The results that there are, in the order of ``names``."""
-    return [
-        json.loads(path.read_text()) for name in names if (path := results / f"{name}.json").exists()
-    ]
+    return [json.loads(path.read_text()) for name in names if (path := results / f"{name}.json").exists()]
 
 
 def write(names: Sequence[str], results: Path, page: Path) -> None:
@@ -75,10 +73,13 @@ def _figure(figure: dict[str, Any]) -> str:
 
 def _machine(found: Sequence[dict[str, Any]]) -> str:
     """One line for date, machine and load. Benches of another day or machine are named as such."""
+
     def where(result: dict[str, Any]) -> str:
         m = result["machine"]
-        return (f"{result['measured_at'][:10]} on {m['cpu']} with {m['cores']} cores and {m['memory_gb']} GB (Linux, Python "
-                f"{m['python']}, PostgreSQL {m['postgresql']})")
+        return (
+            f"{result['measured_at'][:10]} on {m['cpu']} with {m['cores']} cores and {m['memory_gb']} GB (Linux, Python "
+            f"{m['python']}, PostgreSQL {m['postgresql']})"
+        )
 
     usual = statistics.mode(map(where, found))
     loads = [result["load"]["mean"] for result in found]
@@ -123,12 +124,17 @@ def _filled(words: str, result: dict[str, Any], shown: Callable[[float], str] = 
 def _as_recorded(result: dict[str, Any]) -> str:
     """Shows a result that no section fits, such as that of a new bench, in its own words."""
     setting = ", ".join(f"{name.replace('_', ' ')} {value}" for name, value in result["setting"].items())
-    return "\n".join([
-        f"## {result['title']}\n", f"{result['how']}\n", f"Setting: {setting}.\n",
-        "| Figure | Median (lowest to highest) | Unit |", "|---|---|---|",
-        *(f"| {name} | {_figure(figure)} | {figure['unit']} |" for name, figure in result["figures"].items()),
-        f"\nWhat it does not say: {result['silent_on']}\n",
-    ])
+    return "\n".join(
+        [
+            f"## {result['title']}\n",
+            f"{result['how']}\n",
+            f"Setting: {setting}.\n",
+            "| Figure | Median (lowest to highest) | Unit |",
+            "|---|---|---|",
+            *(f"| {name} | {_figure(figure)} | {figure['unit']} |" for name, figure in result["figures"].items()),
+            f"\nWhat it does not say: {result['silent_on']}\n",
+        ]
+    )
 
 
 def _peers(result: dict[str, Any]) -> str:
@@ -138,12 +144,19 @@ def _peers(result: dict[str, Any]) -> str:
     base = result["figures"].get("ours-poll_drain_per_s")
     live = [_live(row, base["median"]) for row in rows if base and "live_warm_per_s" in row["figures"]]
     settings = [
-        f"- {_name(row)}" + ("" if row["peer"].startswith(("ours-", "raw", "one-by-one")) else f" {row['version']}")
-        + f": {row['settings']}; {row['events']:,} events" + ("" if row["durability"] == usual else f"; {row['durability']}")
+        f"- {_name(row)}"
+        + ("" if row["peer"].startswith(("ours-", "raw", "one-by-one")) else f" {row['version']}")
+        + f": {row['settings']}; {row['events']:,} events"
+        + ("" if row["durability"] == usual else f"; {row['durability']}")
         for row in rows
     ]
-    return (_filled(PEERS, result).replace("BACKLOG", "\n".join(map(_backlog, rows))).replace("USUAL", usual)
-            .replace("LIVE", "\n".join(live)).replace("SETTINGS", "\n".join(settings)))
+    return (
+        _filled(PEERS, result)
+        .replace("BACKLOG", "\n".join(map(_backlog, rows)))
+        .replace("USUAL", usual)
+        .replace("LIVE", "\n".join(live))
+        .replace("SETTINGS", "\n".join(settings))
+    )
 
 
 def _name(row: dict[str, Any]) -> str:
@@ -161,8 +174,10 @@ def _backlog(row: dict[str, Any]) -> str:
     rate = "" if row["rate_per_s"] == _USUAL_RATE else f" at {row['rate_per_s']:,}/s"
     late = f"{median['p50_ms']} / {median['p99_ms']}{rate}" if "p50_ms" in median else "–"
     swapped = f"; {figures['swapped']['max']:,} out of order" if figures["swapped"]["max"] else ""
-    return (f"| {_name(row)} | {_figure(figures['drain_per_s'])} | {late} | {median['cpu_s']} | {median['rss_mb']} "
-            f"| {row['order']}{swapped} |")
+    return (
+        f"| {_name(row)} | {_figure(figures['drain_per_s'])} | {late} | {median['cpu_s']} | {median['rss_mb']} "
+        f"| {row['order']}{swapped} |"
+    )
 
 
 def _live(row: dict[str, Any], base: float) -> str:

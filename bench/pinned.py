@@ -33,7 +33,14 @@ FLAT = 1.5
 PROBE_S = 0.05
 TABLES = ("outbox", "relay_progress", "relays", "relay_lanes")
 _COLUMNS = (
-    "s", "claim_p50_ms", "claim_p99_ms", "confirmed_p50_ms", "confirmed_p99_ms", "claim_cpu_us", "empty_p50_ms", "relays_dead",
+    "s",
+    "claim_p50_ms",
+    "claim_p99_ms",
+    "confirmed_p50_ms",
+    "confirmed_p99_ms",
+    "claim_cpu_us",
+    "empty_p50_ms",
+    "relays_dead",
     "load",
 )
 
@@ -59,31 +66,37 @@ class Found:
 
 
 def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
-    window_s, pinned, compared = (
-        (WINDOW_S_QUICK, PINNED_QUICK, COMPARED_QUICK) if quick else (WINDOW_S, PINNED, COMPARED))
+    window_s, pinned, compared = (WINDOW_S_QUICK, PINNED_QUICK, COMPARED_QUICK) if quick else (WINDOW_S, PINNED, COMPARED)
     found = [one_round(window_s, 1 + compared, pinned) for _ in range(rounds or 1)]
     points = [list(row) for row in zip(*(found[-1].columns[name] for name in _COLUMNS), strict=True)]
     figures: dict[str, dict[str, Any]] = {}
     ratio: dict[str, dict[str, Any]] = {}
     for name, unit, digits in (
-        ("claim_p50_ms", "ms", 2), ("claim_p99_ms", "ms", 2), ("settle_p50_ms", "ms", 2), ("lease_p50_ms", "ms", 2),
-        ("confirmed_p50_ms", "ms", 2), ("confirmed_p99_ms", "ms", 2), ("empty_p50_ms", "ms", 2),
-        ("claim_cpu_us", "µs of the server's CPU", 1), ("relay_cpu_us", "µs of CPU per event", 1),
+        ("claim_p50_ms", "ms", 2),
+        ("claim_p99_ms", "ms", 2),
+        ("settle_p50_ms", "ms", 2),
+        ("lease_p50_ms", "ms", 2),
+        ("confirmed_p50_ms", "ms", 2),
+        ("confirmed_p99_ms", "ms", 2),
+        ("empty_p50_ms", "ms", 2),
+        ("claim_cpu_us", "µs of the server's CPU", 1),
+        ("relay_cpu_us", "µs of CPU per event", 1),
     ):
-        before = [value for each in found for value in each.columns[name][1:1 + compared]]
+        before = [value for each in found for value in each.columns[name][1 : 1 + compared]]
         last = [value for each in found for value in each.columns[name][-compared:]]
         figures[f"before_{name}"], figures[f"last_{name}"] = figure(before, unit, digits), figure(last, unit, digits)
         ratio[name] = figure(ratios(last, before), "of that before the readers", 3)
     for name in ("claim_p50", "claim_p99", "claim_cpu", "settle_p50"):
         figures[f"{name}_ratio"] = ratio[f"{name}_us" if name == "claim_cpu" else f"{name}_ms"]
     figures["server_cpu_s"] = figure(
-        [each.windows[-1].server_cpu_s - each.windows[0].server_cpu_s for each in found], "s of CPU of the server", 1)
+        [each.windows[-1].server_cpu_s - each.windows[0].server_cpu_s for each in found], "s of CPU of the server", 1
+    )
     for table in TABLES:
         figures[f"{table}_kb"] = figure([each.windows[-1].bytes[table] / 1024 for each in found], "kB at the end")
     figures["relays_dead"] = figure([each.windows[-1].dead["relays"] for each in found], "dead rows at the end")
     goals = [
-        goal(f"{what} during long transactions", figures[f"{name}_ratio"], "at most", FLAT) for name, what in (
-            ("claim_p50", "median query"), ("claim_p99", "p99 query"), ("claim_cpu", "CPU per query"))
+        goal(f"{what} during long transactions", figures[f"{name}_ratio"], "at most", FLAT)
+        for name, what in (("claim_p50", "median query"), ("claim_p99", "p99 query"), ("claim_cpu", "CPU per query"))
     ]
     return report(
         "Pinned horizon: claims while others read for long",
@@ -99,9 +112,17 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         """Readers read the business's table, not the outbox: one that does (a dump of the whole database) holds up
         rotation as well, and the outbox keeps what it would have dropped until the reader is done. Where `empty_` moves, it is
         the neighbours.""",
-        setting={"rate_per_s": RATE, "window_s": window_s, "pinned_s": pinned * window_s, "compared": compared,
-                 "reader_s": READER_WINDOWS * window_s, "rounds": rounds or 1},
-        figures=figures, goals=goals, series={"columns": list(_COLUMNS), "points": points},
+        setting={
+            "rate_per_s": RATE,
+            "window_s": window_s,
+            "pinned_s": pinned * window_s,
+            "compared": compared,
+            "reader_s": READER_WINDOWS * window_s,
+            "rounds": rounds or 1,
+        },
+        figures=figures,
+        goals=goals,
+        series={"columns": list(_COLUMNS), "points": points},
     )
 
 
@@ -112,7 +133,10 @@ def one_round(window_s: float, free: int, pinned: int) -> Found:
     found, over = Found(), threading.Event()
     probes: list[tuple[float, float]] = []
     with (
-        places.broker() as broker, places.topic(broker, 8) as topic, places.database() as url, places.database() as empty,
+        places.broker() as broker,
+        places.topic(broker, 8) as topic,
+        places.database() as url,
+        places.database() as empty,
         psycopg.connect(url, autocommit=True) as watching,
         child("relay", database=url, broker=places.service_url("kafka"), stamp=True, timed=True) as relay,
     ):
@@ -178,9 +202,11 @@ def probe(url: str, noted: list[tuple[float, float]], over: threading.Event) -> 
 
 
 def look(watching: psycopg.Connection[Any], relay: Child) -> Window:
-    backends = dict(watching.execute(
-        "select pid, application_name from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()",
-    ).fetchall())
+    backends = dict(
+        watching.execute(
+            "select pid, application_name from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()",
+        ).fetchall()
+    )
     tables = watching.execute(
         "select substring(relname from '^(outbox|relay_progress|relays|relay_lanes)(?:_[0-9])?$') as name, "
         "sum(pg_total_relation_size(relid))::bigint, sum(n_dead_tup)::bigint from pg_stat_user_tables "
@@ -188,14 +214,20 @@ def look(watching: psycopg.Connection[Any], relay: Child) -> Window:
     ).fetchall()
     each = {pid: cpu_s(pid) for pid in backends}
     return Window(
-        time.monotonic(), cpu_s(relay.process.pid),
-        sum(spent for pid, spent in each.items() if backends[pid].startswith("bothends relay")), sum(each.values()),
-        {name: size for name, size, _ in tables}, {name: dead for name, _, dead in tables}, round(os.getloadavg()[0], 2),
+        time.monotonic(),
+        cpu_s(relay.process.pid),
+        sum(spent for pid, spent in each.items() if backends[pid].startswith("bothends relay")),
+        sum(each.values()),
+        {name: size for name, size, _ in tables},
+        {name: dead for name, _, dead in tables},
+        round(os.getloadavg()[0], 2),
     )
 
 
 def _columns(
-    found: Found, timed: dict[str, list[tuple[float, float]]], after: list[tuple[float, float]],
+    found: Found,
+    timed: dict[str, list[tuple[float, float]]],
+    after: list[tuple[float, float]],
     probes: list[tuple[float, float]],
 ) -> None:
     """What lies between two looks, as one value per window."""
@@ -215,7 +247,8 @@ def _columns(
         parts = windowed(noted)
         for percent in percents:
             found.columns[f"{name}_p{percent}_ms"] = [
-                round(percentile(part, percent) * 1000, 3) if part else 0.0 for part in parts]
+                round(percentile(part, percent) * 1000, 3) if part else 0.0 for part in parts
+            ]
         return parts
 
     claims = spread("claim", timed[CLAIM], 50, 99)
@@ -227,10 +260,12 @@ def _columns(
     columns = found.columns
     columns["claim_cpu_us"] = [
         round(max(TICK_S, b.backend_cpu_s - a.backend_cpu_s) / max(1, len(part)) * 1e6, 1)
-        for (a, b), part in zip(pairs, claims, strict=True)]
+        for (a, b), part in zip(pairs, claims, strict=True)
+    ]
     columns["relay_cpu_us"] = [
         round(max(TICK_S, b.relay_cpu_s - a.relay_cpu_s) / max(1, len(part)) * 1e6, 1)
-        for (a, b), part in zip(pairs, events, strict=True)]
+        for (a, b), part in zip(pairs, events, strict=True)
+    ]
     columns["s"] = [round(b.at - edges[0], 1) for _, b in pairs]
     columns["relays_dead"] = [b.dead["relays"] for _, b in pairs]
     columns["load"] = [b.load for _, b in pairs]

@@ -46,7 +46,8 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
             f"{end}_events": figure([each.events for each in found], "events"),
             f"{end}_duplicates": figure([each.duplicates for each in found], "deliveries"),
             f"{end}_per_million": figure(
-                [each.duplicates / each.events * 1e6 for each in found], "duplicate deliveries per million events"),
+                [each.duplicates / each.events * 1e6 for each in found], "duplicate deliveries per million events"
+            ),
             f"{end}_p50_ms": figure([percentile(each.latencies, 50) * 1000 for each in found], "ms", 1),
             f"{end}_p99_ms": figure([percentile(each.latencies, 99) * 1000 for each in found], "ms", 1),
             f"{end}_max_ms": figure([max(each.latencies) * 1000 for each in found], "ms"),
@@ -70,14 +71,18 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
 
 def one_round(end: str, every_s: float, changes: int) -> Found:
     with (
-        places.broker() as broker, places.topic(broker, PARTITIONS) as topic, places.database() as url, ExitStack() as stack,
+        places.broker() as broker,
+        places.topic(broker, PARTITIONS) as topic,
+        places.database() as url,
+        ExitStack() as stack,
     ):
         with psycopg.connect(url) as connection:
             stock(connection, ROWS)
 
         def member() -> Child:
-            return stack.enter_context(child(
-                "worker", database=url, broker=places.service_url("kafka"), topic=topic, concurrency=1))
+            return stack.enter_context(
+                child("worker", database=url, broker=places.service_url("kafka"), topic=topic, concurrency=1)
+            )
 
         members = [member()]
         until(lambda: members[0].assigned == PARTITIONS, members[0])
@@ -109,6 +114,7 @@ def one_round(end: str, every_s: float, changes: int) -> Found:
 def settled(url: str, events: int, member: Child) -> int:
     """Waits until every event has its effect; how many effects there are."""
     with psycopg.connect(url, autocommit=True) as connection:
+
         def effects() -> int:
             row = connection.execute("select -sum(amount) from stock").fetchone()
             assert row is not None

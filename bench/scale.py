@@ -55,11 +55,19 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         what one would have, were the constant another.""",
         """It is arithmetic: rates are of this machine, where database, broker and processes share two processors, and a
         database with other work to do has less. Sums of CPU do not queue; the simulation knows no load.""",
-        setting={"events_per_day": EVENTS_PER_DAY, "peak": PEAK, "turns": turns, "seeds": seeds, "kept_days": KEPT_DAYS,
-                 **{name: round(value, 2) for name, value in _measured().items()}},
+        setting={
+            "events_per_day": EVENTS_PER_DAY,
+            "peak": PEAK,
+            "turns": turns,
+            "seeds": seeds,
+            "kept_days": KEPT_DAYS,
+            **{name: round(value, 2) for name, value in _measured().items()},
+        },
         figures=figures | simulated,
-        series={"columns": ["relays", *(f"{what}_of_{n}" for n in lanes for what in ("takeover_s", "handover_s", "spread"))],
-                "points": points},
+        series={
+            "columns": ["relays", *(f"{what}_of_{n}" for n in lanes for what in ("takeover_s", "handover_s", "spread"))],
+            "points": points,
+        },
     )
 
 
@@ -78,7 +86,8 @@ def _measured() -> dict[str, float]:
     found = {}
     for bench, names in (
         ("peers", {"relay_per_s": "ours-poll_drain_per_s", "relay_cpu_us": "ours-poll_cpu_s"}),
-        ("worker", {"worker_1_per_s": "worker_1_per_s"}), ("enqueue", {"add_us": "add_us", "bare_us": "bare_us"}),
+        ("worker", {"worker_1_per_s": "worker_1_per_s"}),
+        ("enqueue", {"add_us": "add_us", "bare_us": "bare_us"}),
     ):
         try:
             figures = json.loads((RESULTS / f"{bench}.json").read_text())["figures"]
@@ -125,11 +134,14 @@ def _simulated(
             name = f"{count}_lanes_{crew}_relays"
             figures |= _of(name, elsewhere) | {
                 f"{name}_takeover_here_s": figure(
-                    [one.takeover_s for one in here], "s until a dead relay's lanes go on, same host", 2),
+                    [one.takeover_s for one in here], "s until a dead relay's lanes go on, same host", 2
+                ),
             }
             point += [
-                max(one.takeover_s for one in elsewhere), max(one.handover_s for one in elsewhere),
-                max(one.most - one.least for one in elsewhere)]
+                max(one.takeover_s for one in elsewhere),
+                max(one.handover_s for one in elsewhere),
+                max(one.most - one.least for one in elsewhere),
+            ]
         points.append([round(value, 2) for value in point])
     for each in figures.values():
         if len(each.get("all", ())) == seeds:

@@ -11,12 +11,20 @@ __all__ = ["BEGIN", "END", "tables", "write"]
 
 BEGIN, END = "<!-- made by `python -m bench scale`: begin -->", "<!-- end -->"
 _CALCULATED = {
-    "peak_per_s": "Events/s", "workers": "Worker processes", "relays": "Relays", "inbox_gb": "Inbox, GB",
-    "outbox_wal_mb_s": "Outbox log, MB/s", "inbox_wal_mb_s": "Inbox log, MB/s", "wal_gb_day": "Log, GB/day",
-    "child_s": "Seconds per outbox table", "freeze_h": "Hours between freeze vacuums",
+    "peak_per_s": "Events/s",
+    "workers": "Worker processes",
+    "relays": "Relays",
+    "inbox_gb": "Inbox, GB",
+    "outbox_wal_mb_s": "Outbox log, MB/s",
+    "inbox_wal_mb_s": "Inbox log, MB/s",
+    "wal_gb_day": "Log, GB/day",
+    "child_s": "Seconds per outbox table",
+    "freeze_h": "Hours between freeze vacuums",
 }
 _COUNTED = {
-    "bare": "One INSERT, committed", "add": "With `add`", "page_of_2000": "Relaying 2,000 events",
+    "bare": "One INSERT, committed",
+    "add": "With `add`",
+    "page_of_2000": "Relaying 2,000 events",
     "batch_of_100": "Handling 100 events",
 }
 
@@ -37,19 +45,24 @@ def tables(result: dict[str, Any]) -> str:
     def worst(name: str) -> str:
         return f"{max(found[f'{lanes}_lanes_{relays}_relays_{name}']['max'] for lanes in LANES for relays in RELAYS):g}"
 
-    return "\n".join([
-        f"\nAt {setting['peak']} times the mean, the peak is {value('peak_per_s_1')} events/s. **This load was never run.** It "
-        "is calculated from the measured rates of a [polling relay](../benchmarks.md#relay) and of a "
-        "[worker](../benchmarks.md#worker) with an ordinary handler on Kafka. Queueing and other database work are left out.",
-        f"\nPer database at the peak, with one consumer whose inbox keeps {setting['kept_days']} days:\n",
-        f"| Databases | {' | '.join(str(n) for n in DATABASES)} |", f"|---|{'---|' * len(DATABASES)}",
-        *(f"| {what} | {' | '.join(value(f'{name}_{n}') for n in DATABASES)} |" for name, what in _CALCULATED.items()),
-        f"\nOn a real server, an outbox row takes {value('outbox_row_bytes')} bytes with indexes, an inbox row "
-        f"{value('inbox_row_bytes')}. The write-ahead log is counted without page images:\n",
-        "| | Round trips | Log, bytes |", "|---|---|---|",
-        *(f"| {what} | {value(f'{kind}_trips')} | {value(f'{kind}_wal_bytes')} |" for kind, what in _COUNTED.items()),
-        f"\nIn a simulation of {RELAYS[0]} to {RELAYS[-1]} relays without load, a dead relay's keys wait at most "
-        f"{worst('takeover_s')} s ({worst('takeover_here_s')} s on the same host). When a relay joins, they wait "
-        f"up to {worst('handover_s')} s.",
-        "\n![simulated relays](../../bench/results/scale.svg)\n",
-    ])
+    return "\n".join(
+        [
+            f"\nAt {setting['peak']} times the mean, the peak is {value('peak_per_s_1')} events/s. **This load was never "
+            "run.** It is calculated from the measured rates of a [polling relay](../benchmarks.md#relay) and of a "
+            "[worker](../benchmarks.md#worker) with an ordinary handler on Kafka. Queueing and other database work are left "
+            "out.",
+            f"\nPer database at the peak, with one consumer whose inbox keeps {setting['kept_days']} days:\n",
+            f"| Databases | {' | '.join(str(n) for n in DATABASES)} |",
+            f"|---|{'---|' * len(DATABASES)}",
+            *(f"| {what} | {' | '.join(value(f'{name}_{n}') for n in DATABASES)} |" for name, what in _CALCULATED.items()),
+            f"\nOn a real server, an outbox row takes {value('outbox_row_bytes')} bytes with indexes, an inbox row "
+            f"{value('inbox_row_bytes')}. The write-ahead log is counted without page images:\n",
+            "| | Round trips | Log, bytes |",
+            "|---|---|---|",
+            *(f"| {what} | {value(f'{kind}_trips')} | {value(f'{kind}_wal_bytes')} |" for kind, what in _COUNTED.items()),
+            f"\nIn a simulation of {RELAYS[0]} to {RELAYS[-1]} relays without load, a dead relay's keys wait at most "
+            f"{worst('takeover_s')} s ({worst('takeover_here_s')} s on the same host). When a relay joins, they wait "
+            f"up to {worst('handover_s')} s.",
+            "\n![simulated relays](../../bench/results/scale.svg)\n",
+        ]
+    )

@@ -72,15 +72,24 @@ redelivered message again.
 
 | | Driver | SQLAlchemy | SQLAlchemy, async | Django |
 |---|---|---|---|---|
-""" + "".join(
-        f"| {name} | " + " | ".join(
+"""
+    + "".join(
+        f"| {name} | "
+        + " | ".join(
             "–" if (handler, row) == ("sqlalchemy_async", "celery") else f"{{{handler}_{row}_per_s:spread}}"
-            for handler in ("driver", "sqlalchemy", "sqlalchemy_async", "django")) + " |\n"
+            for handler in ("driver", "sqlalchemy", "sqlalchemy_async", "django")
+        )
+        + " |\n"
         for row, name in {
-            "bare_loop": "bare loop", "bothends": "bothends, defaults", "one_thread": "bothends, `concurrency=1`",
-            "pgqueuer": "pgqueuer {pgqueuer}", "celery": "Celery {celery} on Redis",
-            "procrastinate": "procrastinate {procrastinate}"}.items()
-    ) + """
+            "bare_loop": "bare loop",
+            "bothends": "bothends, defaults",
+            "one_thread": "bothends, `concurrency=1`",
+            "pgqueuer": "pgqueuer {pgqueuer}",
+            "celery": "Celery {celery} on Redis",
+            "procrastinate": "procrastinate {procrastinate}",
+        }.items()
+    )
+    + """
 With a handler that also waits 20 ms, the defaults reach {waiting_bothends_per_s:spread} of the 200 that four threads allow.
 
 pgqueuer takes batches of 100, or 500 without an ORM; procrastinate runs eight jobs at once and deletes finished ones. Both
@@ -96,10 +105,12 @@ COMMIT, is the upper bound.
 
 | Source | Median | p99 | Slowest | Median / p99 with COMMIT |
 |---|---|---|---|---|
-""" + "".join(
+"""
+    + "".join(
         "| `X` | {X_p50_ms} | {X_p99_ms} | {X_max_ms} | {X_with_commit_p50_ms} / {X_with_commit_p99_ms} |\n".replace("X", one)
         for one in ("poll", "wal", "message")
-    ) + """\
+    )
+    + """\
 | [PostgreSQL as the broker](how-to/postgresql-broker.md): from the start of a relay's append until a waiting worker calls the \
 handler, at {appends_per_s} events/s | {wake_p50_ms} | {wake_p99_ms} | – | – |
 """,
@@ -113,11 +124,15 @@ Four processes wait for each other's row locks and share the cores, so they can 
 
 | | Kafka | RabbitMQ | Redis | Kafka, four processes |
 |---|---|---|---|---|
-""" + "".join(
-        f"| {what} |" + "".join(f" {{{column.replace('X', name)}_per_s:spread}} |" for column in (
-            "X_1", "rabbitmq_X_1", "redis_X_1", "X_4")) + "\n"
+"""
+    + "".join(
+        f"| {what} |"
+        + "".join(f" {{{column.replace('X', name)}_per_s:spread}} |" for column in ("X_1", "rabbitmq_X_1", "redis_X_1", "X_4"))
+        + "\n"
         for what, name in {
-            "plain loop": "one_by_one", "ordinary handler": "worker", "`pipeline=True`": "worker_pipeline",
+            "plain loop": "one_by_one",
+            "ordinary handler": "worker",
+            "`pipeline=True`": "worker_pipeline",
             "batch handler": "worker_batch",
         }.items()
     ),
@@ -143,11 +158,15 @@ them, and there the server's processor time is the limit.
 
 | Adapter | Publishing, events/s | Times the bare client's rate | Reading, events/s | Times the bare client's rate |
 |---|---|---|---|---|
-""" + "".join(
-        f"| {title} |" + "".join(
-            f" {{{name}_{step}_adapter_per_s:spread}} | {{{name}_{step}_ratio}} |" for step in ("publish", "read")) + "\n"
-        for title in ("PostgreSQL", "Kafka", "Redis", "RabbitMQ", "MQTT") for name in [title.lower()]
-    ) + """
+"""
+    + "".join(
+        f"| {title} |"
+        + "".join(f" {{{name}_{step}_adapter_per_s:spread}} | {{{name}_{step}_ratio}} |" for step in ("publish", "read"))
+        + "\n"
+        for title in ("PostgreSQL", "Kafka", "Redis", "RabbitMQ", "MQTT")
+        for name in [title.lower()]
+    )
+    + """
 The clouds were not tried. Their requests are counted against emulators and a stand-in, for publishing and reading 1,000 events
 with 100 keys. An idle hour is calculated from shorter waits. Pub/Sub's emulator ends each wait early, so it has no such figure.
 
@@ -182,10 +201,16 @@ partition stood still. Most of it is Python starting, or in the last row Kafka's
 | Killed | Median, ms | p99, ms | Pause, s |
 |---|---|---|---|
 | between kills, catching up included | {calm_p50_ms} | {calm_p99_ms} | – |
-""" + "".join(
-        f"| {what} | {{{name}_p50_ms}} | {{{name}_p99_ms}} | {{{name}_gap_s:spread}} |\n" for name, what in {
-            "relay": "relay", "worker": "worker", "both": "both", "relay_supervisor": "relay's supervisor",
-            "worker_supervisor": "worker's supervisor", "member_left": "worker, not restarted",
+"""
+    + "".join(
+        f"| {what} | {{{name}_p50_ms}} | {{{name}_p99_ms}} | {{{name}_gap_s:spread}} |\n"
+        for name, what in {
+            "relay": "relay",
+            "worker": "worker",
+            "both": "both",
+            "relay_supervisor": "relay's supervisor",
+            "worker_supervisor": "worker's supervisor",
+            "member_left": "worker, not restarted",
         }.items()
     ),
     "rebalance": """\

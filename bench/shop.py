@@ -19,7 +19,16 @@ from bothends.codecs.cloudevents import pack_headers
 from bothends.message import Record, RecordPosition
 
 __all__ = [
-    "BODY", "HEADERS", "Sold", "backlog", "envelope", "publish", "records", "sales", "service", "stock",
+    "BODY",
+    "HEADERS",
+    "Sold",
+    "backlog",
+    "envelope",
+    "publish",
+    "records",
+    "sales",
+    "service",
+    "stock",
     "warmed",
 ]
 
@@ -51,8 +60,12 @@ def stock(connection: psycopg.Connection[Any], rows: int) -> None:
 
 def envelope(id: str) -> list[tuple[str, bytes]]:
     return [
-        ("ce_specversion", b"1.0"), ("ce_id", id.encode()), ("ce_source", b"bench"), ("ce_type", TYPE.encode()),
-        ("ce_dataversion", b"1"), ("content-type", b"application/json"),
+        ("ce_specversion", b"1.0"),
+        ("ce_id", id.encode()),
+        ("ce_source", b"bench"),
+        ("ce_type", TYPE.encode()),
+        ("ce_dataversion", b"1"),
+        ("content-type", b"application/json"),
     ]
 
 
@@ -82,7 +95,7 @@ def publish(broker: Broker, topic: str, sold: Sequence[tuple[int, int]]) -> floa
         publisher = warmed(broker, "bench", made[0]._replace(topic=other))
     began = time.monotonic()
     for number, at in enumerate(range(0, len(made), SEND_MAX), 1):
-        publisher.send(number, made[at:at + SEND_MAX])
+        publisher.send(number, made[at : at + SEND_MAX])
     while publisher.pending():
         for report in publisher.poll(1):
             if report.failures:
@@ -103,10 +116,11 @@ def warmed(broker: Broker, name: str, first: Outgoing) -> Publisher:
 def backlog(connection: psycopg.Connection[Any], topic: str, events: int, *, keys: int = 1000, first: int = 0) -> None:
     """So many committed events wait, by one statement: ``first`` numbers ids and keys."""
     connection.execute(
-        SQL("insert into bothends.outbox (id, source, type, topic, key, body, content_type, time, headers) "
+        SQL(
+            "insert into bothends.outbox (id, source, type, topic, key, body, content_type, time, headers) "
             "select '0193a5c0-7b1e-7c3e-9d4f-' || lpad(to_hex(g), 12, '0'), 'orders', 'order.created', {topic}, "
             "convert_to('customer-' || g %% {keys}, 'UTF8'), %(body)s, 'application/json', '2026-01-01T00:00:00.000000Z', "
-            "%(headers)s from generate_series(%(first)s::bigint, %(last)s) g").format(topic=topic, keys=keys),
+            "%(headers)s from generate_series(%(first)s::bigint, %(last)s) g"
+        ).format(topic=topic, keys=keys),
         {"body": BODY, "headers": pack_headers(HEADERS), "first": first, "last": first + events - 1},
     )
-

@@ -44,7 +44,9 @@ def on_postgresql(rows: int) -> dict[str, float]:
         connection.execute("set session_replication_role = replica")  # no trigger: these rows are no worker's
         connection.execute(
             "insert into bothends.inbox (consumer, source, id, hash) "
-            "select 1, 'shop', gen_random_uuid(), sha256(int8send(n)) from generate_series(1, %s) n", [rows])
+            "select 1, 'shop', gen_random_uuid(), sha256(int8send(n)) from generate_series(1, %s) n",
+            [rows],
+        )
         connection.execute("vacuum bothends.inbox")
         connection.execute("checkpoint")
         rewrite_s = timed(lambda: connection.execute("vacuum full bothends.inbox"))
@@ -63,7 +65,9 @@ def on_sqlite(rows: int) -> dict[str, float]:
             connection.execute(
                 "with recursive numbers (n) as (select 1 union all select n + 1 from numbers where n < ?) "
                 "insert into bothends_inbox (consumer, source, id, hash) "
-                "select 1, 'shop', hex(randomblob(18)), randomblob(32) from numbers order by 3", [rows])
+                "select 1, 'shop', hex(randomblob(18)), randomblob(32) from numbers order by 3",
+                [rows],
+            )
         return {"sqlite_s": timed(lambda: schema.apply(open_store(f"sqlite:///{folder}/shop.db")))}
 
 

@@ -71,17 +71,25 @@ def measure(rounds: int | None = None, quick: bool = False, against: str | None 
         sent, and stops at the last COMMIT; effects are counted afterwards.""",
         """Handlers that do more per message gain less: what is saved is a COMMIT and two or three round trips. Publishing
         happens within the clock, on the same two processors, for all.""",
-        setting={"events": {kind: EVENTS_QUICK if quick else KINDS[kind].events for kind in kinds}, "rows": ROWS,
-                 "events_divided_by": {broker: fewer for broker, (_, fewer) in BROKERS.items()}, "batch_max": 100,
-                 "rounds": rounds, "against": against},
+        setting={
+            "events": {kind: EVENTS_QUICK if quick else KINDS[kind].events for kind in kinds},
+            "rows": ROWS,
+            "events_divided_by": {broker: fewer for broker, (_, fewer) in BROKERS.items()},
+            "batch_max": 100,
+            "rounds": rounds,
+            "against": against,
+        },
         figures=figures,
-        goals=[goal(what, figures[name], "at least", limit) for what, name, limit in (
-            ("worker against plain loop", "ratio_1", 4.0),
-            ("pipeline against plain loop", "ratio_pipeline_1", 8.0),
-            ("batch handler against plain loop", "ratio_batch_1", 8.0),
-            ("four workers against four loops", f"ratio_{MEMBERS}", 2.5),
-            ("four pipelines against four loops", f"ratio_pipeline_{MEMBERS}", 2.2),
-        )],
+        goals=[
+            goal(what, figures[name], "at least", limit)
+            for what, name, limit in (
+                ("worker against plain loop", "ratio_1", 4.0),
+                ("pipeline against plain loop", "ratio_pipeline_1", 8.0),
+                ("batch handler against plain loop", "ratio_batch_1", 8.0),
+                ("four workers against four loops", f"ratio_{MEMBERS}", 2.5),
+                ("four pipelines against four loops", f"ratio_pipeline_{MEMBERS}", 2.2),
+            )
+        ],
     )
 
 
@@ -109,7 +117,9 @@ def code_of(commit: str) -> Iterator[Path]:
 def consume(kind: Kind, members: int, events: int, seed: int, broker: str = "kafka", code: Path | None = None) -> float:
     """Events per second that ``members`` processes handle together."""
     with (
-        places.broker(broker) as opened, places.topic(opened, MEMBERS) as topic, places.database(tables=code is None) as url,
+        places.broker(broker) as opened,
+        places.topic(opened, MEMBERS) as topic,
+        places.database(tables=code is None) as url,
         contextlib.ExitStack() as stack,
     ):
         if code is not None:
@@ -120,9 +130,17 @@ def consume(kind: Kind, members: int, events: int, seed: int, broker: str = "kaf
             connection.commit()
         joins_quickly = "?heartbeat.interval.ms=300" if broker == "kafka" else ""
         crew = [
-            stack.enter_context(child(
-                kind.role, code=code, **kind.task, database=url, broker=places.service_url(broker) + joins_quickly, topic=topic,
-                concurrency=1))
+            stack.enter_context(
+                child(
+                    kind.role,
+                    code=code,
+                    **kind.task,
+                    database=url,
+                    broker=places.service_url(broker) + joins_quickly,
+                    topic=topic,
+                    concurrency=1,
+                )
+            )
             for _ in range(members)
         ]
         until(lambda: all(one.assigned == MEMBERS // members for one in crew), *crew)

@@ -14,12 +14,14 @@ import pytest
 from tests.waiting import HANG_S
 
 pytest.register_assert_rewrite(
-    "tests.cli.every_command", "tests.suite", "tests.releases.stored.rows", "tests.releases.stored.taking_over")
+    "tests.cli.every_command", "tests.suite", "tests.releases.stored.rows", "tests.releases.stored.taking_over"
+)
 
 from tests.suite.services import ORDERS, VARIABLES  # noqa: E402
 
 pytest_plugins = [
-    f"tests.suite.{name}" for name in ("services", "postgresql", "pgbouncer", "tiers", "inputs", "leftovers", "owners")]
+    f"tests.suite.{name}" for name in ("services", "postgresql", "pgbouncer", "tiers", "inputs", "leftovers", "owners")
+]
 
 # No SDK of a cloud may look for credentials at a metadata address, here or in a child process.
 os.environ.update(AWS_EC2_METADATA_DISABLED="true", NO_GCE_CHECK="True")
@@ -125,8 +127,11 @@ def fresh_database(server_url: str, options: str = "") -> Iterator[str]:
                     for (gid,) in prepared:
                         own.execute(SQL("rollback prepared {}").format(gid))
             # A logical slot keeps its database too.
-            server.execute("select pg_terminate_backend(active_pid, 5000) from pg_replication_slots "
-                           "where database = %s and active_pid is not null", [name])
+            server.execute(
+                "select pg_terminate_backend(active_pid, 5000) from pg_replication_slots "
+                "where database = %s and active_pid is not null",
+                [name],
+            )
             server.execute("select pg_drop_replication_slot(slot_name) from pg_replication_slots where database = %s", [name])
             server.execute(f'drop database if exists "{name}" with (force)')
 

@@ -27,8 +27,12 @@ from bothends.errors import ConfigError
 
 
 def settings(
-    name: str = "orders", *, flags: dict[str, object] | None = None, environ: dict[str, str] | None = None,
-    toml: dict[str, Any] | None = None, **service: Any,
+    name: str = "orders",
+    *,
+    flags: dict[str, object] | None = None,
+    environ: dict[str, str] | None = None,
+    toml: dict[str, Any] | None = None,
+    **service: Any,
 ) -> Settings:
     read = mock.patch.object(resolving, "read_toml", return_value=toml or {})
     with mock.patch.dict(os.environ, environ or {}, clear=True), read:
@@ -80,12 +84,28 @@ def test_no_setting_can_be_mistaken_for_another_of_a_service() -> None:
         assert not any(name.endswith(f"_{other}") for other in DECLARED), name
 
 
-@pytest.mark.parametrize(("name", "raw"), [
-    ("partitions", "0"), ("partitions", "10001"), ("partitions", "1.5"), ("partitions", "many"), ("partitions", ""),
-    ("stop_timeout_s", "nan"), ("stop_timeout_s", "inf"), ("stop_timeout_s", "-1"), ("lease_s", "0"), ("lease_s", "61"),
-    ("create_topics", "maybe"), ("group_prefix", "x" * 21), ("log_format", "xml"), ("member", "-1"),
-    ("relay_source", "log"), ("wal_budget_mb", "15"), ("wal_budget_mb", "1000001"),
-])
+@pytest.mark.parametrize(
+    ("name", "raw"),
+    [
+        ("partitions", "0"),
+        ("partitions", "10001"),
+        ("partitions", "1.5"),
+        ("partitions", "many"),
+        ("partitions", ""),
+        ("stop_timeout_s", "nan"),
+        ("stop_timeout_s", "inf"),
+        ("stop_timeout_s", "-1"),
+        ("lease_s", "0"),
+        ("lease_s", "61"),
+        ("create_topics", "maybe"),
+        ("group_prefix", "x" * 21),
+        ("log_format", "xml"),
+        ("member", "-1"),
+        ("relay_source", "log"),
+        ("wal_budget_mb", "15"),
+        ("wal_budget_mb", "1000001"),
+    ],
+)
 def test_values_out_of_range_are_refused_with_what_is_wanted(name: str, raw: str) -> None:
     variable = f"BOTHENDS_{name.upper()}"
     if raw == "":
@@ -97,10 +117,17 @@ def test_values_out_of_range_are_refused_with_what_is_wanted(name: str, raw: str
     assert DECLARED[name].wants() in str(caught.value)
 
 
-@pytest.mark.parametrize(("name", "raw", "value"), [
-    ("partitions", " 12 ", 12), ("stop_timeout_s", "2.5", 2.5), ("create_topics", "Yes", True), ("create_topics", "off", False),
-    ("member", "0", 0), ("group_prefix", "test-", "test-"),
-])
+@pytest.mark.parametrize(
+    ("name", "raw", "value"),
+    [
+        ("partitions", " 12 ", 12),
+        ("stop_timeout_s", "2.5", 2.5),
+        ("create_topics", "Yes", True),
+        ("create_topics", "off", False),
+        ("member", "0", 0),
+        ("group_prefix", "test-", "test-"),
+    ],
+)
 def test_values_are_read_from_text(name: str, raw: str, value: object) -> None:
     assert getattr(settings(environ={f"BOTHENDS_{name.upper()}": raw}), name) == value
 
@@ -125,8 +152,13 @@ def test_a_slip_of_the_pen_in_toml_is_named() -> None:
 
 def test_a_slip_of_the_pen_in_a_variable_is_listed() -> None:
     environ = {
-        "BOTHENDS_DATABSE_URL": "x", "BOTHENDS_ORDERS_PARTITIONS": "1", "BOTHENDS_APP": "x", "BOTHENDS_TEST_KAFKA_URL": "x",
-        "BOTHENDS_BROKER_URL_FILE": "x", "HOME": "x"}
+        "BOTHENDS_DATABSE_URL": "x",
+        "BOTHENDS_ORDERS_PARTITIONS": "1",
+        "BOTHENDS_APP": "x",
+        "BOTHENDS_TEST_KAFKA_URL": "x",
+        "BOTHENDS_BROKER_URL_FILE": "x",
+        "HOME": "x",
+    }
     with mock.patch.dict(os.environ, environ, clear=True):
         assert unknown_variables([Service("orders")]) == ["BOTHENDS_DATABSE_URL"]
 
@@ -206,11 +238,17 @@ def test_a_missing_url_says_how_to_give_it() -> None:
         need_broker(settings())
 
 
-@pytest.mark.parametrize(("url", "normal"), [
-    ("postgres://u:p@h/d", "postgresql://u:p@h/d"), ("postgresql+asyncpg://h/d", "postgresql://h/d"),
-    ("postgresql+psycopg://h/d?sslmode=require", "postgresql://h/d?sslmode=require"), ("POSTGRESQL://h/d", "postgresql://h/d"),
-    ("sqlite+aiosqlite:///x.db", "sqlite:///x.db"), ("sqlite://", "sqlite://"),
-])
+@pytest.mark.parametrize(
+    ("url", "normal"),
+    [
+        ("postgres://u:p@h/d", "postgresql://u:p@h/d"),
+        ("postgresql+asyncpg://h/d", "postgresql://h/d"),
+        ("postgresql+psycopg://h/d?sslmode=require", "postgresql://h/d?sslmode=require"),
+        ("POSTGRESQL://h/d", "postgresql://h/d"),
+        ("sqlite+aiosqlite:///x.db", "sqlite:///x.db"),
+        ("sqlite://", "sqlite://"),
+    ],
+)
 def test_database_urls_in_other_spellings(url: str, normal: str) -> None:
     assert normal_database(url) == normal
 
@@ -228,18 +266,25 @@ def test_broker_urls() -> None:
     assert "secret" not in str(caught.value)
 
 
-@pytest.mark.parametrize(("url", "masked"), [
-    ("postgresql://u:pa@ss@h/d", "postgresql://u:***@h/d"), ("postgresql://u@h/d", "postgresql://u@h/d"),
-    ("kafka://h:1?sasl.password=x&acks=all", "kafka://h:1?sasl.password=***&acks=all"),
-    ("kafka://a:1,b:2?ssl.key.password=x", "kafka://a:1,b:2?ssl.key.password=***"),
-    ("sqlite:///shop.db", "sqlite:///shop.db"), ("u:secret@h", "***"), ("postgresql://[::1", "***"),
-    ("postgresql://u:p@a:1,b:2/d?target_session_attrs=any", "postgresql://u:***@a:1,b:2/d?target_session_attrs=any"),
-    ("postgresql://u:p@[::1]:1,[::2]:2/d", "postgresql://u:***@[::1]:1,[::2]:2/d"),
-    ("postgresql:///d?host=a,b&port=1,2&password=x", "postgresql:///d?host=a,b&port=1,2&password=***"),
-    ("postgresql://u:p?w#x@h/d", "postgresql://u:***@h/d"), ("postgresql://u:p/w@h/d", "postgresql://u:***@h/d"),
-    ("postgresql:///d?password=x#y", "postgresql:///d?password=***"),
-    ("kafka://a:1?sasl.username=me@here", "kafka://a:1?sasl.username=me%40here"),
-])
+@pytest.mark.parametrize(
+    ("url", "masked"),
+    [
+        ("postgresql://u:pa@ss@h/d", "postgresql://u:***@h/d"),
+        ("postgresql://u@h/d", "postgresql://u@h/d"),
+        ("kafka://h:1?sasl.password=x&acks=all", "kafka://h:1?sasl.password=***&acks=all"),
+        ("kafka://a:1,b:2?ssl.key.password=x", "kafka://a:1,b:2?ssl.key.password=***"),
+        ("sqlite:///shop.db", "sqlite:///shop.db"),
+        ("u:secret@h", "***"),
+        ("postgresql://[::1", "***"),
+        ("postgresql://u:p@a:1,b:2/d?target_session_attrs=any", "postgresql://u:***@a:1,b:2/d?target_session_attrs=any"),
+        ("postgresql://u:p@[::1]:1,[::2]:2/d", "postgresql://u:***@[::1]:1,[::2]:2/d"),
+        ("postgresql:///d?host=a,b&port=1,2&password=x", "postgresql:///d?host=a,b&port=1,2&password=***"),
+        ("postgresql://u:p?w#x@h/d", "postgresql://u:***@h/d"),
+        ("postgresql://u:p/w@h/d", "postgresql://u:***@h/d"),
+        ("postgresql:///d?password=x#y", "postgresql:///d?password=***"),
+        ("kafka://a:1?sasl.username=me@here", "kafka://a:1?sasl.username=me%40here"),
+    ],
+)
 def test_secrets_are_masked(url: str, masked: str) -> None:
     assert mask(url) == masked
 

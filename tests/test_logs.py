@@ -27,7 +27,14 @@ def test_json_has_the_fields_that_were_given() -> None:
     line = json.loads(stream.getvalue())
     assert line.pop("at").endswith("Z")
     assert line == {
-        "level": "info", "event": "parked", "role": "work", "consumer": "a.b", "attempt": 2, "id": "m1", "key": "base64:a/8="}
+        "level": "info",
+        "event": "parked",
+        "role": "work",
+        "consumer": "a.b",
+        "attempt": 2,
+        "id": "m1",
+        "key": "base64:a/8=",
+    }
 
 
 def test_warnings_of_python_are_lines_like_the_others() -> None:
@@ -120,7 +127,8 @@ def test_lines_have_the_fields_of_what_they_are_about() -> None:
     assert [{name: line.get(name) for name in ("event", "consumer", "id", "key", "attempt")} for line in found] == [
         {"event": "reserved", "consumer": "a.b", "id": "mine", "key": "o-1", "attempt": None},
         {"event": "parked", "consumer": "a.b", "id": "m1", "key": "o-1", "attempt": 2},
-        {"event": "idle", "consumer": None, "id": None, "key": None, "attempt": None}]
+        {"event": "idle", "consumer": None, "id": None, "key": None, "attempt": None},
+    ]
 
 
 def test_a_closed_pipe_does_not_stop_the_work() -> None:

@@ -32,10 +32,15 @@ def answer(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], object]], 
     return lambda function: monkeypatch.setattr(sys.modules[__name__], "given", function)
 
 
-@pytest.mark.parametrize(("query", "rest", "name"), [
-    ("", "", ""), ("?sslmode=require", "?sslmode=require", ""), ("?password_from=a.b:c", "", "a.b:c"),
-    ("?options=-c%20x&password_from=a%3Ac&sslmode=require", "?options=-c%20x&sslmode=require", "a:c"),
-])
+@pytest.mark.parametrize(
+    ("query", "rest", "name"),
+    [
+        ("", "", ""),
+        ("?sslmode=require", "?sslmode=require", ""),
+        ("?password_from=a.b:c", "", "a.b:c"),
+        ("?options=-c%20x&password_from=a%3Ac&sslmode=require", "?options=-c%20x&sslmode=require", "a:c"),
+    ],
+)
 def test_the_name_is_taken_out_of_the_url(query: str, rest: str, name: str) -> None:
     assert taken_from(f"postgresql://u@h/d{query}") == (f"postgresql://u@h/d{rest}", name)
 
@@ -47,10 +52,15 @@ def test_what_is_no_name_is_refused_and_not_shown(wrong: str) -> None:
     assert SECRET not in str(refused.value)
 
 
-@pytest.mark.parametrize(("name", "said"), [
-    ("no_such_module:f", "cannot be imported"), (f"{__name__}:missing", "no plain function"),
-    (f"{__name__}:awaited", "no plain function"), (f"{__name__}:SECRET", "no plain function"),
-])
+@pytest.mark.parametrize(
+    ("name", "said"),
+    [
+        ("no_such_module:f", "cannot be imported"),
+        (f"{__name__}:missing", "no plain function"),
+        (f"{__name__}:awaited", "no plain function"),
+        (f"{__name__}:SECRET", "no plain function"),
+    ],
+)
 def test_a_function_that_is_not_there_is_a_mistake_and_no_outage(name: str, said: str) -> None:
     with pytest.raises(ConfigError, match=said):
         ask(name)

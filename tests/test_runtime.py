@@ -70,8 +70,9 @@ def test_the_lowest_free_index_of_all_groups(tmp_path: Path) -> None:
 
 
 def test_a_dead_process_frees_its_index_at_once(tmp_path: Path) -> None:
-    with subprocess.Popen([sys.executable, "-c", HOLD, str(tmp_path), "group"], stdin=subprocess.PIPE,
-                          stdout=subprocess.PIPE, text=True) as holder:
+    with subprocess.Popen(
+        [sys.executable, "-c", HOLD, str(tmp_path), "group"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as holder:
         assert holder.stdout is not None
         assert holder.stdout.readline() == "0\n"
         mine = MemberNumber(["group"], tmp_path)

@@ -106,8 +106,13 @@ def declare_payments(shop: Service, is_async: bool) -> None:
 @pytest.mark.parametrize("is_async", [False, True], ids=["sync", "async"])
 @pytest.mark.parametrize("database", ["sqlite", pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))])
 def test_a_request_reaches_its_effect_through_a_retry_and_a_redrive(
-    spans: Exporter, lines: pytest.LogCaptureFixture, is_async: bool, database: str, tmp_path: Path,
-    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch,
+    spans: Exporter,
+    lines: pytest.LogCaptureFixture,
+    is_async: bool,
+    database: str,
+    tmp_path: Path,
+    request: pytest.FixtureRequest,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("BOTHENDS_CREATE_TOPICS", "true")
     monkeypatch.setenv("BOTHENDS_RELAY_SOURCE", "poll")
@@ -148,9 +153,10 @@ def test_a_request_reaches_its_effect_through_a_retry_and_a_redrive(
     assert (last.context.trace_id, last.context.trace_state["a"]) == (int(TRACE, 16), "1")
     for name in ("send orders", "park orders", "dead_letter orders", "process orders"):
         assert {(*spans.path(one), one.attributes["messaging.message.id"]) for one in spans.named(name)} == {(*made, name, id)}
-    assert {(run.attributes["bothends.redrives"], run.attributes["bothends.attempt"], run.status.description)
-            for run in spans.named("process orders")} >= {
-        *((0, attempt, "ConnectionError: no answer for [redacted]") for attempt in (1, 2)), (1, 1, None)}
+    assert {
+        (run.attributes["bothends.redrives"], run.attributes["bothends.attempt"], run.status.description)
+        for run in spans.named("process orders")
+    } >= {*((0, attempt, "ConnectionError: no answer for [redacted]") for attempt in (1, 2)), (1, 1, None)}
     unreadable = spans.named("dead_letter payments")[0]
     assert (unreadable.context.trace_id, unreadable.status.is_ok) == (int("1" * 32, 16), False)
     logged = {line.getMessage().split()[0]: vars(line) for line in lines.records if vars(line).get("id") == id}
@@ -182,7 +188,8 @@ def test_a_batch_links_its_messages_and_each_emitted_event_stays_in_its_own_trac
     assert (call.parent, call.attributes["messaging.batch.message_count"]) == (None, 2)
     assert [link.context.span_id for link in call.links] == created
     assert [(span.parent.span_id, span.links[0].context.span_id) for span in spans.named("create payments")] == [
-        (one, call.context.span_id) for one in created]
+        (one, call.context.span_id) for one in created
+    ]
 
 
 def test_a_request_that_is_not_sampled_leaves_no_span(spans: Exporter) -> None:
@@ -218,7 +225,10 @@ def test_a_send_ends_as_confirmed_refused_or_unanswered(spans: Exporter) -> None
     assert publisher.poll(0) == inner.poll.return_value
     publisher.abandon()
     assert [(span.attributes["messaging.system"], span.status.is_ok) for span in spans.named()] == [
-        ("rabbitmq", True), ("rabbitmq", False), ("rabbitmq", False)]
+        ("rabbitmq", True),
+        ("rabbitmq", False),
+        ("rabbitmq", False),
+    ]
 
 
 def test_without_a_provider_the_context_is_passed_on_and_logged(lines: pytest.LogCaptureFixture) -> None:
@@ -233,7 +243,11 @@ def test_without_a_provider_the_context_is_passed_on_and_logged(lines: pytest.Lo
 
 
 def test_opentelemetry_is_not_imported_and_a_late_provider_is_noticed() -> None:
-    subprocess.run([sys.executable, "-c", """if True:
+    subprocess.run(
+        [
+            sys.executable,
+            "-c",
+            """if True:
         import sys, bothends.relay, bothends.worker, bothends.runtime.assembly
         from bothends.telemetry import traces
         assert traces.active() is None and "opentelemetry" not in sys.modules
@@ -241,14 +255,19 @@ def test_opentelemetry_is_not_imported_and_a_late_provider_is_noticed() -> None:
         from opentelemetry.sdk.trace import TracerProvider
         assert traces.active() is traces.active() is None
         trace.set_tracer_provider(TracerProvider())
-        assert traces.active() is not None"""], check=True, timeout=HANG_S)
+        assert traces.active() is not None""",
+        ],
+        check=True,
+        timeout=HANG_S,
+    )
 
 
 def test_a_sampler_that_raises_fails_no_event(spans: Exporter, caplog: pytest.LogCaptureFixture) -> None:
     trace.get_tracer_provider().sampler = Mock(should_sample=Mock(side_effect=KeyError("http.route")))
     shop, paid = Service("shop"), []
     shop.consumer("pay").handle(Ordered, effects=True)(
-        lambda order, ctx: paid.append(ctx.once("charge", lambda _: 1, result=int, if_unknown="repeat")))
+        lambda order, ctx: paid.append(ctx.once("charge", lambda _: 1, result=int, if_unknown="repeat"))
+    )
     with Harness(shop) as h:
         add(h, shop, {"traceparent": PARENT}, {})
         assert (len(h.settle().dead), paid) == (0, [1, 1])

@@ -23,11 +23,16 @@ from bench.peers import fetching
 __all__ = ["measure"]
 
 HERE = Path(__file__).parent
-_WITH_ORM = {"bare_loop": 1_500, "one_thread": 1_500, "bothends": 1_500, "pgqueuer": 1_200, "celery": 250,
-             "procrastinate": 200}
+_WITH_ORM = {"bare_loop": 1_500, "one_thread": 1_500, "bothends": 1_500, "pgqueuer": 1_200, "celery": 250, "procrastinate": 200}
 MESSAGES = {
-    "driver": {"bare_loop": 10_000, "one_thread": 7_000, "bothends": 7_000, "pgqueuer": 5_000, "celery": 400,
-               "procrastinate": 300},
+    "driver": {
+        "bare_loop": 10_000,
+        "one_thread": 7_000,
+        "bothends": 7_000,
+        "pgqueuer": 5_000,
+        "celery": 400,
+        "procrastinate": 300,
+    },
     "sqlalchemy": _WITH_ORM,
     "sqlalchemy-async": {contender: messages for contender, messages in _WITH_ORM.items() if contender != "celery"},
     "django": _WITH_ORM,
@@ -62,7 +67,10 @@ def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
         """Each contender has one worker process, and they get a backlog in turn. Each message adds 1 to one of 1,000
         rows. The rate is read from the table, between 20 and 95 % of the backlog. All use the same interpreter and ORMs.""",
         "A database on another host, where more threads pay. The peers have no inbox: they run a redelivered message again.",
-        setting={"rounds": rounds, "messages": MESSAGES, **{name: pins[name] for name in PEERS}}, figures=figures, goals=goals)
+        setting={"rounds": rounds, "messages": MESSAGES, **{name: pins[name] for name in PEERS}},
+        figures=figures,
+        goals=goals,
+    )
 
 
 def _rounds(handler: str, rounds: int, quick: bool) -> dict[str, dict[int, float]]:
@@ -79,7 +87,8 @@ def _rounds(handler: str, rounds: int, quick: bool) -> dict[str, dict[int, float
                 close.close()
                 for name in [name for name in names if number == 0 or name not in PEERS]:
                     turns[name] = (peers if name in PEERS else close).enter_context(
-                        contender(handler, name, MESSAGES[handler][name]))
+                        contender(handler, name, MESSAGES[handler][name])
+                    )
                     turns[name]()  # warms it up
             for name in reversed(names) if number % 2 else names:
                 if name not in PEERS or number % _PEERS_EVERY == 0:
@@ -126,11 +135,23 @@ def _running(url: str, handler: str, contender: str, messages: int) -> Iterator[
     if contender in PEERS:
         paths.append(fetching.packages("consumers", HERE / "peers.txt"))
     environment = os.environ | {
-        "BENCH_DATABASE": url, "BENCH_HANDLER": handler, "BENCH_MESSAGES": str(messages), "C_FORCE_ROOT": "1",
-        "BENCH_CONCURRENCY": str(int(contender == "one_thread")), "PYTHONPATH": os.pathsep.join(map(str, filter(None, paths)))}
+        "BENCH_DATABASE": url,
+        "BENCH_HANDLER": handler,
+        "BENCH_MESSAGES": str(messages),
+        "C_FORCE_ROOT": "1",
+        "BENCH_CONCURRENCY": str(int(contender == "one_thread")),
+        "PYTHONPATH": os.pathsep.join(map(str, filter(None, paths))),
+    }
     with tempfile.TemporaryFile("w+") as output:
-        process = subprocess.Popen([sys.executable, "-m", f"bench.consumers.with_{program}"], env=environment, stdout=output,
-                                   stderr=output, stdin=subprocess.PIPE, bufsize=0, start_new_session=True)
+        process = subprocess.Popen(
+            [sys.executable, "-m", f"bench.consumers.with_{program}"],
+            env=environment,
+            stdout=output,
+            stderr=output,
+            stdin=subprocess.PIPE,
+            bufsize=0,
+            start_new_session=True,
+        )
         try:
             yield process
         except Exception as error:

@@ -9,7 +9,7 @@ import psycopg
 
 from bench.consumers import work
 
-BATCHES = (work.KEYS[first:first + 100] for _ in sys.stdin for first in range(0, len(work.KEYS), 100))
+BATCHES = (work.KEYS[first : first + 100] for _ in sys.stdin for first in range(0, len(work.KEYS), 100))
 
 
 def driver() -> None:
@@ -47,5 +47,6 @@ def django() -> None:
 
 
 if __name__ == "__main__":
-    {"driver": driver, "sqlalchemy": sqlalchemy, "sqlalchemy-async": lambda: asyncio.run(async_sqlalchemy()),
-     "django": django}[work.HANDLER]()
+    {"driver": driver, "sqlalchemy": sqlalchemy, "sqlalchemy-async": lambda: asyncio.run(async_sqlalchemy()), "django": django}[
+        work.HANDLER
+    ]()

@@ -24,7 +24,8 @@ async def main() -> None:
     batch, count = 500 if work.HANDLER == "driver" else 100, len(work.KEYS)
     await asyncio.gather(
         manager.run(batch_size=batch, max_concurrent_tasks=4 * batch),
-        work.feed(lambda: producer.enqueue(["pay"] * count, [b"%d" % key for key in work.KEYS], [0] * count)))
+        work.feed(lambda: producer.enqueue(["pay"] * count, [b"%d" % key for key in work.KEYS], [0] * count)),
+    )
 
 
 if __name__ == "__main__":

@@ -22,7 +22,8 @@ async def main() -> None:
         await app.schema_manager.apply_schema_async()
         await asyncio.gather(
             app.run_worker_async(concurrency=work.CONNECTIONS, delete_jobs="always"),
-            work.feed(lambda: pay.batch_defer_async(*({"key": key} for key in work.KEYS))))
+            work.feed(lambda: pay.batch_defer_async(*({"key": key} for key in work.KEYS))),
+        )
 
 
 if __name__ == "__main__":

@@ -47,8 +47,17 @@ elif HANDLER == "django":
     from psycopg.conninfo import conninfo_to_dict
 
     _parts = conninfo_to_dict(DATABASE)
-    settings.configure(BOTHENDS={"SERVICE": "bench"}, DATABASES={"default": {
-        "ENGINE": "django.db.backends.postgresql", "CONN_MAX_AGE": None, "NAME": _parts.pop("dbname"), "OPTIONS": _parts}})
+    settings.configure(
+        BOTHENDS={"SERVICE": "bench"},
+        DATABASES={
+            "default": {
+                "ENGINE": "django.db.backends.postgresql",
+                "CONN_MAX_AGE": None,
+                "NAME": _parts.pop("dbname"),
+                "OPTIONS": _parts,
+            }
+        },
+    )
     django.setup()
 
     class Row(models.Model):

@@ -30,15 +30,29 @@ QUICK = Sizes(backlog=2_000, live=1_000, seconds=1, warm_seconds=0.5)
 PEERS_QUICK = ("raw", "ours-poll", "one-by-one")
 """Those that need nothing but this project's own environment."""
 _MAKERS: Sequence[Callable[[], Peer]] = (
-    Raw, *(lambda source=source: Ours(source) for source in SOURCES), OneByOne, Debezium, Namastack,
-    OmniBox, FaststreamOutbox, Pactix, Walbox,
+    Raw,
+    *(lambda source=source: Ours(source) for source in SOURCES),
+    OneByOne,
+    Debezium,
+    Namastack,
+    OmniBox,
+    FaststreamOutbox,
+    Pactix,
+    Walbox,
 )
 ALL: Mapping[str, Peer] = {peer.name: peer for peer in (make() for make in _MAKERS)}
 UNITS = {
-    "drain_per_s": ("events/s", 0), "live_per_s": ("events/s", 0), "live_warm_per_s": ("events/s", 0),
-    "written_per_s": ("events/s", 0), "p50_ms": ("ms", 1), "p99_ms": ("ms", 1),
-    "cpu_s": ("s of CPU per million events", 1), "postgresql_cpu_s": ("s of CPU per million events", 1),
-    "kafka_cpu_s": ("s of CPU per million events", 1), "rss_mb": ("MB", 0), "swapped": ("records", 0),
+    "drain_per_s": ("events/s", 0),
+    "live_per_s": ("events/s", 0),
+    "live_warm_per_s": ("events/s", 0),
+    "written_per_s": ("events/s", 0),
+    "p50_ms": ("ms", 1),
+    "p99_ms": ("ms", 1),
+    "cpu_s": ("s of CPU per million events", 1),
+    "postgresql_cpu_s": ("s of CPU per million events", 1),
+    "kafka_cpu_s": ("s of CPU per million events", 1),
+    "rss_mb": ("MB", 0),
+    "swapped": ("records", 0),
     "again": ("records", 0),
 }
 GOALS = {"debezium": 5.0, "namastack": 30.0, "one-by-one": 50.0, "omni-box": 50.0, "pactix": 50.0}
@@ -91,9 +105,18 @@ def measure(rounds: int | None = None, quick: bool = False, only: Sequence[str] 
         more. CPU of PostgreSQL and Kafka is that of the whole servers, neighbours included. Slow peers drain fewer events
         and, where they don't keep up, have their latency taken at a lower rate. A JVM that has run for an hour is faster
         than one that has run for seconds.""",
-        setting={"rounds": rounds, "whole_rounds": whole, "seconds": sizes.seconds,
-                 "body_bytes": BODY_BYTES, "own_headers": 3, "keys": 1000, "partitions": PARTITIONS},
-        figures=_figures(complete), goals=_goals(complete), table=_table(complete, missing, names, sizes),
+        setting={
+            "rounds": rounds,
+            "whole_rounds": whole,
+            "seconds": sizes.seconds,
+            "body_bytes": BODY_BYTES,
+            "own_headers": 3,
+            "keys": 1000,
+            "partitions": PARTITIONS,
+        },
+        figures=_figures(complete),
+        goals=_goals(complete),
+        table=_table(complete, missing, names, sizes),
     )
 
 
@@ -106,7 +129,9 @@ def _say(number: int, name: str, what: str | dict[str, float]) -> None:
 def _figures(found: Rounds) -> dict[str, dict[str, Any]]:
     return {
         f"{name}_{what}": figure([each[what] for each in rounds if what in each], *UNITS[what])
-        for name, rounds in found.items() for what in UNITS if what in rounds[0]
+        for name, rounds in found.items()
+        for what in UNITS
+        if what in rounds[0]
     }
 
 
@@ -129,9 +154,17 @@ def _table(found: Rounds, missing: Mapping[str, str], names: Sequence[str], size
     for name in names:
         peer, rounds = ALL[name], found.get(name, [])
         figures = _figures({name: rounds}) if rounds else {}
-        rows.append({
-            "peer": name, "version": peer.version, "settings": peer.settings, "events": min(peer.backlog, sizes.backlog),
-            "figures": {key.removeprefix(f"{name}_"): value for key, value in figures.items()},
-            "rate_per_s": peer.rate, "order": peer.order, "durability": peer.durability, "missing": missing.get(name, ""),
-        })
+        rows.append(
+            {
+                "peer": name,
+                "version": peer.version,
+                "settings": peer.settings,
+                "events": min(peer.backlog, sizes.backlog),
+                "figures": {key.removeprefix(f"{name}_"): value for key, value in figures.items()},
+                "rate_per_s": peer.rate,
+                "order": peer.order,
+                "durability": peer.durability,
+                "missing": missing.get(name, ""),
+            }
+        )
     return {"kind": "peers", "rows": rows}

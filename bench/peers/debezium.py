@@ -63,7 +63,8 @@ class Debezium(Peer):
     name, version = "debezium", "3.6.1.Final"
     settings = (
         "Kafka Connect 4.1.1 standalone, outbox event router, poll.interval.ms=5, max.batch.size=8192, "
-        "max.queue.size=32768, producer linger 5 ms and batches of 256 KiB, -Xmx1g")
+        "max.queue.size=32768, producer linger 5 ms and batches of 256 KiB, -Xmx1g"
+    )
     backlog, live, rate = 200_000, 200_000, 1_000
     order = "per key"
     durability = "acks=all, idempotent; position flushed every 5 s"
@@ -80,7 +81,8 @@ class Debezium(Peer):
         connection.execute(
             "create table debezium_outbox (seq bigint generated always as identity primary key, id uuid not null, "
             "aggregatetype text not null, aggregateid text not null, type text not null, payload text, tenant text, "
-            "trace text, schema text)")
+            "trace text, schema text)"
+        )
         connection.execute("create publication peers for table debezium_outbox")
         connection.execute("select pg_create_logical_replication_slot(%s, 'pgoutput')", [slot(site)])
 
@@ -88,10 +90,24 @@ class Debezium(Peer):
         url = urlsplit(site.database)
         connect, connector = site.folder / "connect.properties", site.folder / "connector.properties"
         connect.write_text(CONNECT.format(servers=site.servers, folder=site.folder))
-        connector.write_text(CONNECTOR.format(
-            host=url.hostname, database_port=url.port or 5432, user=unquote(url.username or "postgres"),
-            password=unquote(url.password or ""), database=url.path[1:], slot=slot(site), topic=site.topic))
+        connector.write_text(
+            CONNECTOR.format(
+                host=url.hostname,
+                database_port=url.port or 5432,
+                user=unquote(url.username or "postgres"),
+                password=unquote(url.password or ""),
+                database=url.path[1:],
+                slot=slot(site),
+                topic=site.topic,
+            )
+        )
         return [
-            "java", "-Xmx1g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", f"{fetching.jars('debezium')}/libs/*",
-            "org.apache.kafka.connect.cli.ConnectStandalone", connect, connector,
+            "java",
+            "-Xmx1g",
+            "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+            "-cp",
+            f"{fetching.jars('debezium')}/libs/*",
+            "org.apache.kafka.connect.cli.ConnectStandalone",
+            connect,
+            connector,
         ]

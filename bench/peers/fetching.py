@@ -26,7 +26,8 @@ def _run(command: Sequence[str | Path]) -> None:
     words = [str(word) for word in command]
     try:
         done = subprocess.run(
-            words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=_FETCH_S)
+            words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=_FETCH_S
+        )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Unavailable(f"`{words[0]}` did not run: {error}") from error
     if done.returncode:
@@ -79,8 +80,18 @@ def jars(name: str, *sources: str) -> Path:
         for program in ("java", "mvn", *(["javac"] if code else [])):
             if not shutil.which(program):
                 raise Unavailable(f"`{program}` is not installed (Java 17 and Maven are needed)")
-        _run(["mvn", "-q", "-B", "-f", pom, "org.apache.maven.plugins:maven-dependency-plugin:copy-dependencies",
-              "-DincludeScope=runtime", f"-DoutputDirectory={folder / 'libs'}"])
+        _run(
+            [
+                "mvn",
+                "-q",
+                "-B",
+                "-f",
+                pom,
+                "org.apache.maven.plugins:maven-dependency-plugin:copy-dependencies",
+                "-DincludeScope=runtime",
+                f"-DoutputDirectory={folder / 'libs'}",
+            ]
+        )
         if code:
             _run(["javac", "-parameters", "-cp", f"{folder / 'libs'}/*", "-d", folder / "classes", *code])
         (folder / "complete").touch()
@@ -97,7 +108,20 @@ def packages(name: str, pins: Path) -> Path:
     """The folder with what ``pins`` names, to be put on this interpreter's path."""
     folder, done = _place(f"{name}-{sys.implementation.cache_tag}", pins)
     if not done:
-        _run([sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check", "--no-deps", "--target", folder,
-              "-r", pins])
+        _run(
+            [
+                sys.executable,
+                "-m",
+                "pip",
+                "install",
+                "-q",
+                "--disable-pip-version-check",
+                "--no-deps",
+                "--target",
+                folder,
+                "-r",
+                pins,
+            ]
+        )
         (folder / "complete").touch()
     return folder

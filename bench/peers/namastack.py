@@ -30,7 +30,7 @@ def murmur3(data: bytes) -> int:
         return ((block << 15 | block >> 17) & mask) * 0x1B873593 & mask
 
     for at in range(0, whole, 4):
-        value ^= mixed(int.from_bytes(data[at:at + 4], "little"))
+        value ^= mixed(int.from_bytes(data[at : at + 4], "little"))
         value = ((value << 13 | value >> 19) & mask) * 5 + 0xE6546B64 & mask
     if len(data) > whole:
         value ^= mixed(int.from_bytes(data[whole:], "little"))
@@ -69,8 +69,7 @@ class Namastack(Peer):
         connection.execute("create table parts (record_key text primary key, partition_no int, handler_id text)")
         with connection.cursor() as cursor:
             keys = [f"customer-{n}" for n in range(_KEYS)]
-            cursor.executemany(
-                "insert into parts values (%s, %s, %s)", [(key, partition(key), HANDLER) for key in keys])
+            cursor.executemany("insert into parts values (%s, %s, %s)", [(key, partition(key), HANDLER) for key in keys])
 
     def command(self, site: Site) -> Sequence[str | Path]:
         url, folder = urlsplit(site.database), fetching.jars("namastack", SOURCE)
@@ -79,13 +78,23 @@ class Namastack(Peer):
             "spring.datasource.username": unquote(url.username or "postgres"),
             "spring.datasource.password": unquote(url.password or ""),
             "spring.datasource.hikari.maximum-pool-size": THREADS + 4,
-            "spring.main.web-application-type": "none", "logging.level.root": "warn",
-            "namastack.outbox.polling.batch-size": 1000, "namastack.outbox.polling.trigger": "adaptive",
-            "namastack.outbox.polling.adaptive.min-interval": "5ms", "namastack.outbox.polling.adaptive.max-interval": "25ms",
+            "spring.main.web-application-type": "none",
+            "logging.level.root": "warn",
+            "namastack.outbox.polling.batch-size": 1000,
+            "namastack.outbox.polling.trigger": "adaptive",
+            "namastack.outbox.polling.adaptive.min-interval": "5ms",
+            "namastack.outbox.polling.adaptive.max-interval": "25ms",
             "namastack.outbox.processing.executor-core-pool-size": THREADS,
             "namastack.outbox.processing.executor-max-pool-size": THREADS,
             "namastack.outbox.processing.delete-completed-records": True,
-            "relay.servers": site.servers, "relay.topic": site.topic,
+            "relay.servers": site.servers,
+            "relay.topic": site.topic,
         }
-        return ["java", "-Xmx1g", "-cp", f"{folder}/classes:{folder}/libs/*", "relay.Relay",
-                *(f"--{name}={str(value).lower() if isinstance(value, bool) else value}" for name, value in settings.items())]
+        return [
+            "java",
+            "-Xmx1g",
+            "-cp",
+            f"{folder}/classes:{folder}/libs/*",
+            "relay.Relay",
+            *(f"--{name}={str(value).lower() if isinstance(value, bool) else value}" for name, value in settings.items()),
+        ]

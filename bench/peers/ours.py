@@ -86,15 +86,40 @@ class Ours(Peer):
 
     def _message(self, first: int, last: int) -> bytes:
         """The events that ``insert`` would write."""
-        return pack([
-            OutboxRow(
-                f"0193a5c0-7b1e-7c3e-9d4f-{number:012x}", "orders", "order.created", self._topic,
-                f"customer-{number % 1000}".encode(), body(number), "application/json", _TIME, 1, {}, HEADERS, None,
-                None, False, False)
-            for number in range(first, last + 1)
-        ])
+        return pack(
+            [
+                OutboxRow(
+                    f"0193a5c0-7b1e-7c3e-9d4f-{number:012x}",
+                    "orders",
+                    "order.created",
+                    self._topic,
+                    f"customer-{number % 1000}".encode(),
+                    body(number),
+                    "application/json",
+                    _TIME,
+                    1,
+                    {},
+                    HEADERS,
+                    None,
+                    None,
+                    False,
+                    False,
+                )
+                for number in range(first, last + 1)
+            ]
+        )
 
     def command(self, site: Site) -> Sequence[str | Path]:
-        return [sys.executable, "-m", "bench.child", json.dumps({
-            "role": "relay", "database": site.database, "broker": f"kafka://{site.servers}", "source": self.source,
-        })]
+        return [
+            sys.executable,
+            "-m",
+            "bench.child",
+            json.dumps(
+                {
+                    "role": "relay",
+                    "database": site.database,
+                    "broker": f"kafka://{site.servers}",
+                    "source": self.source,
+                }
+            ),
+        ]

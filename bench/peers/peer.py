@@ -12,7 +12,17 @@ from typing import Any, LiteralString
 import psycopg
 
 __all__ = [
-    "BODY", "BODY_BYTES", "HEADERS_JSON", "KEY", "NUMBER", "PROGRAMS", "TRANSACTION", "Peer", "Site", "Unavailable", "body",
+    "BODY",
+    "BODY_BYTES",
+    "HEADERS_JSON",
+    "KEY",
+    "NUMBER",
+    "PROGRAMS",
+    "TRANSACTION",
+    "Peer",
+    "Site",
+    "Unavailable",
+    "body",
 ]
 
 PROGRAMS = Path(__file__).parent / "programs"
@@ -22,7 +32,7 @@ TRANSACTION = 100
 NUMBER = rb'n\\*" ?: ?\\*"(\d{10})'
 """Finds an event's number in what the peer made of its body: some wrap it, some write it as jsonb does."""
 _NOTE = random.Random(13).randbytes(86).hex()
-BODY = "'{\"n\":\"' || lpad(g::text, 10, '0') || '\",\"note\":\"" + _NOTE + "\"}'"
+BODY = '\'{"n":"\' || lpad(g::text, 10, \'0\') || \'","note":"' + _NOTE + "\"}'"
 """The body of event ``g``, as an SQL expression: a JSON object, so that peers which take nothing else are served too."""
 KEY = "'customer-' || mod(g, 1000)"
 HEADERS_JSON = '\'{"tenant":"acme","trace":"0123456789abcdef","schema":"order-v1"}\''

@@ -35,7 +35,7 @@ def _stats() -> Iterator[tuple[int, list[str]]]:
 
 def _seconds(fields: Sequence[str], *, waited_for: bool = True) -> float:
     """utime and stime; with ``waited_for`` also those of children that have ended."""
-    return sum(int(value) for value in fields[11:15 if waited_for else 13]) / _TICKS
+    return sum(int(value) for value in fields[11 : 15 if waited_for else 13]) / _TICKS
 
 
 class Group:
@@ -90,8 +90,13 @@ def group(command: Sequence[str | Path], folder: Path, environment: Mapping[str,
     log = folder / "log"
     with log.open("ab") as output:
         process = subprocess.Popen(
-            [str(word) for word in command], stdin=subprocess.PIPE, stdout=output, stderr=output, cwd=cwd,
-            env=os.environ | environment, start_new_session=True,
+            [str(word) for word in command],
+            stdin=subprocess.PIPE,
+            stdout=output,
+            stderr=output,
+            cwd=cwd,
+            env=os.environ | environment,
+            start_new_session=True,
         )
     running = Group(process, log)
     try:

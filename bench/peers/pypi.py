@@ -36,7 +36,8 @@ class FromPyPI(Peer):
 
     def prepare(self, site: Site, connection: psycopg.Connection[Any]) -> None:
         done = subprocess.run(
-            [str(word) for word in self._program("tables", site)], capture_output=True, text=True, timeout=_TABLES_S)
+            [str(word) for word in self._program("tables", site)], capture_output=True, text=True, timeout=_TABLES_S
+        )
         if done.returncode:
             raise Unavailable("its tables were not made: " + " / ".join(done.stderr.splitlines()[-3:]))
         connection.execute("create table place (topic text)")
@@ -47,7 +48,9 @@ class FromPyPI(Peer):
 
     def _program(self, act: str, site: Site) -> list[str | Path]:
         task = {
-            "database": site.database, "asyncpg": urlsplit(site.database)._replace(scheme="postgresql+asyncpg").geturl(),
-            "servers": site.servers, "topic": site.topic,
+            "database": site.database,
+            "asyncpg": urlsplit(site.database)._replace(scheme="postgresql+asyncpg").geturl(),
+            "servers": site.servers,
+            "topic": site.topic,
         }
         return [fetching.python_with(self._stem), PROGRAMS / f"relay_{self._stem}.py", act, json.dumps(task)]

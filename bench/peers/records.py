@@ -53,10 +53,15 @@ class Arrived:
 class Records:
     def __init__(self, topic: str, servers: str) -> None:
         self.topic = topic
-        self._consumer = Consumer({
-            "bootstrap.servers": servers, "group.id": "bench.peers", "enable.auto.commit": False,
-            "queued.min.messages": 100_000, "queued.max.messages.kbytes": 65_536,
-        })
+        self._consumer = Consumer(
+            {
+                "bootstrap.servers": servers,
+                "group.id": "bench.peers",
+                "enable.auto.commit": False,
+                "queued.min.messages": 100_000,
+                "queued.max.messages.kbytes": 65_536,
+            }
+        )
 
     def ends(self) -> list[int]:
         """Each partition's next offset. Waits for a topic that was created a moment ago."""
@@ -99,9 +104,9 @@ class Records:
 def records(servers: str) -> Iterator[Records]:
     """A topic in which the broker notes when it wrote a record, gone afterwards."""
     name, admin = f"bench-peers-{uuid.uuid4().hex[:10]}", AdminClient({"bootstrap.servers": servers})
-    admin.create_topics([
-        NewTopic(name, PARTITIONS, 1, config={"message.timestamp.type": "LogAppendTime"})
-    ])[name].result(_ANSWER_S)
+    admin.create_topics([NewTopic(name, PARTITIONS, 1, config={"message.timestamp.type": "LogAppendTime"})])[name].result(
+        _ANSWER_S
+    )
     opened = Records(name, servers)
     try:
         yield opened
@@ -112,10 +117,15 @@ def records(servers: str) -> Iterator[Records]:
 
 def watch(task: dict[str, Any], state: Any, stop: threading.Event) -> None:
     """A child's role: says when it saw which event, from now on, as a consumer that wants them at once."""
-    consumer = Consumer({
-        "bootstrap.servers": task["servers"], "group.id": "bench.peers.watch", "enable.auto.commit": False,
-        "fetch.wait.max.ms": 5, "fetch.min.bytes": 1,
-    })
+    consumer = Consumer(
+        {
+            "bootstrap.servers": task["servers"],
+            "group.id": "bench.peers.watch",
+            "enable.auto.commit": False,
+            "fetch.wait.max.ms": 5,
+            "fetch.min.bytes": 1,
+        }
+    )
     partitions = [TopicPartition(task["topic"], n) for n in range(PARTITIONS)]
     for each in partitions:
         each.offset = consumer.get_watermark_offsets(each, timeout=_ANSWER_S)[1]

@@ -46,7 +46,8 @@ class OneByOne(Peer):
     def prepare(self, site: Site, connection: psycopg.Connection[Any]) -> None:
         connection.execute(
             "create table outbox (id bigint generated always as identity primary key, key text not null, "
-            "body text not null, headers jsonb not null)")
+            "body text not null, headers jsonb not null)"
+        )
 
     def command(self, site: Site) -> Sequence[str | Path]:
         task = {"servers": site.servers, "topic": site.topic, "database": site.database}

@@ -136,7 +136,8 @@ class Measuring:
         writer.join()
         arrived = self._arrived(start, set(range(first, first + events)))
         return {
-            "live_per_s": events / max(0.001, arrived.last_ms / 1000 - began), "written_per_s": events / max(0.001, *took),
+            "live_per_s": events / max(0.001, arrived.last_ms / 1000 - began),
+            "written_per_s": events / max(0.001, *took),
         }
 
     def latency(self, sizes: Sizes, rate: int) -> dict[str, float]:
@@ -148,9 +149,7 @@ class Measuring:
         with child("watch", topic=self.site.topic, servers=self.site.servers, first=first) as watching:
             until(lambda: watching.assigned == PARTITIONS, watching, timeout_s=_START_S)
             start = time.monotonic() + 0.2
-            threads = [
-                threading.Thread(target=self._produce, args=(n, first, start, rate, returned)) for n in range(PRODUCERS)
-            ]
+            threads = [threading.Thread(target=self._produce, args=(n, first, start, rate, returned)) for n in range(PRODUCERS)]
             for thread in threads:
                 thread.start()
             for thread in threads:
@@ -188,7 +187,8 @@ def drop_slots(server: psycopg.Connection[Any], database: str) -> None:
     deadline, pause = time.monotonic() + 30, threading.Event()
     while time.monotonic() < deadline:
         slots = server.execute(
-            "select slot_name, active_pid from pg_replication_slots where database = %s", [database]).fetchall()
+            "select slot_name, active_pid from pg_replication_slots where database = %s", [database]
+        ).fetchall()
         if not slots:
             return
         for name, reader in slots:
@@ -206,7 +206,8 @@ def one_round(peer: Peer, sizes: Sizes) -> dict[str, float]:
     kafka = places.service_url("kafka").removeprefix("kafka://")
     backlog, live = min(peer.backlog, sizes.backlog), min(peer.live, sizes.live)
     with (
-        tempfile.TemporaryDirectory(prefix="bothends-peers-") as folder, records(kafka) as topic,
+        tempfile.TemporaryDirectory(prefix="bothends-peers-") as folder,
+        records(kafka) as topic,
         _database() as (url, connection),
     ):
         site = Site(url, topic.topic, kafka, Path(folder), backlog)

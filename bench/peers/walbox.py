@@ -27,7 +27,7 @@ class Walbox(FromPyPI):
     def prepare(self, site: Site, connection: psycopg.Connection[Any]) -> None:
         connection.execute(
             "create table outbox (id bigserial primary key, entity_type text, entity_id text, event_type text, "
-            "payload jsonb, headers jsonb, created_at timestamptz default now())")
+            "payload jsonb, headers jsonb, created_at timestamptz default now())"
+        )
         connection.execute("create publication peers for table outbox")
-        connection.execute(
-            "select pg_create_logical_replication_slot(%s, 'pgoutput')", [urlsplit(site.database).path[1:]])
+        connection.execute("select pg_create_logical_replication_slot(%s, 'pgoutput')", [urlsplit(site.database).path[1:]])

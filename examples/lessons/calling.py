@@ -32,7 +32,10 @@ class CallingShop:
         """Returns the ticks that the customer waited. Raises MailIsDown, and what was done before stays done."""
         began = self.clock
         steps: list[tuple[str, Callable[[OrderPaid], None]]] = [
-            ("card", self._charge), ("warehouse", self._reserve), ("mail", self._mail), ("ledger", self._book),
+            ("card", self._charge),
+            ("warehouse", self._reserve),
+            ("mail", self._mail),
+            ("ledger", self._book),
         ]
         for name, step in steps:
             self.clock += COSTS[name]

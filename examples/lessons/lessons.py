@@ -42,7 +42,8 @@ def calling() -> list[str]:
         shop.checkout(ORDER_1002)
     except MailIsDown as error:
         done = [
-            name for name, orders in (("charged", shop.charged), ("reserved", shop.reserved), ("booked", shop.booked))
+            name
+            for name, orders in (("charged", shop.charged), ("reserved", shop.reserved), ("booked", shop.booked))
             if "1002" in orders
         ]
         told.append(f"order 1002 was {' and '.join(done)}; the customer sees: {error}")
@@ -125,7 +126,18 @@ def loyalty() -> list[str]:
 LESSONS: dict[str, Callable[[], list[str]]] = {
     lesson.__name__: lesson
     for lesson in (
-        calling, publishing, naive_lost_ack, lost_ack, fourth_subscriber, naive_mailer, mailer, forgetful_warehouse,
-        dead_list, cancelled, cancelled_first, loyalty, *map(side_by_side, MISTAKES),
+        calling,
+        publishing,
+        naive_lost_ack,
+        lost_ack,
+        fourth_subscriber,
+        naive_mailer,
+        mailer,
+        forgetful_warehouse,
+        dead_list,
+        cancelled,
+        cancelled_first,
+        loyalty,
+        *map(side_by_side, MISTAKES),
     )
 }

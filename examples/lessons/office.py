@@ -78,7 +78,9 @@ def open_office() -> Iterator[Office]:
     """Yields an office without invoices. Hides all BOTHENDS_ variables, which could lead a lesson to a real database."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")}
     with (
-        TemporaryDirectory() as folder, chdir(folder), patch.dict(os.environ, environment, clear=True),
+        TemporaryDirectory() as folder,
+        chdir(folder),
+        patch.dict(os.environ, environment, clear=True),
         closing(sqlite3.connect("billing.db", isolation_level=None)) as db,
     ):
         db.execute("create table invoices (order_no text, euros integer)")

@@ -15,6 +15,7 @@ REJECTED = f"{MARKET}.rejected"  # copies of the dead letters of inventory and d
 
 # orders
 
+
 @dataclass(frozen=True)
 class Line:
     product: str
@@ -69,6 +70,7 @@ class DeadlinePassed:
 
 # inventory
 
+
 @event("stock.updated", key="product", topic=f"{MARKET}.stock")
 @dataclass(frozen=True)
 class StockUpdated:
@@ -79,6 +81,7 @@ class StockUpdated:
 
 
 # payments
+
 
 @command("card.authorize", key="card", topic=f"{MARKET}.cards", receiver="payments")  # orders asks, and waits for the answer
 @dataclass(frozen=True)
@@ -116,6 +119,7 @@ class PaymentRefunded:
 
 
 # delivery
+
 
 @event("parcel.assigned", key="order_id", topic=f"{MARKET}.parcels")
 @dataclass(frozen=True)

@@ -43,8 +43,10 @@ def place(session: Session, order: OrderPlaced) -> None:
 def cancel(session: Session, order_id: str) -> bool:
     """Cancels an order once: returns False if it is cancelled already."""
     is_open = Order.status.in_(["placed", "paid"])
-    return session.scalar(
-        update(Order).where(Order.id == order_id, is_open).values(status="cancelled").returning(Order.id)) is not None
+    return (
+        session.scalar(update(Order).where(Order.id == order_id, is_open).values(status="cancelled").returning(Order.id))
+        is not None
+    )
 
 
 progress = orders.consumer("progress", owner="team-orders")
@@ -68,6 +70,7 @@ def assigned(parcel: ParcelAssigned, ctx: Context[Session]) -> None:
 
 
 # An order that inventory or delivery refuse is a dead letter there. Its copy comes here, and the order is cancelled.
+
 
 @event("order.placed", topic=REJECTED)
 @dataclass(frozen=True)

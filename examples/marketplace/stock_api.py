@@ -31,8 +31,10 @@ class Inventory(stubs.InventoryServicer):
 
 def serve(address: str, *interceptors: grpc.ServerInterceptor) -> None:
     once = IdempotencyInterceptor(
-        inventory, begin=sessionmaker(create_engine(os.environ["BOTHENDS_INVENTORY_DATABASE_URL"])).begin,
-        methods=["/marketplace.Inventory/ReserveStock"], key=lambda request: request.reservation_id,
+        inventory,
+        begin=sessionmaker(create_engine(os.environ["BOTHENDS_INVENTORY_DATABASE_URL"])).begin,
+        methods=["/marketplace.Inventory/ReserveStock"],
+        key=lambda request: request.reservation_id,
         caller=lambda context: "till",  # the only client; with several, return the one that is authenticated
     )
     server = grpc.server(ThreadPoolExecutor(8), interceptors=[*interceptors, once])

@@ -21,10 +21,12 @@ class Kafka(Service):
     client_ports: Sequence[int] = (19092, 19094)
     memory: Sequence[str] = ("-Xms256m", "-Xmx768m", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20")
     cluster_id = "Ym90aGVuZHMtdGVzdHMtMQ"
-    urls: Mapping[str, str] = MappingProxyType({
-        "BOTHENDS_TEST_KAFKA_URL": f"kafka://{HOST}:19092",
-        "BOTHENDS_TEST_KAFKA_PROXIED_URL": f"kafka://{HOST}:19094",
-    })  # fmt: skip
+    urls: Mapping[str, str] = MappingProxyType(
+        {
+            "BOTHENDS_TEST_KAFKA_URL": f"kafka://{HOST}:19092",
+            "BOTHENDS_TEST_KAFKA_PROXIED_URL": f"kafka://{HOST}:19094",
+        }
+    )
 
     def jars(self) -> Path:
         digest = hashlib.sha256((SCRIPTS / "kafka" / "pom.xml").read_bytes()).hexdigest()[:12]
@@ -49,8 +51,18 @@ class Kafka(Service):
         partial.mkdir(parents=True)
         goal = "org.apache.maven.plugins:maven-dependency-plugin:copy-dependencies"
         try:
-            run(["mvn", "-q", "-B", "-f", SCRIPTS / "kafka" / "pom.xml", goal,
-                 "-DincludeScope=runtime", f"-DoutputDirectory={partial}"])  # fmt: skip
+            run(
+                [
+                    "mvn",
+                    "-q",
+                    "-B",
+                    "-f",
+                    SCRIPTS / "kafka" / "pom.xml",
+                    goal,
+                    "-DincludeScope=runtime",
+                    f"-DoutputDirectory={partial}",
+                ]
+            )
             partial.rename(self.jars())
         finally:
             shutil.rmtree(partial, ignore_errors=True)
@@ -60,13 +72,20 @@ class Kafka(Service):
 
     def command(self, main: str, *arguments: str | Path) -> list[str | Path]:
         return [
-            "java", *self.memory, "-XX:+ExitOnOutOfMemoryError",
-            "-Djava.awt.headless=true", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+            "java",
+            *self.memory,
+            "-XX:+ExitOnOutOfMemoryError",
+            "-Djava.awt.headless=true",
+            "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
             "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.coordinator.group=info",  # says why a group is rebalanced
             "-Dorg.slf4j.simpleLogger.showDateTime=true",
-            "-Dorg.slf4j.simpleLogger.dateTimeFormat=yyyy-MM-dd HH:mm:ss.SSS", f"-Dbothends.service={self.home}",
-            "-cp", f"{self.jars()}/*", main, *arguments,
-        ]  # fmt: skip
+            "-Dorg.slf4j.simpleLogger.dateTimeFormat=yyyy-MM-dd HH:mm:ss.SSS",
+            f"-Dbothends.service={self.home}",
+            "-cp",
+            f"{self.jars()}/*",
+            main,
+            *arguments,
+        ]
 
     def start(self) -> None:
         properties = self.home / "server.properties"
@@ -76,9 +95,13 @@ class Kafka(Service):
             run([*tool, "format", "--ignore-formatted", "-t", self.cluster_id, "-c", properties])
         with (self.home / "log").open("ab") as log:
             process = subprocess.Popen(
-                self.command("kafka.Kafka", properties), cwd=self.home, start_new_session=True,
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-            )  # fmt: skip
+                self.command("kafka.Kafka", properties),
+                cwd=self.home,
+                start_new_session=True,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
         (self.home / "pid").write_text(f"{process.pid}\n")
         process.returncode = 0  # it outlives this script; don't warn about it
 
@@ -110,7 +133,8 @@ class KafkaNode(Kafka):
     def configuration(self) -> str:
         client, controller = self.ports
         return (
-            super().configuration() + (SCRIPTS / "kafka" / "cluster.properties").read_text()
+            super().configuration()
+            + (SCRIPTS / "kafka" / "cluster.properties").read_text()
             + f"node.id={self.number}\n"
             + f"controller.quorum.voters={','.join(f'{n}@{HOST}:{19093 + 100 * n}' for n in NODE_NUMBERS)}\n"
             + f"listeners=PLAINTEXT://{HOST}:{client},CONTROLLER://{HOST}:{controller}\n"

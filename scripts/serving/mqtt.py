@@ -23,9 +23,11 @@ class Mosquitto(Service):
             install_package("mosquitto", f"install it by hand, or set {next(iter(self.urls))}")
 
     def configuration(self) -> str:
-        return (f"listener {self.ports[0]} {HOST}\nallow_anonymous true\nuser {getpass.getuser()}\npid_file {self.home}/pid\n"
-                f"log_dest file {self.home}/log\nconnection_messages false\npersistence true\n"
-                f"persistence_location {self.home}/\nmax_queued_messages 0\nmax_inflight_messages 0\nset_tcp_nodelay true\n")
+        return (
+            f"listener {self.ports[0]} {HOST}\nallow_anonymous true\nuser {getpass.getuser()}\npid_file {self.home}/pid\n"
+            f"log_dest file {self.home}/log\nconnection_messages false\npersistence true\n"
+            f"persistence_location {self.home}/\nmax_queued_messages 0\nmax_inflight_messages 0\nset_tcp_nodelay true\n"
+        )
 
     def start(self) -> None:
         (self.home / "mosquitto.conf").write_text(self.configuration())

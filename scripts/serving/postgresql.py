@@ -16,23 +16,25 @@ from serving.service import Service
 
 
 class PostgreSQL(Service):
-    settings = MappingProxyType({
-        "listen_addresses": HOST,
-        "unix_socket_directories": "",
-        "wal_level": "logical",
-        "max_connections": 200,
-        "max_prepared_transactions": 20,
-        "max_replication_slots": 20,
-        "max_wal_senders": 20,
-        "max_slot_wal_keep_size": "8GB",  # a slot that a killed test left behind must not fill the disk
-        "shared_buffers": "256MB",
-        "max_wal_size": "2GB",
-        "fsync": "on",
-        "synchronous_commit": "on",
-        "timezone": "UTC",
-        "log_timezone": "UTC",
-        "log_line_prefix": "%m [%p] %d ",
-    })  # fmt: skip
+    settings = MappingProxyType(
+        {
+            "listen_addresses": HOST,
+            "unix_socket_directories": "",
+            "wal_level": "logical",
+            "max_connections": 200,
+            "max_prepared_transactions": 20,
+            "max_replication_slots": 20,
+            "max_wal_senders": 20,
+            "max_slot_wal_keep_size": "8GB",  # a slot that a killed test left behind must not fill the disk
+            "shared_buffers": "256MB",
+            "max_wal_size": "2GB",
+            "fsync": "on",
+            "synchronous_commit": "on",
+            "timezone": "UTC",
+            "log_timezone": "UTC",
+            "log_line_prefix": "%m [%p] %d ",
+        }
+    )
 
     def __init__(self, name: str, port: int, variable: str) -> None:
         self.name, self.ports = name, (port,)
@@ -71,9 +73,7 @@ class PostgreSQL(Service):
         if not (self.data / "PG_VERSION").exists() or (self.home / "incomplete").exists():
             (self.home / "incomplete").touch()
             shutil.rmtree(self.data, ignore_errors=True)
-            self.control(
-                "initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8"
-            )
+            self.control("initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8")
             with (self.data / "postgresql.conf").open("a") as main:
                 main.write("include 'bothends.conf'\n")
             (self.home / "incomplete").unlink()

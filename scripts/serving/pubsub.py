@@ -61,8 +61,17 @@ class PubSub(Command):
 
     def command(self) -> list[str]:
         if jar := _emulator():
-            return ["java", "-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", self.mark, "-jar", str(jar),
-                    f"--host={HOST}", f"--port={PORT}"]
+            return [
+                "java",
+                "-Xmx384m",
+                "-XX:+UseSerialGC",
+                "-XX:TieredStopAtLevel=1",
+                self.mark,
+                "-jar",
+                str(jar),
+                f"--host={HOST}",
+                f"--port={PORT}",
+            ]
         return [str(self.pstest), f"{HOST}:{PORT}", self.mark]
 
     def version(self) -> str:

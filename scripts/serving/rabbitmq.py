@@ -20,7 +20,10 @@ class RabbitMQ(Service):
     """
 
     def __init__(
-        self, name: str = "rabbitmq", ports: Sequence[int] = (25672, 25673, 25674), variable: str = "BOTHENDS_TEST_AMQP_URL",
+        self,
+        name: str = "rabbitmq",
+        ports: Sequence[int] = (25672, 25673, 25674),
+        variable: str = "BOTHENDS_TEST_AMQP_URL",
         preferred: Conda | None = RABBITMQ_4,
     ) -> None:
         port, self._epmd_port, commands = ports
@@ -69,32 +72,49 @@ class RabbitMQ(Service):
         home, erlang = self.home, [str(self._conda.folder / "bin")] if self._conda else []
         return {name: value for name, value in os.environ.items() if not name.startswith("RABBITMQ_")} | {
             "PATH": os.pathsep.join([*erlang, *os.get_exec_path()]),
-            "HOME": str(home), "LC_ALL": "C.UTF-8", "detached": "true", "ERL_CRASH_DUMP_BYTES": "0",
-            "ERL_EPMD_PORT": str(self._epmd_port), "ERL_EPMD_ADDRESS": HOST, "RABBITMQ_DIST_PORT": str(self.ports[1]),
-            "RABBITMQ_CTL_DIST_PORT_MIN": "0", "RABBITMQ_CTL_DIST_PORT_MAX": "0",
-            "RABBITMQ_NODENAME": f"{self.name}@localhost", "RABBITMQ_CONFIG_FILE": str(home / "rabbitmq.conf"),
-            "RABBITMQ_MNESIA_BASE": str(self.data), "RABBITMQ_LOG_BASE": str(home / "logs"),
-            "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "plugins"), "RABBITMQ_CONF_ENV_FILE": "/dev/null",
+            "HOME": str(home),
+            "LC_ALL": "C.UTF-8",
+            "detached": "true",
+            "ERL_CRASH_DUMP_BYTES": "0",
+            "ERL_EPMD_PORT": str(self._epmd_port),
+            "ERL_EPMD_ADDRESS": HOST,
+            "RABBITMQ_DIST_PORT": str(self.ports[1]),
+            "RABBITMQ_CTL_DIST_PORT_MIN": "0",
+            "RABBITMQ_CTL_DIST_PORT_MAX": "0",
+            "RABBITMQ_NODENAME": f"{self.name}@localhost",
+            "RABBITMQ_CONFIG_FILE": str(home / "rabbitmq.conf"),
+            "RABBITMQ_MNESIA_BASE": str(self.data),
+            "RABBITMQ_LOG_BASE": str(home / "logs"),
+            "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "plugins"),
+            "RABBITMQ_CONF_ENV_FILE": "/dev/null",
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "+sbwt none -kernel inet_dist_use_interface {127,0,0,1}",
-        }  # fmt: skip
+        }
 
     def start(self) -> None:
         (self.home / "rabbitmq.conf").write_text(self.configuration())
         (self.home / "plugins").write_text("[].\n")
         with (self.home / "log").open("ab") as log:
             process = subprocess.Popen(
-                [self.programs / "rabbitmq-server", "-bothends_service", self.home], cwd=self.home, env=self.environment(),
-                start_new_session=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-            )  # fmt: skip
+                [self.programs / "rabbitmq-server", "-bothends_service", self.home],
+                cwd=self.home,
+                env=self.environment(),
+                start_new_session=True,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
         (self.home / "pid").write_text(f"{process.pid}\n")
         process.returncode = 0  # it outlives this script; don't warn about it
 
     def control(self, *arguments: str) -> str:
         """Runs ``rabbitmqctl`` on this node and returns its output."""
         done = subprocess.run(
-            [self.programs / "rabbitmqctl", "--quiet", *arguments], env=self.environment(), capture_output=True, text=True,
+            [self.programs / "rabbitmqctl", "--quiet", *arguments],
+            env=self.environment(),
+            capture_output=True,
+            text=True,
             check=True,
-        )  # fmt: skip
+        )
         return done.stdout
 
     def pid(self) -> int | None:

@@ -20,8 +20,10 @@ class Redis(Service):
             install_package("redis-server", f"use `docker compose up -d --wait redis`, or set {next(iter(self.urls))}")
 
     def configuration(self) -> str:
-        return (f"bind {HOST}\nport {self.ports[0]}\ndir {self.home}\npidfile {self.home}/pid\nlogfile {self.home}/log\n"
-                f'appendonly yes\nappendfsync everysec\nsave ""\nmaxmemory-policy noeviction\ndaemonize yes\n')
+        return (
+            f"bind {HOST}\nport {self.ports[0]}\ndir {self.home}\npidfile {self.home}/pid\nlogfile {self.home}/log\n"
+            f'appendonly yes\nappendfsync everysec\nsave ""\nmaxmemory-policy noeviction\ndaemonize yes\n'
+        )
 
     def start(self) -> None:
         (self.home / "redis.conf").write_text(self.configuration())

@@ -21,7 +21,8 @@ class Registry(Command):
     def install(self) -> None:
         if not (shutil.which("java") and shutil.which("mvn")):
             raise Unavailable(
-                f"Java 17 and Maven are needed: use `docker compose up -d --wait registry`, or set {next(iter(self.urls))}")
+                f"Java 17 and Maven are needed: use `docker compose up -d --wait registry`, or set {next(iter(self.urls))}"
+            )
         if self.folder.exists():
             return
         say("registry: fetching Apicurio Registry with Maven")
@@ -30,8 +31,17 @@ class Registry(Command):
         partial.mkdir(parents=True)
         try:
             with MAVEN:
-                run(["mvn", "-q", "-B", "org.apache.maven.plugins:maven-dependency-plugin:copy", f"-DoutputDirectory={partial}",
-                     f"-Dartifact=io.apicurio:apicurio-registry-app:{VERSION}:tar.gz:all"], cwd=partial)  # fmt: skip
+                run(
+                    [
+                        "mvn",
+                        "-q",
+                        "-B",
+                        "org.apache.maven.plugins:maven-dependency-plugin:copy",
+                        f"-DoutputDirectory={partial}",
+                        f"-Dartifact=io.apicurio:apicurio-registry-app:{VERSION}:tar.gz:all",
+                    ],
+                    cwd=partial,
+                )
             (archive,) = partial.glob("*.tar.gz")
             run(["tar", "xzf", archive], cwd=partial)
             archive.unlink()
@@ -41,10 +51,16 @@ class Registry(Command):
 
     def command(self) -> list[str]:
         return [
-            "java", "-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", self.mark,
-            f"-Dquarkus.http.host={HOST}", f"-Dquarkus.http.port={PORT}",
-            "-jar", str(self.folder / f"apicurio-registry-app-{VERSION}-runner.jar"),
-        ]  # fmt: skip
+            "java",
+            "-Xmx384m",
+            "-XX:+UseSerialGC",
+            "-XX:TieredStopAtLevel=1",
+            self.mark,
+            f"-Dquarkus.http.host={HOST}",
+            f"-Dquarkus.http.port={PORT}",
+            "-jar",
+            str(self.folder / f"apicurio-registry-app-{VERSION}-runner.jar"),
+        ]
 
     def answers(self) -> bool:
         return ask(PORT, f"GET {API}/config HTTP/1.1\r\nHost: {HOST}\r\n\r\n".encode(), 12) == b"HTTP/1.1 200"

@@ -110,7 +110,8 @@ class Command(Service):
     def start(self) -> None:
         with (self.home / "log").open("ab") as log:
             process = subprocess.Popen(
-                self.command(), cwd=self.home, start_new_session=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                self.command(), cwd=self.home, start_new_session=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
         (self.home / "pid").write_text(f"{process.pid}\n")
 
     def pid(self) -> int | None:

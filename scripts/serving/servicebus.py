@@ -27,8 +27,13 @@ class ServiceBus(Service):
     def start(self) -> None:
         with (self.home / "log").open("ab") as log:
             process = subprocess.Popen(
-                [sys.executable, "-m", "serving.servicebus_stand_in", str(PORT), str(self.home)], cwd=_HERE.parent,
-                start_new_session=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                [sys.executable, "-m", "serving.servicebus_stand_in", str(PORT), str(self.home)],
+                cwd=_HERE.parent,
+                start_new_session=True,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
         (self.home / "pid").write_text(f"{process.pid}\n")
 
     def pid(self) -> int | None:

@@ -14,8 +14,25 @@ class Raw(bytes):
     """A value that is encoded already."""
 
 
-_NUMBERS = {0x50: "B", 0x51: "b", 0x52: "B", 0x53: "B", 0x54: "b", 0x55: "b", 0x56: "?", 0x60: "H", 0x61: "h", 0x70: "I",
-            0x71: "i", 0x72: "f", 0x73: "I", 0x80: "Q", 0x81: "q", 0x82: "d", 0x83: "q"}
+_NUMBERS = {
+    0x50: "B",
+    0x51: "b",
+    0x52: "B",
+    0x53: "B",
+    0x54: "b",
+    0x55: "b",
+    0x56: "?",
+    0x60: "H",
+    0x61: "h",
+    0x70: "I",
+    0x71: "i",
+    0x72: "f",
+    0x73: "I",
+    0x80: "Q",
+    0x81: "q",
+    0x82: "d",
+    0x83: "q",
+}
 _CONSTANTS = {0x40: None, 0x41: True, 0x42: False, 0x43: 0, 0x44: 0}
 
 
@@ -32,14 +49,14 @@ def decode(data: bytes, at: int = 0, code: int | None = None) -> tuple[Any, int]
     if code in _NUMBERS:
         return struct.unpack_from(">" + _NUMBERS[code], data, at)[0], at + struct.calcsize(">" + _NUMBERS[code])
     if code == 0x98:
-        return uuid.UUID(bytes=data[at:at + 16]), at + 16
+        return uuid.UUID(bytes=data[at : at + 16]), at + 16
     width = 4 if code & 0x10 else 1
-    end, at = at + width + int.from_bytes(data[at:at + width]), at + width
+    end, at = at + width + int.from_bytes(data[at : at + width]), at + width
     if code in (0xA0, 0xB0):
         return data[at:end], end
     if code in (0xA1, 0xB1, 0xA3, 0xB3):
         return data[at:end].decode(errors="surrogateescape"), end
-    count, at, items, shared = int.from_bytes(data[at:at + width]), at + width, [], None
+    count, at, items, shared = int.from_bytes(data[at : at + width]), at + width, [], None
     if code in (0xE0, 0xF0):
         shared, at = data[at], at + 1
     for _ in range(count):

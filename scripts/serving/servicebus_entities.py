@@ -13,9 +13,17 @@ KEY_NAME = "test"
 SIZE_MAX = 256 * 1024
 FOREVER = "P10675199DT2H48M5.4775807S"
 DEFAULTS = {
-    "LockDuration": "PT1M", "MaxSizeInMegabytes": "1024", "RequiresDuplicateDetection": "false", "RequiresSession": "false",
-    "DefaultMessageTimeToLive": FOREVER, "DuplicateDetectionHistoryTimeWindow": "PT10M", "MaxDeliveryCount": "10",
-    "Status": "Active", "AutoDeleteOnIdle": FOREVER, "EnablePartitioning": "false"}
+    "LockDuration": "PT1M",
+    "MaxSizeInMegabytes": "1024",
+    "RequiresDuplicateDetection": "false",
+    "RequiresSession": "false",
+    "DefaultMessageTimeToLive": FOREVER,
+    "DuplicateDetectionHistoryTimeWindow": "PT10M",
+    "MaxDeliveryCount": "10",
+    "Status": "Active",
+    "AutoDeleteOnIdle": FOREVER,
+    "EnablePartitioning": "false",
+}
 
 
 class Refused(Exception):

@@ -50,10 +50,25 @@ class Link:
         if self.session is not None:
             filters = {symbol(_FILTER): self.session}
             properties = {symbol("com.microsoft:locked-until-utc"): number(0x81, int(self.until_s * 1e7) + _TICKS_AT_1970)}
-        self.peer.send(ATTACH, [
-            name, handle, not reads, number(0x50, send_mode or 0), number(0x50, receive_mode or 0),
-            Described(0x28, [source.value[0], *[None] * 6, filters]), Described(0x29, [target.value[0]]),
-            None, None, 0, number(0x80, SIZE_MAX), None, None, properties])
+        self.peer.send(
+            ATTACH,
+            [
+                name,
+                handle,
+                not reads,
+                number(0x50, send_mode or 0),
+                number(0x50, receive_mode or 0),
+                Described(0x28, [source.value[0], *[None] * 6, filters]),
+                Described(0x29, [target.value[0]]),
+                None,
+                None,
+                0,
+                number(0x80, SIZE_MAX),
+                None,
+                None,
+                properties,
+            ],
+        )
         if not reads:
             self.peer.send(FLOW, [0, _WINDOW, 0, _WINDOW, handle, 0, _WINDOW])
 
@@ -102,8 +117,11 @@ class Link:
 
     def _deliver(self, message: Stored, until_s: float) -> None:
         message.out, lock = True, Lock(message, uuid.uuid4(), until_s)
-        notes = {symbol("x-opt-sequence-number"): number(0x81, message.number), symbol("x-opt-locked-until"): moment(until_s),
-                 symbol("x-opt-enqueued-time"): moment(message.at_s)}
+        notes = {
+            symbol("x-opt-sequence-number"): number(0x81, message.number),
+            symbol("x-opt-locked-until"): moment(until_s),
+            symbol("x-opt-enqueued-time"): moment(message.at_s),
+        }
         head = encode(Described(0x70, [True, None, None, None, message.deliveries])) + encode(Described(0x72, notes))
         self.locks[self.transfer(head + message.bare, lock.token, settled=False)] = lock
 
@@ -111,8 +129,11 @@ class Link:
         delivery, step = next(self.peer.deliveries), _FRAME_MAX - 512
         self.credit, self.sent = self.credit - 1, self.sent + 1
         for start in range(0, len(message), step):
-            self.peer.send(TRANSFER, [self.attach[1], delivery, token.bytes_le, 0, settled, start + step < len(message),
-                                      *[None] * 5], message[start:start + step])
+            self.peer.send(
+                TRANSFER,
+                [self.attach[1], delivery, token.bytes_le, 0, settled, start + step < len(message), *[None] * 5],
+                message[start : start + step],
+            )
         return delivery
 
     def settle(self, delivery: int, outcome: Described) -> None:
@@ -148,7 +169,7 @@ class Connection:
                 self._writer.write(head)
                 continue
             size, offset, _, self._channel = struct.unpack(">IBBH", head)
-            if body := (await reader.readexactly(size - 8))[offset * 4 - 8:]:
+            if body := (await reader.readexactly(size - 8))[offset * 4 - 8 :]:
                 performative, end = decode(body)
                 self._on_frame(performative.code, padded(performative.value), body[end:])
                 if performative.code == CLOSE:
@@ -251,8 +272,13 @@ class Connection:
                 body = self._renew(link, request[0x74]["operation"], request[0x77])
             except Refused as refused:
                 status, condition = 410, symbol(refused.args[0])
-        said = {"status-code": number(0x71, status), "status-description": "", "statusCode": number(0x71, status),
-                "statusDescription": "", "errorCondition": condition}
+        said = {
+            "status-code": number(0x71, status),
+            "status-description": "",
+            "statusCode": number(0x71, status),
+            "statusDescription": "",
+            "errorCondition": condition,
+        }
         answer = (Described(0x73, [*[None] * 5, request[0x73][0], *[None] * 7]), Described(0x74, said), Described(0x77, body))
         back = next(one for one in self.links.values() if one.attach[2] and one.address == link.address)
         back.transfer(b"".join(map(encode, answer)), uuid.uuid4(), settled=True)

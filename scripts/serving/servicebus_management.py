@@ -12,31 +12,43 @@ from xml.sax.saxutils import escape
 from serving.servicebus_entities import DEFAULTS, KEY_NAME, Entity, Namespace
 
 _ATOM = 'xmlns="http://www.w3.org/2005/Atom"'
-_SPACES = ('xmlns="http://schemas.microsoft.com/netservices/2010/10/servicebus/connect" '
-           'xmlns:i="http://www.w3.org/2001/XMLSchema-instance"')
+_SPACES = (
+    'xmlns="http://schemas.microsoft.com/netservices/2010/10/servicebus/connect" '
+    'xmlns:i="http://www.w3.org/2001/XMLSchema-instance"'
+)
 _COUNTS = 'xmlns="http://schemas.microsoft.com/netservices/2011/06/servicebus"'
 _RULE = '<Filter i:type="TrueFilter"><SqlExpression>1=1</SqlExpression></Filter><Action i:type="EmptyRuleAction"/>'
 _NAME = re.compile(r"[a-z0-9]([a-z0-9._/-]*[a-z0-9])?")
 
 
 def _entry(name: str, kind: str, content: str) -> str:
-    return (f'<entry {_ATOM}><title type="text">{name}</title><content type="application/xml">'
-            f"<{kind} {_SPACES}>{content}</{kind}></content></entry>")
+    return (
+        f'<entry {_ATOM}><title type="text">{name}</title><content type="application/xml">'
+        f"<{kind} {_SPACES}>{content}</{kind}></content></entry>"
+    )
 
 
 def _describe(name: str, entity: Entity) -> str:
     active = sum(map(len, entity.sessions.values()))
     settings = "".join(f"<{key}>{escape(value)}</{key}>" for key, value in entity.settings.items())
-    return _entry(name, f"{entity.kind}Description", (
-        f"{settings}<CreatedAt>{entity.created}</CreatedAt><MessageCount>{active + entity.dead}</MessageCount><CountDetails>"
-        f"<ActiveMessageCount {_COUNTS}>{active}</ActiveMessageCount>"
-        f"<DeadLetterMessageCount {_COUNTS}>{entity.dead}</DeadLetterMessageCount></CountDetails>"))
+    return _entry(
+        name,
+        f"{entity.kind}Description",
+        (
+            f"{settings}<CreatedAt>{entity.created}</CreatedAt><MessageCount>{active + entity.dead}</MessageCount>"
+            f"<CountDetails><ActiveMessageCount {_COUNTS}>{active}</ActiveMessageCount>"
+            f"<DeadLetterMessageCount {_COUNTS}>{entity.dead}</DeadLetterMessageCount></CountDetails>"
+        ),
+    )
 
 
 def _feed(entries: list[str], query: dict[str, str]) -> tuple[int, str]:
     skip, top = int(query.get("$skip", 0)), int(query.get("$top", 100))
     more = f'<link rel="next" href="/?$skip={skip + top}&amp;$top={top}"/>' if len(entries) > skip + top else ""
-    return 200, f'<feed {_ATOM}><title>List</title><link rel="self" href="/"/>{more}{"".join(entries[skip:skip + top])}</feed>'
+    return (
+        200,
+        f'<feed {_ATOM}><title>List</title><link rel="self" href="/"/>{more}{"".join(entries[skip : skip + top])}</feed>',
+    )
 
 
 def _error(status: int, detail: str) -> tuple[int, str]:

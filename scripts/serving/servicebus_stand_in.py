@@ -53,8 +53,10 @@ class StandIn:
             method, target, _ = request.split()
             body, first = await reader.readexactly(int(headers.get("content-length", 0))), b""
             status, text = answer(self._namespace, method, target, headers, body)
-            writer.write(f"HTTP/1.1 {status} -\r\nContent-Type: application/xml\r\nContent-Length: {len(text.encode())}\r\n\r\n"
-                         f"{text}".encode())
+            writer.write(
+                f"HTTP/1.1 {status} -\r\nContent-Type: application/xml\r\nContent-Length: {len(text.encode())}\r\n\r\n"
+                f"{text}".encode()
+            )
 
 
 if __name__ == "__main__":

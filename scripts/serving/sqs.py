@@ -32,10 +32,17 @@ class Sqs(Service):
     def settings(self) -> dict[str, str]:
         """Without these it listens on all addresses, opens ports for SFTP and MQTT, and removes Docker containers."""
         return {
-            "BIND_HOST": HOST, "GATEWAY_PORT": str(PORT), "SERVICES": "sqs,sns", "SFTP_ENABLED": "0", "IOT_MTLS_ENABLED": "0",
-            "DOCKER_HOST": f"unix://{self.home}/no-docker", "AWS_EC2_METADATA_DISABLED": "true", "LOG_LEVEL": "WARNING",
-            "HOME": str(self.home), "TMPDIR": str(self.home),
-        }  # fmt: skip
+            "BIND_HOST": HOST,
+            "GATEWAY_PORT": str(PORT),
+            "SERVICES": "sqs,sns",
+            "SFTP_ENABLED": "0",
+            "IOT_MTLS_ENABLED": "0",
+            "DOCKER_HOST": f"unix://{self.home}/no-docker",
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "LOG_LEVEL": "WARNING",
+            "HOME": str(self.home),
+            "TMPDIR": str(self.home),
+        }
 
     def configuration(self) -> str:
         return f"{self.folder}\n{self.settings()}"
@@ -43,8 +50,14 @@ class Sqs(Service):
     def start(self) -> None:
         with (self.home / "log").open("ab") as log:
             process = subprocess.Popen(
-                [self.folder / "bin" / "ministack"], env={"PATH": os.defpath} | self.settings(), cwd=self.home,
-                start_new_session=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                [self.folder / "bin" / "ministack"],
+                env={"PATH": os.defpath} | self.settings(),
+                cwd=self.home,
+                start_new_session=True,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
         (self.home / "pid").write_text(f"{process.pid}\n")
 
     def pid(self) -> int | None:

@@ -109,16 +109,19 @@ class App:
             consumer.check_versions()
             if not consumer.handlers:
                 raise ConfigError(
-                    f"consumer {consumer.name} has no handler; is the module that registers it in include= of "
-                    f"its service?"
+                    f"consumer {consumer.name} has no handler; is the module that registers it in include= of its service?"
                 )
         return found
 
     def check(self, *, service: str | None, relays: bool, workers: bool, consumers: Sequence[str]) -> bool:
         """Returns whether workers have something to do. Raises ConfigError if relays or workers cannot run."""
         for table in unused_tables(self.services):
-            _log.warning("settings_unused", table=table, effect="its settings do not apply to this application",
-                         do=f"unless it is another application's, name it after one of: {', '.join(self.settings)}")
+            _log.warning(
+                "settings_unused",
+                table=table,
+                effect="its settings do not apply to this application",
+                do=f"unless it is another application's, name it after one of: {', '.join(self.settings)}",
+            )
         if relays:
             self.outboxes(service)
         if not workers or (relays and not consumers and not self.declared(service)):
@@ -133,7 +136,9 @@ class App:
 def warn_without_handlers(name: str) -> None:
     """Logs a warning that an application runs workers but has no consumer. That is right if it only produces events."""
     _log.warning(
-        "no_handlers", app=name, effect="its events are published, and no event is handled",
+        "no_handlers",
+        app=name,
+        effect="its events are published, and no event is handled",
         do="if it has handlers, name their modules in Service(..., include=[...]); if it only produces, start "
         "`bothends relay`, or running(workers=False)",
     )

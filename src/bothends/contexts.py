@@ -75,7 +75,12 @@ class Scope(Protocol):
     def reply(self, answer: object) -> None: ...
 
     def once(
-        self, name: str, call: Callable[[str], Any], *, result: type[Any], key: str | None,
+        self,
+        name: str,
+        call: Callable[[str], Any],
+        *,
+        result: type[Any],
+        key: str | None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Any],
     ) -> Any: ...
 
@@ -150,7 +155,12 @@ class Context(_OfOne[D]):
         return self._scope.reading()  # type: ignore[no-any-return]
 
     def once(
-        self, name: str, call: Callable[[str], R], *, result: type[R], key: str | None = None,
+        self,
+        name: str,
+        call: Callable[[str], R],
+        *,
+        result: type[R],
+        key: str | None = None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], R | NotDone] = "hold",
     ) -> R:
         """Calls an outside system at most once per message and ``name``, and returns the stored result on every later run.
@@ -182,7 +192,12 @@ class AsyncContext(_OfOne[D]):
         return self._scope.reading()  # type: ignore[no-any-return]
 
     async def once(
-        self, name: str, call: Callable[[str], Awaitable[R]], *, result: type[R], key: str | None = None,
+        self,
+        name: str,
+        call: Callable[[str], Awaitable[R]],
+        *,
+        result: type[R],
+        key: str | None = None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Awaitable[R | NotDone]] = "hold",
     ) -> R:
         """As ``Context.once``, with its parameters; ``call`` and a function ``if_unknown`` are awaited."""

@@ -1,32 +1,32 @@
 """Every error of the package. Each says who is to blame and what to do next.
 
-    Exception
-    ├── BothendsError(blame)
-    │   ├── ConfigError
-    │   ├── MissingExtra
-    │   ├── AddError
-    │   │   ├── NoTransaction
-    │   │   ├── UnsafeSavepoint
-    │   │   ├── MissingKey
-    │   │   ├── DuplicateEventId
-    │   │   ├── InvalidEvent
-    │   │   ├── EventNotAwaited
-    │   │   ├── PayloadConflict
-    │   │   └── InProgress
-    │   ├── NoResult
-    │   ├── ReplyTimeout
-    │   ├── RequestFailed
-    │   ├── InvalidWebhook
-    │   ├── HandlerEndedTransaction
-    │   ├── EffectNotAllowed
-    │   ├── NotAwaited
-    │   ├── Undecodable
-    │   ├── PublishError
-    │   ├── RegistryError
-    │   ├── StoreUnavailable
-    │   └── PositionLost
-    ├── Permanent, Transient, RetryAfter
-    └── NotSent
+Exception
+├── BothendsError(blame)
+│   ├── ConfigError
+│   ├── MissingExtra
+│   ├── AddError
+│   │   ├── NoTransaction
+│   │   ├── UnsafeSavepoint
+│   │   ├── MissingKey
+│   │   ├── DuplicateEventId
+│   │   ├── InvalidEvent
+│   │   ├── EventNotAwaited
+│   │   ├── PayloadConflict
+│   │   └── InProgress
+│   ├── NoResult
+│   ├── ReplyTimeout
+│   ├── RequestFailed
+│   ├── InvalidWebhook
+│   ├── HandlerEndedTransaction
+│   ├── EffectNotAllowed
+│   ├── NotAwaited
+│   ├── Undecodable
+│   ├── PublishError
+│   ├── RegistryError
+│   ├── StoreUnavailable
+│   └── PositionLost
+├── Permanent, Transient, RetryAfter
+└── NotSent
 """
 
 from __future__ import annotations
@@ -37,10 +37,34 @@ from collections.abc import Callable
 from bothends.deprecated.blame import WithOldBlames
 
 __all__ = [
-    "AddError", "Blame", "BothendsError", "ConfigError", "DuplicateEventId", "EffectNotAllowed", "EventNotAwaited",
-    "HandlerEndedTransaction", "InvalidEvent", "MissingExtra", "MissingKey", "NoTransaction", "NotAwaited", "NotSent",
-    "Permanent", "PositionLost", "PublishError", "RetryAfter", "StoreUnavailable", "Transient", "Undecodable",
-    "UnsafeSavepoint", "InProgress", "NoResult", "PayloadConflict", "ReplyTimeout", "RequestFailed", "InvalidWebhook",
+    "AddError",
+    "Blame",
+    "BothendsError",
+    "ConfigError",
+    "DuplicateEventId",
+    "EffectNotAllowed",
+    "EventNotAwaited",
+    "HandlerEndedTransaction",
+    "InvalidEvent",
+    "MissingExtra",
+    "MissingKey",
+    "NoTransaction",
+    "NotAwaited",
+    "NotSent",
+    "Permanent",
+    "PositionLost",
+    "PublishError",
+    "RetryAfter",
+    "StoreUnavailable",
+    "Transient",
+    "Undecodable",
+    "UnsafeSavepoint",
+    "InProgress",
+    "NoResult",
+    "PayloadConflict",
+    "ReplyTimeout",
+    "RequestFailed",
+    "InvalidWebhook",
     "RegistryError",
 ]
 

@@ -18,8 +18,23 @@ import msgspec
 from bothends.errors import ConfigError
 
 __all__ = [
-    "NOT_DONE", "QUEUE_DELETED", "UNSET", "EventId", "EventType", "NotDone", "Tombstone", "Unset", "check_consumer_name",
-    "describe", "event", "find_event_type", "is_event_like", "is_pydantic", "is_topic", "Cast", "command",
+    "NOT_DONE",
+    "QUEUE_DELETED",
+    "UNSET",
+    "EventId",
+    "EventType",
+    "NotDone",
+    "Tombstone",
+    "Unset",
+    "check_consumer_name",
+    "describe",
+    "event",
+    "find_event_type",
+    "is_event_like",
+    "is_pydantic",
+    "is_topic",
+    "Cast",
+    "command",
 ]
 
 E = TypeVar("E")
@@ -106,8 +121,15 @@ class Tombstone:
 
 
 def event(
-    type: str, *, version: int = 1, key: KeyRule = None, topic: str | None = None, strict: bool = False,
-    oldest: bool = False, codec: Literal["avro", "json-schema"] | type[Any] | None = None, sequence: str | None = None,
+    type: str,
+    *,
+    version: int = 1,
+    key: KeyRule = None,
+    topic: str | None = None,
+    strict: bool = False,
+    oldest: bool = False,
+    codec: Literal["avro", "json-schema"] | type[Any] | None = None,
+    sequence: str | None = None,
 ) -> Callable[[type[E]], type[E]]:
     """Marks a dataclass, a msgspec Struct or a pydantic model as an event. Write it above ``@dataclass``.
 
@@ -156,7 +178,12 @@ def event(
 
 
 def command(
-    type: str, *, version: int = 1, key: KeyRule = None, topic: str | None = None, receiver: str | None = None,
+    type: str,
+    *,
+    version: int = 1,
+    key: KeyRule = None,
+    topic: str | None = None,
+    receiver: str | None = None,
     oldest: bool = False,
 ) -> Callable[[type[E]], type[E]]:
     """Marks a class as a command: a message that exactly one consumer must carry out. Send it with ``outbox.add``, or with

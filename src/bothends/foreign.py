@@ -73,9 +73,18 @@ class ForeignJson:
     _every_record = False
 
     def __init__(
-        self, *, id: Rule, type: Rule | None = None, type_field: str | None = None, version: Rule | None = None,
-        key: Rule | None = None, time: Rule | None = None, time_unit: Literal["ms", "s"] | None = None,
-        source: Rule | None = None, source_field: str | None = None, data: str | None = None,
+        self,
+        *,
+        id: Rule,
+        type: Rule | None = None,
+        type_field: str | None = None,
+        version: Rule | None = None,
+        key: Rule | None = None,
+        time: Rule | None = None,
+        time_unit: Literal["ms", "s"] | None = None,
+        source: Rule | None = None,
+        source_field: str | None = None,
+        data: str | None = None,
     ) -> None:
         names = (id, type, type_field, version, source, source_field, data)
         if "" in names or (type is None) == (type_field is None) or (source is not None and source_field is not None):
@@ -103,8 +112,17 @@ class ForeignJson:
         topic, partition, offset = record.origin
         constant = self.type if isinstance(self.type, str) else ""
         message = Message(
-            id="", source=f"topic:{topic}", type=constant, key=record.key, headers=record.headers, body=record.value,
-            content_type="application/json", topic=topic, partition=partition, offset=offset, log=record.log,
+            id="",
+            source=f"topic:{topic}",
+            type=constant,
+            key=record.key,
+            headers=record.headers,
+            body=record.value,
+            content_type="application/json",
+            topic=topic,
+            partition=partition,
+            offset=offset,
+            log=record.log,
         )
         if not constant:
             message = replace(message, type=_needed(message, fields, "type", self.type_field or self.type))
@@ -116,7 +134,8 @@ class ForeignJson:
         time = _found(message, fields, "time", self.time)
         version = _found(message, fields, "version", self.version)
         message = replace(
-            message, key=record.key if key is None else key.encode("utf-8", "surrogatepass"),
+            message,
+            key=record.key if key is None else key.encode("utf-8", "surrogatepass"),
             time=time if time is None or self.time_unit is None else _as_text(time, _UNITS[self.time_unit]),
             version=_version(message, version, self.version) or (native.version if native else None),
         )
@@ -145,8 +164,12 @@ class ForeignJson:
         """Returns whether a CloudEvent's body is this envelope, as ``Service(format=...)`` writes it."""
         try:
             fields = self._fields(record)
-            return (native.body == record.value and self.data is not None and _field(fields, self.data) is not None
-                    and _found(native, fields, "id", self.id) == native.id)
+            return (
+                native.body == record.value
+                and self.data is not None
+                and _field(fields, self.data) is not None
+                and _found(native, fields, "id", self.id) == native.id
+            )
         except Undecodable:
             return False
 
@@ -196,7 +219,11 @@ class ForeignJson:
             when = (datetime.fromisoformat(time) - _EPOCH) // _UNITS[self.time_unit]
         envelope: dict[str, Any] = {}
         for path, value in (
-            (self.id, id), (self.type_field, type), (self.version, version), (self.source_field, source), (self.time, when),
+            (self.id, id),
+            (self.type_field, type),
+            (self.version, version),
+            (self.source_field, source),
+            (self.time, when),
             (self.data, msgspec.Raw(data)),
         ):
             if isinstance(path, str) and path:
@@ -231,7 +258,11 @@ def _needed(message: Message, fields: dict[str, msgspec.Raw], what: str, rule: R
 
 
 def _found(
-    message: Message, fields: dict[str, msgspec.Raw], what: str, rule: Rule | None, reason: str = "undecodable",
+    message: Message,
+    fields: dict[str, msgspec.Raw],
+    what: str,
+    rule: Rule | None,
+    reason: str = "undecodable",
 ) -> str | None:
     if rule is None:
         return None

@@ -57,8 +57,16 @@ class Inbox:
         return f"Inbox({self._service.name!r})"
 
     def add(
-        self, tx: SyncTransaction, consumer: str, *, id: str, source: str = "", body: object = None, result: object = UNSET,
-        keep: timedelta | None = None, wait: bool = True,
+        self,
+        tx: SyncTransaction,
+        consumer: str,
+        *,
+        id: str,
+        source: str = "",
+        body: object = None,
+        result: object = UNSET,
+        keep: timedelta | None = None,
+        wait: bool = True,
     ) -> bool:
         """Records a message in the open transaction of ``tx``. Never commits.
 
@@ -87,8 +95,16 @@ class Inbox:
         return self._join(tx, _adding(self._key(consumer, source, id), body, result, keep, wait))
 
     def add_async(
-        self, tx: AsyncTransaction, consumer: str, *, id: str, source: str = "", body: object = None, result: object = UNSET,
-        keep: timedelta | None = None, wait: bool = True,
+        self,
+        tx: AsyncTransaction,
+        consumer: str,
+        *,
+        id: str,
+        source: str = "",
+        body: object = None,
+        result: object = UNSET,
+        keep: timedelta | None = None,
+        wait: bool = True,
     ) -> Coroutine[Any, Any, bool]:
         """Records a message as ``add`` does, with its parameters, for asynchronous handles. In an ``if`` without ``await``
         it raises TypeError."""
@@ -145,8 +161,14 @@ class Inbox:
         self._former[consumer] = (*self._former.get(consumer, ()), *names)
 
     def once(
-        self, consumer: str, *, begin: Callable[[], Any], id: Callable[..., str], source: str | Callable[..., str] = "",
-        body: Callable[..., object] | None = None, keep: timedelta | None = None,
+        self,
+        consumer: str,
+        *,
+        begin: Callable[[], Any],
+        id: Callable[..., str],
+        source: str | Callable[..., str] = "",
+        body: Callable[..., object] | None = None,
+        keep: timedelta | None = None,
     ) -> Callable[[Callable[Concatenate[Any, P], T]], Callable[P, T]]:
         """Decorates a function, or a coroutine function, so that it takes effect once per message.
 
@@ -174,7 +196,10 @@ class Inbox:
         return functools.partial(self._decorate, begin, adding)
 
     def _decorate(
-        self, begin: Callable[[], Any], adding: Callable[..., tuple[MarkerKey, _Work[bool]]], function: Callable[..., Any],
+        self,
+        begin: Callable[[], Any],
+        adding: Callable[..., tuple[MarkerKey, _Work[bool]]],
+        function: Callable[..., Any],
     ) -> Any:
         outer = _without_transaction(function)
         returned = functools.cache(functools.partial(_return_type, function))
@@ -269,7 +294,8 @@ def _adding(key: MarkerKey, body: object, result: object, keep: timedelta | None
     if (running := RUNNING.get()) is not None and running.has_recorded(key.consumer, key.source, key.id):
         raise ConfigError(
             f"{key.consumer}: the worker has recorded {key.id!r} before it called this handler, so inbox.add would take "
-            f"each message for a copy; remove the call, then redrive")
+            f"each message for a copy; remove the call, then redrive"
+        )
     hash, stored = body_hash(body), None if result is UNSET else _stored(result)
 
     def steps(markers: MarkerSteps) -> Steps[bool]:
@@ -277,7 +303,8 @@ def _adding(key: MarkerKey, body: object, result: object, keep: timedelta | None
         if known is not None and hash and known.hash and known.hash != hash:
             raise PayloadConflict(
                 f"{key.consumer} has handled the id {key.id!r} with another body: the sender must give each message an id of "
-                f"its own. Keep this one for a person to look at; a retry cannot help")
+                f"its own. Keep this one for a person to look at; a retry cannot help"
+            )
         return known is None
 
     return steps
@@ -295,7 +322,8 @@ def _finishing(key: MarkerKey, value: object, kind: Any, markers: MarkerSteps) -
         return
     if (yield from markers.read(key)) is None:
         raise HandlerEndedTransaction(
-            f"{key.consumer}: the function has rolled back the inbox row of {key.id!r}; raise an error or use a savepoint")
+            f"{key.consumer}: the function has rolled back the inbox row of {key.id!r}; raise an error or use a savepoint"
+        )
     if value is not None:
         yield from _setting(key, _stored(value, kind), markers)  # a worker has just taken over the consumer
 
@@ -307,7 +335,8 @@ def _without_transaction(function: Callable[..., Any]) -> inspect.Signature:
     if not parameters or parameters[0].name == "self" or parameters[0].kind > inspect.Parameter.POSITIONAL_OR_KEYWORD:
         raise ConfigError(
             f"inbox.once passes the transaction as the first parameter, which {signature} lacks: write (session, ...), "
-            f"or (session, self, ...) for a bound task")
+            f"or (session, self, ...) for a bound task"
+        )
     return signature.replace(parameters=parameters[1:])
 
 

@@ -89,8 +89,15 @@ class Outbox:
     """
 
     def __init__(
-        self, *, service: str, source: str, schema: str = "bothends", repeated_headers: bool = True,
-        relay_source: Source | None = None, format: ForeignJson | None = None, debezium: bool = False,
+        self,
+        *,
+        service: str,
+        source: str,
+        schema: str = "bothends",
+        repeated_headers: bool = True,
+        relay_source: Source | None = None,
+        format: ForeignJson | None = None,
+        debezium: bool = False,
         broker_url: Callable[[], str | None] = lambda: None,
     ) -> None:
         self.service = service
@@ -112,10 +119,22 @@ class Outbox:
         return f"Outbox({self.service!r}, source={self.source!r}, schema={self.schema!r})"
 
     def add(
-        self, tx: SyncTransaction, event: object, *, key: str | Unset | None = UNSET, type: str | None = None,
-        version: int | None = None, topic: str | None = None, id: str | None = None, subject: str | None = None,
-        correlation_id: str | None = None, traceparent: str | None = None, content_type: str | None = None,
-        headers: Sequence[tuple[str, bytes]] = (), delay: timedelta | None = None, deliver_at: datetime | None = None,
+        self,
+        tx: SyncTransaction,
+        event: object,
+        *,
+        key: str | Unset | None = UNSET,
+        type: str | None = None,
+        version: int | None = None,
+        topic: str | None = None,
+        id: str | None = None,
+        subject: str | None = None,
+        correlation_id: str | None = None,
+        traceparent: str | None = None,
+        content_type: str | None = None,
+        headers: Sequence[tuple[str, bytes]] = (),
+        delay: timedelta | None = None,
+        deliver_at: datetime | None = None,
     ) -> EventId:
         """Adds one event to the open transaction of ``tx``. It is published if that transaction commits. Never commits.
 
@@ -155,13 +174,40 @@ class Outbox:
         handed_over: Any = tx
         if handle.name == "context":
             return handed_over._add(  # type: ignore[no-any-return]
-                event, key=key, type=type, version=version, topic=topic, id=id, subject=subject, correlation_id=correlation_id,
-                traceparent=traceparent, content_type=content_type, headers=headers, delay=delay, deliver_at=deliver_at)
+                event,
+                key=key,
+                type=type,
+                version=version,
+                topic=topic,
+                id=id,
+                subject=subject,
+                correlation_id=correlation_id,
+                traceparent=traceparent,
+                content_type=content_type,
+                headers=headers,
+                delay=delay,
+                deliver_at=deliver_at,
+            )
         # Does what _row does, without a dict of the options: packing and unpacking it costs 2 microseconds.
         made = outbox_row(
-            event, self.source, self._topic, self.repeated_headers, self.format,
-            key=key, type=type, version=version, topic=topic, id=id, subject=subject, correlation_id=correlation_id,
-            traceparent=traceparent, content_type=content_type, headers=headers, delay=delay, deliver_at=deliver_at)
+            event,
+            self.source,
+            self._topic,
+            self.repeated_headers,
+            self.format,
+            key=key,
+            type=type,
+            version=version,
+            topic=topic,
+            id=id,
+            subject=subject,
+            correlation_id=correlation_id,
+            traceparent=traceparent,
+            content_type=content_type,
+            headers=headers,
+            delay=delay,
+            deliver_at=deliver_at,
+        )
         self._check_and_trace(made)
         if handle.name in _SESSIONS:
             from bothends.integrations import sessions
@@ -174,10 +220,22 @@ class Outbox:
         return made.id
 
     def add_async(
-        self, tx: AsyncTransaction, event: object, *, key: str | Unset | None = UNSET, type: str | None = None,
-        version: int | None = None, topic: str | None = None, id: str | None = None, subject: str | None = None,
-        correlation_id: str | None = None, traceparent: str | None = None, content_type: str | None = None,
-        headers: Sequence[tuple[str, bytes]] = (), delay: timedelta | None = None, deliver_at: datetime | None = None,
+        self,
+        tx: AsyncTransaction,
+        event: object,
+        *,
+        key: str | Unset | None = UNSET,
+        type: str | None = None,
+        version: int | None = None,
+        topic: str | None = None,
+        id: str | None = None,
+        subject: str | None = None,
+        correlation_id: str | None = None,
+        traceparent: str | None = None,
+        content_type: str | None = None,
+        headers: Sequence[tuple[str, bytes]] = (),
+        delay: timedelta | None = None,
+        deliver_at: datetime | None = None,
     ) -> Coroutine[Any, Any, EventId]:
         """Adds one event as ``add`` does, with its parameters, for asynchronous handles.
 
@@ -186,9 +244,18 @@ class Outbox:
         """
         handle = handle_of(tx, asynchronous=True)
         options = {
-            "key": key, "type": type, "version": version, "topic": topic, "id": id, "subject": subject,
-            "correlation_id": correlation_id, "traceparent": traceparent, "content_type": content_type, "headers": headers,
-            "delay": delay, "deliver_at": deliver_at,
+            "key": key,
+            "type": type,
+            "version": version,
+            "topic": topic,
+            "id": id,
+            "subject": subject,
+            "correlation_id": correlation_id,
+            "traceparent": traceparent,
+            "content_type": content_type,
+            "headers": headers,
+            "delay": delay,
+            "deliver_at": deliver_at,
         }
         if handle.name == "context":
             handed_over: Any = tx
@@ -270,7 +337,8 @@ class Outbox:
             if self._by_message:
                 raise ConfigError(
                     f"service {self.service} has debezium=True, but with relay_source message its events are in no table, "
-                    f"where Debezium would find them; set relay_source to auto")
+                    f"where Debezium would find them; set relay_source to auto"
+                )
             check_for_debezium(made)
         elif self._by_message:
             from bothends.stores.postgresql.wal.messages import check
@@ -346,7 +414,10 @@ def _pairs(events: Iterable[object]) -> Iterator[tuple[object, dict[str, Any]]]:
         if len(pair) != 2 or not isinstance(pair[1], Mapping):
             raise TypeError(f"add_many: number {number} (from 0) is a tuple, but no pair (event, options)")
         if unknown := sorted(set(pair[1]) - AddOptions.__annotations__.keys()):
-            what = "makes the ids itself; use add for an event with an id of its own" if unknown == ["id"] else (
-                f"knows no option {unknown[0]!r}; there are {', '.join(AddOptions.__annotations__)}")
+            what = (
+                "makes the ids itself; use add for an event with an id of its own"
+                if unknown == ["id"]
+                else (f"knows no option {unknown[0]!r}; there are {', '.join(AddOptions.__annotations__)}")
+            )
             raise InvalidEvent(f"add_many, number {number} (from 0): it {what}")
         yield pair[0], dict(pair[1])

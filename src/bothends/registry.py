@@ -42,6 +42,7 @@ class Registry:
     def schema(self, id: int | UUID, fingerprint: bytes | None) -> bytes | None:
         """Returns a schema's text, or None while the call is running. Raises Undecodable if the registry has no such
         schema, and RegistryError if it gives no answer."""
+
         def fetch() -> bytes:
             if isinstance(id, UUID):  # a registry without GUIDs answers with the code 404, or Apicurio with 0
                 found = self._call(f"/schemas/guids/{id}", "schema", missing=(_NO_SCHEMA, 404, 0))
@@ -50,7 +51,9 @@ class Registry:
             if found is None or (fingerprint is not None and fingerprint != _fingerprint(str(found))):
                 raise Undecodable(
                     f"{self.url} has {'no' if found is None else 'another'} schema with the id {id}; restore the schema, or "
-                    f"set registry_url to the producer's registry, then redrive", reason="schema")
+                    f"set registry_url to the producer's registry, then redrive",
+                    reason="schema",
+                )
             return str(found).encode()
 
         return self._cached((id, fingerprint), fetch, 0.0)
@@ -62,8 +65,9 @@ class Registry:
     def verdict(self, subject: str, kind: str, text: str) -> tuple[bool, str]:
         """Returns whether the registry would accept a schema, and its mode for the subject. Registers nothing."""
         name, request = quote(subject, safe=""), {"schemaType": kind, "schema": text}
-        mode = (self._call(f"/config/{name}?defaultToGlobal=true", "compatibilityLevel", missing=(_NO_SUBJECT,))
-                or self._call("/config", "compatibilityLevel"))
+        mode = self._call(f"/config/{name}?defaultToGlobal=true", "compatibilityLevel", missing=(_NO_SUBJECT,)) or self._call(
+            "/config", "compatibilityLevel"
+        )
         path = f"/compatibility/subjects/{name}/versions{'' if mode.endswith('TRANSITIVE') else '/latest'}"
         return self._call(path, "is_compatible", request, missing=(_NO_SUBJECT, _NO_VERSION)) is not False, mode
 
@@ -96,7 +100,8 @@ class Registry:
             fix = "`bothends contracts check` names the break" if status == 409 else "check registry_url, and the registry"
             raise RegistryError(
                 f"{self.url}{path} answered {status}: {body[:200].decode(errors='replace')!r}; {fix}",
-                refused=status in (409, 422)) from None
+                refused=status in (409, 422),
+            ) from None
 
     def _exchange(self, path: str, request: object) -> tuple[int, bytes]:
         from http.client import HTTPException
@@ -105,8 +110,11 @@ class Registry:
 
         if not self.url:
             raise RegistryError("an event with codec= needs a schema registry; set BOTHENDS_REGISTRY_URL")
-        sent = Request(self.url + path, None if request is None else json.dumps(request).encode(),
-                       {"Content-Type": "application/vnd.schemaregistry.v1+json"})
+        sent = Request(
+            self.url + path,
+            None if request is None else json.dumps(request).encode(),
+            {"Content-Type": "application/vnd.schemaregistry.v1+json"},
+        )
         if self._user:
             sent.add_unredirected_header("Authorization", f"Basic {base64.b64encode(self._user.encode()).decode()}")
         try:

@@ -50,7 +50,8 @@ def _registering(way: Literal["up", "down"], old: EventType, new: EventType, may
         raise ConfigError(
             f"@{way}cast: {old.cls.__qualname__} ({old.type}, version {old.version}) is not the version before "
             f"{new.cls.__qualname__} ({new.type}, version {new.version}); write one function for each step, and name the "
-            f"class of its argument first")
+            f"class of its argument first"
+        )
     if way == "down" and (old.codec is not None or new.codec is not None):
         raise ConfigError(f"@downcast is for plain JSON, and {new.type} has codec=; upgrade its consumers before its producer")
 
@@ -78,4 +79,5 @@ def check_upcasters(event: EventType) -> None:
         raise ConfigError(
             f"{event.type} has no upcaster from version {last.version - 1} to {last.version}; write a function with "
             f"@upcast(TheOldClass, {last.cls.__name__}), or, if no older message can arrive any more, add oldest=True to the "
-            f"@event of {last.cls.__name__}")
+            f"@event of {last.cls.__name__}"
+        )

@@ -59,7 +59,10 @@ class Alarms:
                 if line.get("event") == "events_missing":
                     self._raise("events_missing", str(line))
         return result | {
-            "alarms": self._raised, "samples": self._samples, "verified": self._verified, "unverified": self._unverified,
+            "alarms": self._raised,
+            "samples": self._samples,
+            "verified": self._verified,
+            "unverified": self._unverified,
             "manifests": int(self._here.ask("select coalesce(max(number), 0) from bothends.sources")),
             "ok": result["ok"] and not self._raised and self._verified and not self._unverified,
         }

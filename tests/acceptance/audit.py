@@ -9,6 +9,7 @@ class Asked(Protocol):
     def ask(self, text: str) -> Any:
         """The first value of the first row."""
 
+
 _LOST = """select count(*) from written w where not exists (select 1 from effects_log e where e.event_id = w.event_id)"""
 _DOUBLE = "select coalesce(sum(n - 1), 0) from (select count(*) n from effects_log group by event_id) c"
 _UNKNOWN = "select count(*) from effects_log e where not exists (select 1 from written w where w.event_id = e.event_id)"

@@ -20,7 +20,12 @@ from tests.acceptance.tormenting import Tormentor
 SKEWED = Path(__file__).parent / "skewed"
 SKEW_S = 600.0
 CLOCKS_S = {
-    "relay-0": SKEW_S, "relay-1": -SKEW_S, "work-0": -SKEW_S, "work-1": SKEW_S, "writer-0": SKEW_S, "writer-1": -SKEW_S,
+    "relay-0": SKEW_S,
+    "relay-1": -SKEW_S,
+    "work-0": -SKEW_S,
+    "work-1": SKEW_S,
+    "writer-0": SKEW_S,
+    "writer-1": -SKEW_S,
 }
 STALL_MAX_S = 20.0
 """A lease that went by a wrong clock would hold its lanes for ten minutes."""
@@ -47,8 +52,13 @@ def prove(pg: int, tell: Callable[[str], None], seconds: float = 60.0, seed: int
         result = finish(here, writers, tell, failing=True)
         wrong = [name for name, skew_s in seen.items() if abs(skew_s - CLOCKS_S[name]) > seconds + 60]
         return result | {
-            "seed": seed, "faults": tormentor.done.total(), "clocks_s": {name: round(s) for name, s in seen.items()},
-            "ok": result["ok"] and not wrong and not watch.attempts and result["attempts_spent"] > 0
+            "seed": seed,
+            "faults": tormentor.done.total(),
+            "clocks_s": {name: round(s) for name, s in seen.items()},
+            "ok": result["ok"]
+            and not wrong
+            and not watch.attempts
+            and result["attempts_spent"] > 0
             and result["longest_stall_s"] <= STALL_MAX_S,
         }
 

@@ -74,8 +74,13 @@ def _play(url: str, folder: Path) -> dict[str, Any]:
 
     with ThreadPoolExecutor(50) as pool:
         completed = list(pool.map(copy, range(50))).count("complete")
-    return {"documents_after_each_kill": documents, "then": deliver("a/1"), "copies_completed": completed,
-            "conflict": deliver("a/1", b'{"cents": 1}'), "cents": [one["order"]["cents"] for one in container.read_all_items()]}
+    return {
+        "documents_after_each_kill": documents,
+        "then": deliver("a/1"),
+        "copies_completed": completed,
+        "conflict": deliver("a/1", b'{"cents": 1}'),
+        "cents": [one["order"]["cents"] for one in container.read_all_items()],
+    }
 
 
 def prove(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
@@ -83,5 +88,13 @@ def prove(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
         address = until(lambda: re.search(r"127\.0\.0\.1:\d+", log_of(folder)), said=lambda: log_of(folder))
         tell("the server is ready")
         found = _play(f"http://{address[0]}", folder)
-    return found | {"ok": found == {"documents_after_each_kill": [0, 1, 1, 1], "then": "complete", "copies_completed": 50,
-                                    "conflict": "dead_letter", "cents": [1450, 1450]}}
+    return found | {
+        "ok": found
+        == {
+            "documents_after_each_kill": [0, 1, 1, 1],
+            "then": "complete",
+            "copies_completed": 50,
+            "conflict": "dead_letter",
+            "cents": [1450, 1450],
+        }
+    }

@@ -22,8 +22,11 @@ PROCESS_PACK: Sequence[Kind] = ("kill", "kill", "stop child", "kill", "stop tree
 WAY_PACK: Sequence[Kind] = ("drop", "delay", "silent requests", "silent answers", "lost answers", "outage")
 EVERYTHING: Packs = {"processes": PROCESS_PACK, "broker": WAY_PACK, "database": WAY_PACK}
 LENGTHS_S: dict[Kind, tuple[float, float]] = {
-    "stop child": (5.5, 12.0), "stop tree": (5.5, 12.0),  # longer than the lease (4 s) and the watchdog (5 s)
-    "delay": (3.0, 8.0), "silent requests": (2.0, 12.0), "silent answers": (2.0, 12.0),
+    "stop child": (5.5, 12.0),
+    "stop tree": (5.5, 12.0),  # longer than the lease (4 s) and the watchdog (5 s)
+    "delay": (3.0, 8.0),
+    "silent requests": (2.0, 12.0),
+    "silent answers": (2.0, 12.0),
     "lost answers": (0.05, 0.5),  # a few answers, and then the reset
     "outage": (2.0, 10.0),
 }

@@ -41,15 +41,14 @@ def prove(pg: int, tell: Callable[[str], None], events: int = GOOD, pairs: int =
             here.relays(1)
             here.workers(1)
             _window(here, name, 0, events, bad=False, sums=sums)  # everything is warm after it
-            rates = [
-                _window(here, name, n, events, bad=n % 2 == 0, sums=sums) for n in range(1, 2 * pairs + 2)
-            ]
+            rates = [_window(here, name, n, events, bad=n % 2 == 0, sums=sums) for n in range(1, 2 * pairs + 2)]
         undisturbed, disturbed = rates[::2], rates[1::2]
         beside = [disturbed[n] * 2 / (undisturbed[n] + undisturbed[n + 1]) for n in range(pairs)]
         losses.append(1 - statistics.median(beside))
         result |= {
             f"{name}_undisturbed_events_per_second": round(statistics.median(undisturbed)),
-            f"{name}_events_per_second": round(statistics.median(disturbed)), f"{name}_loss": round(losses[-1], 3),
+            f"{name}_events_per_second": round(statistics.median(disturbed)),
+            f"{name}_loss": round(losses[-1], 3),
         }
     return {**sums, **result, "loss": round(max(losses), 3), "ok": clean(sums) and max(losses) <= LOSS_MAX}
 
@@ -81,9 +80,31 @@ def _window(here: Ground, name: str, number: int, events: int, *, bad: bool, sum
 def _redrive(here: Ground) -> None:
     """As an operator would: the attempts begin anew, so the event is mended (its note asked for failures) and redriven."""
     dead, key = here.db.execute(
-        "select id, convert_from(key, 'UTF8') from bothends.dead_letters where state = 'open'").fetchall()[0]
+        "select id, convert_from(key, 'UTF8') from bothends.dead_letters where state = 'open'"
+    ).fetchall()[0]
     subprocess.run(
-        [sys.executable, "-m", "bothends", "dead", "edit", str(dead), "--body", "-", "--redrive", "--app", APP,
-         "--consumer", "prove.ledger", "--reason", "proof", "--by", "prove", "--yes"],
-        env=here.environ, check=True, stdout=subprocess.DEVNULL, input=f'{{"key":"{key}","note":""}}'.encode(),
+        [
+            sys.executable,
+            "-m",
+            "bothends",
+            "dead",
+            "edit",
+            str(dead),
+            "--body",
+            "-",
+            "--redrive",
+            "--app",
+            APP,
+            "--consumer",
+            "prove.ledger",
+            "--reason",
+            "proof",
+            "--by",
+            "prove",
+            "--yes",
+        ],
+        env=here.environ,
+        check=True,
+        stdout=subprocess.DEVNULL,
+        input=f'{{"key":"{key}","note":""}}'.encode(),
     )

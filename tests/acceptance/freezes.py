@@ -34,10 +34,16 @@ def prove(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
     embedded = _embedded()
     tell(f"sqlite: {embedded}")
     return {
-        "relay": relay, "worker": worker, "sqlite": embedded,
-        "ok": clean(relay) and relay["marked_by_the_zombie"] == 0 and relay["takeover_s"] <= TAKEOVER_S
-        and clean(worker) and worker["moved_on_s"] <= TAKEOVER_S
-        and embedded["effects"] == embedded["events"] and embedded["moved_on_s"] <= TAKEOVER_S,
+        "relay": relay,
+        "worker": worker,
+        "sqlite": embedded,
+        "ok": clean(relay)
+        and relay["marked_by_the_zombie"] == 0
+        and relay["takeover_s"] <= TAKEOVER_S
+        and clean(worker)
+        and worker["moved_on_s"] <= TAKEOVER_S
+        and embedded["effects"] == embedded["events"]
+        and embedded["moved_on_s"] <= TAKEOVER_S,
     }
 
 
@@ -65,7 +71,8 @@ def _relay(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
         took = here.until(
             "the other relay has its lanes",
             lambda: here.ask("select count(*) from bothends.relay_lanes where relay = %s or relay is null", zombie) == 0,
-            timeout_s=30, tend=False,
+            timeout_s=30,
+            tend=False,
         )
         mark = here.ask("select coalesce(max(id), 0) from bothends.relay_progress")
         before = int(here.ask("select count(*) from effects_log"))
@@ -130,7 +137,10 @@ def _embedded() -> dict[str, Any]:
         broker.close()
         fleet = Fleet(folder)
         environ = os.environ | {
-            "BOTHENDS_DATABASE_URL": url, "BOTHENDS_BROKER_URL": log, "PROVE_BATON": scratch, "PYTHONPATH": str(ROOT),
+            "BOTHENDS_DATABASE_URL": url,
+            "BOTHENDS_BROKER_URL": log,
+            "PROVE_BATON": scratch,
+            "PYTHONPATH": str(ROOT),
             "BOTHENDS_RUNTIME_DIR": str(folder / "run"),
         }
         run = fleet.add("run", ["bothends", "run", "tests.acceptance.shop_sqlite"], environ, folder)

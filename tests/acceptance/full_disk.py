@@ -71,9 +71,15 @@ def _postgresql(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
         with psycopg.connect(server_url(pg), autocommit=True) as server:
             server.execute(f"create tablespace {name} location '{folder}'")
             stack.callback(_drop_tablespace, pg, name)
-        here = stack.enter_context(ground(
-            pg, keys=KEYS_POSTGRESQL, told=tell, PROVE_ATTEMPTS=ATTEMPTS, BOTHENDS_LOG_FORMAT="json",
-        ))
+        here = stack.enter_context(
+            ground(
+                pg,
+                keys=KEYS_POSTGRESQL,
+                told=tell,
+                PROVE_ATTEMPTS=ATTEMPTS,
+                BOTHENDS_LOG_FORMAT="json",
+            )
+        )
         here.db.execute(f"alter table effects_log set tablespace {name}")
         here.relays(1)
         here.workers(2)
@@ -91,7 +97,9 @@ def _postgresql(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
         resumed_s = here.until("effects come again", lambda: int(here.ask(_EFFECTS)) > seen + 1000)
         result = finish(here, writers, tell)
         return result | {
-            "waiting": waiting, "parked_while_full": parked, "resumed_s": round(resumed_s, 1),
+            "waiting": waiting,
+            "parked_while_full": parked,
+            "resumed_s": round(resumed_s, 1),
             "ok": result["ok"] and waiting > 0 and not parked,
         }
 
@@ -129,10 +137,18 @@ def _embedded(tell: Callable[[str], None], seconds: float, seed: int) -> dict[st
             tell(f"charged: {line}")
         dead = int(here.ask("select count(*) from bothends_dead_letters"))
         return found | {
-            "full": dict(fulls), "refused": dict(here.refused), "dead": dead,
-            "attempts_spent": attempts + len(here.charged()), "waits": dict(here.waits()),
-            "restarts": here.run.started - 1, "quiet_s": round(quiet_s, 1),
-            "ok": clean(found) and not attempts and not here.charged() and len(fulls) == 2 and bool(here.refused)
+            "full": dict(fulls),
+            "refused": dict(here.refused),
+            "dead": dead,
+            "attempts_spent": attempts + len(here.charged()),
+            "waits": dict(here.waits()),
+            "restarts": here.run.started - 1,
+            "quiet_s": round(quiet_s, 1),
+            "ok": clean(found)
+            and not attempts
+            and not here.charged()
+            and len(fulls) == 2
+            and bool(here.refused)
             and {"relay: outage_began", "work: outage_began"} <= set(here.waits()),
         }
 
@@ -181,8 +197,11 @@ class Shop:
         self._db.executemany("insert into state (key) values (?)", [(f"k{n}",) for n in range(KEYS)])
         self._db.commit()
         self._environ = dict(os.environ) | {
-            "BOTHENDS_DATABASE_URL": self._url, "BOTHENDS_BROKER_URL": self._log, "PYTHONPATH": f"{ROOT / 'src'}:{ROOT}",
-            "BOTHENDS_RUNTIME_DIR": str(folder / "run"), "BOTHENDS_LOG_FORMAT": "json",
+            "BOTHENDS_DATABASE_URL": self._url,
+            "BOTHENDS_BROKER_URL": self._log,
+            "PYTHONPATH": f"{ROOT / 'src'}:{ROOT}",
+            "BOTHENDS_RUNTIME_DIR": str(folder / "run"),
+            "BOTHENDS_LOG_FORMAT": "json",
         }
         self._fleet = Fleet(folder)
         self.run = self._fleet.add("run", ["bothends", "run", APP], self._environ, folder)
@@ -211,8 +230,7 @@ class Shop:
     def _write(self, key: str) -> None:
         self._db.execute("update state set version = version + 1 where key = ?", (key,))
         event_id = service.outbox.add(self._db, Moved(key))
-        self._db.execute(
-            "insert into written select ?, key, version from state where key = ?", (event_id, key))
+        self._db.execute("insert into written select ?, key, version from state where key = ?", (event_id, key))
         self._db.commit()
 
     def settle(self) -> float:
@@ -233,12 +251,14 @@ class Shop:
     def waits(self) -> Counter[str]:
         """How often somebody said that it waits for room."""
         return Counter(
-            f"{line['role']}: {line['event']}" for line in self.run.log_lines()
+            f"{line['role']}: {line['event']}"
+            for line in self.run.log_lines()
             if "full" in f"{line.get('event')} {line.get('reason')} {line.get('error')}"
         )
 
     def health(self) -> str:
         """What an operator is told meanwhile."""
         done = subprocess.run(
-            [sys.executable, "-m", "bothends", "health", APP], env=self._environ, capture_output=True, text=True, check=False)
+            [sys.executable, "-m", "bothends", "health", APP], env=self._environ, capture_output=True, text=True, check=False
+        )
         return " | ".join((done.stdout + done.stderr).splitlines())

@@ -73,9 +73,7 @@ class Ground:
 
     def workers(self, count: int, processes: int = 1) -> list[Process]:
         """``bothends work``, so many times, with ``processes`` children each."""
-        return [
-            self._start(f"work-{n}", ["bothends", "work", APP, "--processes", str(processes)]) for n in range(count)
-        ]
+        return [self._start(f"work-{n}", ["bothends", "work", APP, "--processes", str(processes)]) for n in range(count)]
 
     def writers(self, processes: int, *, first: int = 0, **options: object) -> list[Process]:
         """Writer processes of ``load.py``, numbered from ``first``; each ends by itself when its share is written, or on
@@ -129,9 +127,14 @@ class Ground:
 
     def settled(self) -> bool:
         """Every written event has an effect."""
-        return int(self.ask("""
+        return (
+            int(
+                self.ask("""
             select count(*) from (select from written w where not exists (
-                select from effects_log e where e.event_id = w.event_id) limit 1) missing""")) == 0
+                select from effects_log e where e.event_id = w.event_id) limit 1) missing""")
+            )
+            == 0
+        )
 
     def outbox_attempts(self) -> tuple[int, int]:
         """(attempts spent, dead rows) in the outbox."""
@@ -152,15 +155,19 @@ class Ground:
         finally:
             connection.close()
         return Waiting(
-            outbox=outbox["waiting"] + outbox["held"] + outbox["delayed"], lag=sum(map(behind, lags)),
-            parked=sum(one["parked"] for one in consumers), dead=outbox["dead"] + sum(one["dead"] for one in consumers),
+            outbox=outbox["waiting"] + outbox["held"] + outbox["delayed"],
+            lag=sum(map(behind, lags)),
+            parked=sum(one["parked"] for one in consumers),
+            dead=outbox["dead"] + sum(one["dead"] for one in consumers),
         )
 
     def failed_runs(self) -> list[str]:
         """What relays and workers said of runs that they charged to an event: a line each ten seconds and kind."""
         said = ("run_failed", "message_dead", "event_dead")
         return [
-            f"{process.name}: {line}" for process in self.fleet.processes.values() for line in process.log_lines()
+            f"{process.name}: {line}"
+            for process in self.fleet.processes.values()
+            for line in process.log_lines()
             if line.get("event") in said
         ]
 
@@ -183,8 +190,15 @@ def _database(server: str) -> Iterator[str]:
 
 @contextmanager
 def ground(
-    pg: int, *, keys: int, kafka: str | None = None, broker: str | None = None, database: Address | None = None,
-    server: str | None = None, told: Callable[[str], None], **environ: str,
+    pg: int,
+    *,
+    keys: int,
+    kafka: str | None = None,
+    broker: str | None = None,
+    database: Address | None = None,
+    server: str | None = None,
+    told: Callable[[str], None],
+    **environ: str,
 ) -> Iterator[Ground]:
     """A world with ``keys`` keys of state. ``environ`` goes to every process; so do ``broker`` and ``database``, where a proxy
     stands between. What looks and judges connects directly. ``kafka``, ``server``: others than those of the tests."""
@@ -204,15 +218,26 @@ def ground(
                 admin.create_topic(name, 1)
             fleet = Fleet(folder)
             here = Ground(
-                url=url, broker=broker or real_broker, topic=topic, folder=folder, fleet=fleet, db=db, admin=admin, told=told,
+                url=url,
+                broker=broker or real_broker,
+                topic=topic,
+                folder=folder,
+                fleet=fleet,
+                db=db,
+                admin=admin,
+                told=told,
                 # An installed package has its bytecode: a start does not compile.
-                environ={k: v for k, v in os.environ.items() if k != "PYTHONDONTWRITEBYTECODE"} | {
+                environ={k: v for k, v in os.environ.items() if k != "PYTHONDONTWRITEBYTECODE"}
+                | {
                     "BOTHENDS_DATABASE_URL": moved(url, database) if database else url,
-                    "BOTHENDS_BROKER_URL": broker or real_broker, "PROVE_TOPIC": topic,
+                    "BOTHENDS_BROKER_URL": broker or real_broker,
+                    "PROVE_TOPIC": topic,
                     "BOTHENDS_GROUP_PREFIX": f"{topic}-",  # A group outlives a proof that is killed.
-                    "BOTHENDS_RUNTIME_DIR": str(folder / "run"), "PYTHON": sys.executable,
+                    "BOTHENDS_RUNTIME_DIR": str(folder / "run"),
+                    "PYTHON": sys.executable,
                     "PYTHONPATH": f"{ROOT / 'src'}:{ROOT}",
-                } | environ,
+                }
+                | environ,
             )
             try:
                 yield here

@@ -43,7 +43,9 @@ def _rules(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
         reasons = sorted(reason for reason, _ in dead)
         named = here.ask("""select count(*) from bothends.parked p where strpos(history, 'swallowed') > 0""") or 0
         return {
-            **found, "dead": [f"{reason}: {error}" for reason, error in dead], "still_parked": int(named),
+            **found,
+            "dead": [f"{reason}: {error}" for reason, error in dead],
+            "still_parked": int(named),
             "ok": found["double_effects"] == 0 and found["lost"] == 2 and reasons == ["transaction_ended"] * 2,
         }
 
@@ -69,16 +71,25 @@ def _place(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
         attempts = here.ask("select attempts from bothends.held where state = 'dead'")
         broker = open_broker(here.broker)
         broker.create_topic(f"{here.topic}.elsewhere", 2)
-        here.until("the held ones are published",
-                   lambda: here.ask("select count(*) from bothends.held where state = 'unavailable'") == 0, timeout_s=60)
+        here.until(
+            "the held ones are published",
+            lambda: here.ask("select count(*) from bothends.held where state = 'unavailable'") == 0,
+            timeout_s=60,
+        )
         notes = _notes(here)
         broker.close()
         return {
-            "events": int(here.ask("select count(*) from written")), "healthy_s": round(healthy, 2),
-            "held_for_the_place": int(held), "attempts_of_the_large_one": int(attempts),
-            "held_behind_it": int(behind), "arrived_elsewhere": len(notes),
-            "ok": held == 10 and behind == 1 and attempts <= 1
-            and all(ns == sorted(ns) for ns in notes.values()) and sum(map(len, notes.values())) == 10,
+            "events": int(here.ask("select count(*) from written")),
+            "healthy_s": round(healthy, 2),
+            "held_for_the_place": int(held),
+            "attempts_of_the_large_one": int(attempts),
+            "held_behind_it": int(behind),
+            "arrived_elsewhere": len(notes),
+            "ok": held == 10
+            and behind == 1
+            and attempts <= 1
+            and all(ns == sorted(ns) for ns in notes.values())
+            and sum(map(len, notes.values())) == 10,
         }
 
 

@@ -37,10 +37,18 @@ _BEHIND = """
 
 
 def prove(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
-    with cluster() as url, ground(
-        pg, keys=KEYS, kafka=url, told=tell, PROVE_ATTEMPTS=ATTEMPTS,
-        BOTHENDS_LOG_FORMAT="json", BOTHENDS_LOG_COUNTS_S="1",
-    ) as here:
+    with (
+        cluster() as url,
+        ground(
+            pg,
+            keys=KEYS,
+            kafka=url,
+            told=tell,
+            PROVE_ATTEMPTS=ATTEMPTS,
+            BOTHENDS_LOG_FORMAT="json",
+            BOTHENDS_LOG_COUNTS_S="1",
+        ) as here,
+    ):
         nodes = Nodes(url, here.topic)
         assert nodes.in_sync() == {len(NODES)}
         here.relays(2)
@@ -57,7 +65,9 @@ def prove(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
         confirmed = _two(here, nodes, watch, tell)
         result = finish(here, writers, tell)
         return result | {
-            "kills": len(NODES) + 2, "resumed_s": [round(one, 1) for one in resumed_s], "confirmed_without_quorum": confirmed,
+            "kills": len(NODES) + 2,
+            "resumed_s": [round(one, 1) for one in resumed_s],
+            "confirmed_without_quorum": confirmed,
             "attempts_spent": result["attempts_spent"] + watch.attempts,
             "ok": result["ok"] and not watch.attempts and not confirmed and max(resumed_s) <= RESUME_S,
         }

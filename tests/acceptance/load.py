@@ -1,6 +1,6 @@
 """Load: one writer process. State and event commit together; ``written`` is the truth that the audit compares with.
 
-    python -m tests.acceptance.load --writer 0 [--count N] [--rate R] [--backlog N] [--keys K] [--strict] [--note TEXT]
+python -m tests.acceptance.load --writer 0 [--count N] [--rate R] [--backlog N] [--keys K] [--strict] [--note TEXT]
 """
 
 from __future__ import annotations
@@ -23,9 +23,7 @@ LOOK_AGAIN_S = 0.2
 CONNECT_S = 10
 
 
-def write_one(
-    c: psycopg.Connection[Any], key: str, note: str, strict: bool, roll_back: bool, topic: str | None = None
-) -> None:
+def write_one(c: psycopg.Connection[Any], key: str, note: str, strict: bool, roll_back: bool, topic: str | None = None) -> None:
     """One transaction of one change."""
     change(c, key, note, strict, topic)
     end(c, roll_back)

@@ -28,8 +28,10 @@ from tests.waiting import until
 
 PAGE = "inbox-in-frameworks.md"
 COMMANDS = {
-    "faststream": "python subscriber.py", "celery": "celery -A tasks worker --concurrency 2 --without-mingle",
-    "aio-pika": "python rabbit_loop.py", "confluent-kafka": "python kafka_loop.py",
+    "faststream": "python subscriber.py",
+    "celery": "celery -A tasks worker --concurrency 2 --without-mingle",
+    "aio-pika": "python rabbit_loop.py",
+    "confluent-kafka": "python kafka_loop.py",
 }
 _NAMES = ("invoices.orders", "invoices.tasks", "invoices.dead", "invoices.loop", "orders.events")
 _WITHIN_S = 240
@@ -100,11 +102,17 @@ def play(loop: str, url: str, folder: Path, *, messages: int, kills: int) -> dic
     """Sends each order twice, and then two messages that must be rejected: a reused id and a malformed body."""
     assert f"`{COMMANDS[loop]}`" in (ROOT / "docs/how-to" / PAGE).read_text()
     prefix, kafka = f"loops-{uuid.uuid4().hex[:10]}-", os.environ["BOTHENDS_TEST_KAFKA_URL"]
-    write_files(PAGE, folder, {name: prefix + name for name in _NAMES} | {
-        "postgres@localhost/shop": url.partition("://")[2], "localhost:9092": kafka.removeprefix("kafka://"),
-        "amqp://guest:guest@localhost": os.environ["BOTHENDS_TEST_AMQP_URL"],
-        '"group.id"': '"group.instance.id": "one", "group.id"',  # or each restart would wait 45 s for the killed member
-    })
+    write_files(
+        PAGE,
+        folder,
+        {name: prefix + name for name in _NAMES}
+        | {
+            "postgres@localhost/shop": url.partition("://")[2],
+            "localhost:9092": kafka.removeprefix("kafka://"),
+            "amqp://guest:guest@localhost": os.environ["BOTHENDS_TEST_AMQP_URL"],
+            '"group.id"': '"group.instance.id": "one", "group.id"',  # or each restart would wait 45 s for the killed member
+        },
+    )
     apply(open_store(url))
     with psycopg.connect(url, autocommit=True) as db:
         db.execute("create table invoices (order_id integer, cents integer); create table rejected (body bytea, error text)")
@@ -112,8 +120,11 @@ def play(loop: str, url: str, folder: Path, *, messages: int, kills: int) -> dic
         queue = _Kafka(prefix, kafka, db) if loop == "confluent-kafka" else _Rabbit(prefix, folder, tasks=loop == "celery")
         with closing(queue):
             _work_off(COMMANDS[loop], folder, queue, db, messages)
-            found = invoices(url) | {"events": db.execute("select from bothends.outbox").rowcount,
-                                     "rejected": queue.rejected(), "kills": kills - kills_left(folder)}
+            found = invoices(url) | {
+                "events": db.execute("select from bothends.outbox").rowcount,
+                "rejected": queue.rejected(),
+                "kills": kills - kills_left(folder),
+            }
     right = {"effects": messages, "double_effects": 0, "events": messages, "rejected": 2, "kills": kills}
     return found | {"ok": found == right}
 

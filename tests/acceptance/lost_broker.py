@@ -126,8 +126,19 @@ def _prove(pg: int, tell: Callable[[str], None], broker: str, hit: Hit) -> dict[
                     result = shop.to_the_end()
             finally:
                 deployment.remove()
-    shown = ("events", "charges", "duplicates", "lost", "double_effects", "order_violations", "unexpected", "wrong_sums",
-             "dead", "parked", "problems")
+    shown = (
+        "events",
+        "charges",
+        "duplicates",
+        "lost",
+        "double_effects",
+        "order_violations",
+        "unexpected",
+        "wrong_sums",
+        "dead",
+        "parked",
+        "problems",
+    )
     found = {name: getattr(result, name) for name in shown} | shop.figures
     return found | {"ok": result.ok and found["lost_by_the_broker"] > 0 and not set(found["health_after"]) & set(LOSS_FINDINGS)}
 
@@ -161,8 +172,12 @@ class _HitRun(_Run):
             self._follow_the_runbook(operator, since)
 
         whole = self._operated(story)
-        self.figures |= {"commands": operator.commands, "late": sum(map(len, operator.late.values())),
-                         "named_later": sum(map(len, operator.named.values())), "health_after": _health(operator)}
+        self.figures |= {
+            "commands": operator.commands,
+            "late": sum(map(len, operator.late.values())),
+            "named_later": sum(map(len, operator.named.values())),
+            "health_after": _health(operator),
+        }
         return whole
 
     def _lose(self, operator: Operator) -> None:
@@ -212,7 +227,7 @@ class _HitRun(_Run):
         third = len(self._orders) // 3
         rows = self._deployment.shops["inventory"].effects(self._counting["inventory"], BEHIND)
         handled = {invoice for _, _, invoice, _ in rows}
-        return sum(order.invoice not in handled for order in self._orders[third:2 * third])
+        return sum(order.invoice not in handled for order in self._orders[third : 2 * third])
 
     def _unpublished(self) -> int:
         store = self._deployment.store("orders")

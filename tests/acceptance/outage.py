@@ -41,8 +41,13 @@ def prove(pg: int, tell: Callable[[str], None], seconds: float = 20.0) -> dict[s
             attempts, dead = here.outbox_attempts()
             found = audit(here)
             return {
-                **found, "outage_s": seconds, "waiting": waiting, "attempts_spent": attempts + away[0], "dead": dead + away[1],
-                "dead_letters": len(here.dead()), "resumed_s": round(resumed, 2),
+                **found,
+                "outage_s": seconds,
+                "waiting": waiting,
+                "attempts_spent": attempts + away[0],
+                "dead": dead + away[1],
+                "dead_letters": len(here.dead()),
+                "resumed_s": round(resumed, 2),
                 "settled_s": round(time.monotonic() - back, 2),
                 "ok": clean(found) and attempts + away[0] + dead + away[1] + len(here.dead()) == 0 and waiting > 0,
             }

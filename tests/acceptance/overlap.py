@@ -30,7 +30,9 @@ def _run(here: Ground, transactions: int, options: dict[str, Any]) -> dict[str, 
     writers = here.writers(WRITERS, keys=KEYS, count=transactions // WRITERS, linger=0.05, **options)
     here.until(
         "writers are done",
-        lambda: all(w.running is not None and w.running.poll() == 0 for w in writers), timeout_s=600, tend=False,
+        lambda: all(w.running is not None and w.running.poll() == 0 for w in writers),
+        timeout_s=600,
+        tend=False,
     )
     here.until("everything has settled", here.settled)
     return audit(here)

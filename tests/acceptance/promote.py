@@ -50,11 +50,19 @@ def _promote(tell: Callable[[str], None], copied: bool) -> dict[str, Any]:
         standby.up()
         proxies = Proxies({"database": primary.address})
         stack.callback(proxies.close)
-        here = stack.enter_context(ground(
-            PG, keys=KEYS, server=primary.url, database=proxies.addresses["database"], told=tell, PROVE_ATTEMPTS=ATTEMPTS,
-            BOTHENDS_RELAY_SOURCE="wal",
-            BOTHENDS_LOG_FORMAT="json", BOTHENDS_LOG_COUNTS_S="1",
-        ))
+        here = stack.enter_context(
+            ground(
+                PG,
+                keys=KEYS,
+                server=primary.url,
+                database=proxies.addresses["database"],
+                told=tell,
+                PROVE_ATTEMPTS=ATTEMPTS,
+                BOTHENDS_RELAY_SOURCE="wal",
+                BOTHENDS_LOG_FORMAT="json",
+                BOTHENDS_LOG_COUNTS_S="1",
+            )
+        )
         _commit_on_both(here)
         here.relays(2)
         here.workers(2)
@@ -77,11 +85,17 @@ def _promote(tell: Callable[[str], None], copied: bool) -> dict[str, Any]:
         here.until("effects come again", lambda: int(here.ask(_EFFECTS)) > before + 1000)
         watch.look()
         result = finish(here, writers, tell)
-        return result | said(here) | {
-            "went_on_with": "the copied slot" if went_on else "a new slot", "read_again_s": round(readings.took_s[-1], 2),
-            "duplicates_delivered": duplicates(here), "attempts_spent": result["attempts_spent"] + watch.attempts,
-            "ok": result["ok"] and not watch.attempts and went_on == copied,
-        }
+        return (
+            result
+            | said(here)
+            | {
+                "went_on_with": "the copied slot" if went_on else "a new slot",
+                "read_again_s": round(readings.took_s[-1], 2),
+                "duplicates_delivered": duplicates(here),
+                "attempts_spent": result["attempts_spent"] + watch.attempts,
+                "ok": result["ok"] and not watch.attempts and went_on == copied,
+            }
+        )
 
 
 def _commit_on_both(here: Ground) -> None:

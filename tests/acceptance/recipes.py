@@ -14,7 +14,7 @@ from bothends.stores import open_store
 from bothends.stores.steps import Sql
 from tests.docs.pages import ROOT, blocks
 
-_KILLER = '''
+_KILLER = """
 import os, pathlib, signal
 from sqlalchemy import event, orm
 
@@ -35,7 +35,7 @@ def before(session):
 def kill(session):
     if "victim" in session.info:
         os.kill(session.info["victim"], signal.SIGKILL)
-'''
+"""
 
 
 def write_files(page: str, folder: Path, replace: Mapping[str, str]) -> None:
@@ -64,9 +64,17 @@ def kills_left(folder: Path) -> int:
 def started(command: str, folder: Path) -> Iterator[subprocess.Popen[bytes]]:
     """Runs a command in a process group of its own, and kills the group at the end. Its output goes to ``log``."""
     environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "PYTHONDONTWRITEBYTECODE": ""}
-    with (folder / "log").open("wb") as log, subprocess.Popen(
-        command.split(), cwd=folder, env=environment, stdout=log, stderr=log, start_new_session=True,
-    ) as process:
+    with (
+        (folder / "log").open("wb") as log,
+        subprocess.Popen(
+            command.split(),
+            cwd=folder,
+            env=environment,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+        ) as process,
+    ):
         try:
             yield process
         finally:

@@ -77,7 +77,8 @@ class Run:
 
     async def _start(self, role: str) -> None:
         self._processes[role] = await asyncio.create_subprocess_exec(
-            *self._here.program(role), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            *self._here.program(role), stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        )
 
     def _send(self, number: int, timeout_s: float) -> None:
         self._processes["ask"].stdin.write(f"[{number}, {timeout_s}]\n".encode())
@@ -107,10 +108,13 @@ class Run:
         answered = sum(outcome == number and took_s <= WITHIN_S for number, (outcome, took_s) in outcomes.items())
         faults = {
             "wrong_answers": sum(outcome not in (number, "timeout", "expired") for number, (outcome, _) in outcomes.items()),
-            "double_effects": holds.total() - len(holds), "untrue_replies": len(told ^ holds.keys()),
+            "double_effects": holds.total() - len(holds),
+            "untrue_replies": len(told ^ holds.keys()),
         }
         return {
-            "answered_in_time": answered, "timeouts": sum(isinstance(outcome, str) for outcome, _ in outcomes.values()),
-            "median_s": round(statistics.median(took_s for _, took_s in outcomes.values()), 3), **faults,
+            "answered_in_time": answered,
+            "timeouts": sum(isinstance(outcome, str) for outcome, _ in outcomes.values()),
+            "median_s": round(statistics.median(took_s for _, took_s in outcomes.values()), 3),
+            **faults,
             "ok": answered >= ANSWERED_MIN and not any(faults.values()),
         }

@@ -26,8 +26,14 @@ def prove(pg: int, tell: Callable[[str], None], source: str = "wal", seed: int =
         server = Server(pg, folder, "mortal")
         server.up()
         with ground(
-            pg, keys=KEYS, server=server.url, told=tell, BOTHENDS_RELAY_SOURCE=source, PROVE_ATTEMPTS=ATTEMPTS,
-            BOTHENDS_LOG_FORMAT="json", BOTHENDS_LOG_COUNTS_S="1",
+            pg,
+            keys=KEYS,
+            server=server.url,
+            told=tell,
+            BOTHENDS_RELAY_SOURCE=source,
+            PROVE_ATTEMPTS=ATTEMPTS,
+            BOTHENDS_LOG_FORMAT="json",
+            BOTHENDS_LOG_COUNTS_S="1",
         ) as here:
             here.relays(2)
             here.workers(2)
@@ -40,17 +46,27 @@ def prove(pg: int, tell: Callable[[str], None], source: str = "wal", seed: int =
                 here.until("the next kill is due", lambda until=until: time.monotonic() > until)  # type: ignore[misc]
                 watch.look()
                 _kill(here, server, readings)
-                tell(f"kill {number}: {watch.written} written, {watch.effects} handled; "
-                     f"read again {readings.took_s[-1]:.1f} s after the kill")
+                tell(
+                    f"kill {number}: {watch.written} written, {watch.effects} handled; "
+                    f"read again {readings.took_s[-1]:.1f} s after the kill"
+                )
             _more(here)
             watch.look()
             result = finish(here, writers, tell)
             heard = said(here)
-            return result | heard | {
-                "source": source, "seed": seed, "kills": KILLS, "read_again_max_s": round(max(readings.took_s), 2),
-                "duplicates_delivered": duplicates(here), "attempts_spent": result["attempts_spent"] + watch.attempts,
-                "ok": result["ok"] and not watch.attempts and source in heard["sources"],
-            }
+            return (
+                result
+                | heard
+                | {
+                    "source": source,
+                    "seed": seed,
+                    "kills": KILLS,
+                    "read_again_max_s": round(max(readings.took_s), 2),
+                    "duplicates_delivered": duplicates(here),
+                    "attempts_spent": result["attempts_spent"] + watch.attempts,
+                    "ok": result["ok"] and not watch.attempts and source in heard["sources"],
+                }
+            )
 
 
 def _more(here: Ground) -> None:

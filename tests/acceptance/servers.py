@@ -71,7 +71,11 @@ class Server(PostgreSQL):
     def copy(self, name: str, **settings: str) -> Server:
         """A stand-by of this server, which is not started yet. It keeps its place with a slot, both of its ``name``."""
         other = Server(
-            self._pg, self._folder, name, hot_standby_feedback="on", primary_slot_name=name,
+            self._pg,
+            self._folder,
+            name,
+            hot_standby_feedback="on",
+            primary_slot_name=name,
             primary_conninfo=f"host={HOST} port={self.ports[0]} user=postgres dbname=postgres application_name={name}",
             **settings,
         )

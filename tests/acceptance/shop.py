@@ -47,7 +47,8 @@ class SentElsewhere:
 
 attempts = os.environ.get("PROVE_ATTEMPTS", "none")
 service = Service(
-    "prove", publish=Retry(attempts=5, first_s=0.2, cap_s=1, then="hold"),
+    "prove",
+    publish=Retry(attempts=5, first_s=0.2, cap_s=1, then="hold"),
     outbox_keep=timedelta(days=1) if os.environ.get("PROVE_OUTBOX_KEEP") else None,
 )
 ledger = service.consumer(

@@ -33,8 +33,13 @@ _MAKE = "select pg_create_logical_replication_slot(%s, 'pgoutput')"
 
 def prove(pg: int, tell: Callable[[str], None], seconds: float = 40.0) -> dict[str, Any]:
     with ground(
-        pg, keys=KEYS, told=tell, BOTHENDS_RELAY_SOURCE="wal",
-        BOTHENDS_LOG_FORMAT="json", BOTHENDS_LOG_COUNTS_S="1", PROVE_ATTEMPTS=ATTEMPTS,
+        pg,
+        keys=KEYS,
+        told=tell,
+        BOTHENDS_RELAY_SOURCE="wal",
+        BOTHENDS_LOG_FORMAT="json",
+        BOTHENDS_LOG_COUNTS_S="1",
+        PROVE_ATTEMPTS=ATTEMPTS,
     ) as here:
         relays = here.relays(2)
         here.workers(2)
@@ -48,11 +53,18 @@ def prove(pg: int, tell: Callable[[str], None], seconds: float = 40.0) -> dict[s
         here.until("effects come again", lambda: int(here.ask(_EFFECTS)) > before + 500)
         result = finish(here, writers, tell)
         heard = said(here)
-        return result | heard | {
-            "harms": dict(harms), "read_again_max_s": round(max(readings.took_s), 2), "read_again": len(readings.took_s),
-            "duplicates_delivered": duplicates(here), "attempts_spent": result["attempts_spent"] + watch.attempts,
-            "ok": result["ok"] and not watch.attempts and len(harms) == 3 and {"wal", "poll"} <= heard["sources"].keys(),
-        }
+        return (
+            result
+            | heard
+            | {
+                "harms": dict(harms),
+                "read_again_max_s": round(max(readings.took_s), 2),
+                "read_again": len(readings.took_s),
+                "duplicates_delivered": duplicates(here),
+                "attempts_spent": result["attempts_spent"] + watch.attempts,
+                "ok": result["ok"] and not watch.attempts and len(harms) == 3 and {"wal", "poll"} <= heard["sources"].keys(),
+            }
+        )
 
 
 def _torment(
@@ -105,8 +117,9 @@ def _drop_and_make(here: Ground) -> str:
 
 def _while_frozen(here: Ground, relays: list[Process]) -> str:
     """The reader finds its stream ended, and polls before it tries again."""
-    trees = [pid for relay in relays if relay.running is not None for pid in
-             (relay.running.pid, *children_of(relay.running.pid))]
+    trees = [
+        pid for relay in relays if relay.running is not None for pid in (relay.running.pid, *children_of(relay.running.pid))
+    ]
     frozen = Frozen(trees)
     try:
         return _drop_and_make(here)
@@ -124,6 +137,8 @@ def _while_stopped(here: Ground, relays: list[Process]) -> str:
 
 
 HARMS: list[tuple[str, Callable[[Ground, list[Process]], str]]] = [
-    ("dropped", lambda here, relays: _drop(here)), ("made again while relays were frozen", _while_frozen),
-    ("dropped", lambda here, relays: _drop(here)), ("made again while relays were stopped", _while_stopped),
+    ("dropped", lambda here, relays: _drop(here)),
+    ("made again while relays were frozen", _while_frozen),
+    ("dropped", lambda here, relays: _drop(here)),
+    ("made again while relays were stopped", _while_stopped),
 ]

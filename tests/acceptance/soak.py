@@ -39,8 +39,13 @@ _STALL = """
 
 
 def prove(
-    pg: int, tell: Callable[[str], None], seconds: float = 600.0, seed: int | None = None, packs: Packs = EVERYTHING,
-    *, outbox_keep: bool = False,
+    pg: int,
+    tell: Callable[[str], None],
+    seconds: float = 600.0,
+    seed: int | None = None,
+    packs: Packs = EVERYTHING,
+    *,
+    outbox_keep: bool = False,
 ) -> dict[str, Any]:
     """With ``outbox_keep`` both ends are compared, and any alarm fails the run."""
     seed = random.SystemRandom().randrange(1_000_000) if seed is None else seed
@@ -60,9 +65,12 @@ def prove(
         missed = Counter(fault.name for fault in faults).keys() - tormentor.done.keys()
         result = finish(here, writers, tell, alarms=alarms)
         return result | {
-            "seed": seed, "faults": tormentor.done.total(), "faults_by_kind": dict(sorted(tormentor.done.items())),
+            "seed": seed,
+            "faults": tormentor.done.total(),
+            "faults_by_kind": dict(sorted(tormentor.done.items())),
             "attempts_spent": result["attempts_spent"] + watch.attempts,
-            "rss_max_mb": watch.rss_max_mb(), "not_done": sorted(missed),
+            "rss_max_mb": watch.rss_max_mb(),
+            "not_done": sorted(missed),
             "ok": result["ok"] and not watch.attempts and not missed,
         }
 
@@ -98,9 +106,15 @@ def world(pg: int, tell: Callable[[str], None], *, keys: int, **environ: str) ->
     proxies = Proxies({"broker": broker, "database": database}, kafka=["broker"])
     try:
         with ground(
-            pg, keys=keys, told=tell, broker=moved(broker_url, proxies.addresses["broker"]),
+            pg,
+            keys=keys,
+            told=tell,
+            broker=moved(broker_url, proxies.addresses["broker"]),
             database=proxies.addresses["database"],
-            BOTHENDS_LOG_FORMAT="json", BOTHENDS_LOG_COUNTS_S="1", PROVE_ATTEMPTS=ATTEMPTS, **environ,
+            BOTHENDS_LOG_FORMAT="json",
+            BOTHENDS_LOG_COUNTS_S="1",
+            PROVE_ATTEMPTS=ATTEMPTS,
+            **environ,
         ) as here:
             yield here, proxies
     finally:
@@ -116,7 +130,12 @@ def load(here: Ground) -> list[Process]:
 
 
 def finish(
-    here: Ground, writers: list[Process], tell: Callable[[str], None], *, failing: bool = False, alarms: Alarms | None = None,
+    here: Ground,
+    writers: list[Process],
+    tell: Callable[[str], None],
+    *,
+    failing: bool = False,
+    alarms: Alarms | None = None,
 ) -> dict[str, Any]:
     """No more faults: writers stop, everything comes to rest, and the audit. ``failing``: some handlers fail on purpose."""
     here.stop(writers)
@@ -144,8 +163,12 @@ def finish(
     for line in [] if failing else charged[:10]:
         tell(f"charged: {line}")
     found |= {
-        "dead": last.dead, "parked": last.parked, "still_under_way": last.outbox + last.lag, "attempts_spent": len(charged),
-        "quiet_s": round(quiet_s, 1), "longest_stall_s": round(float(here.ask(_STALL)), 1),
+        "dead": last.dead,
+        "parked": last.parked,
+        "still_under_way": last.outbox + last.lag,
+        "attempts_spent": len(charged),
+        "quiet_s": round(quiet_s, 1),
+        "longest_stall_s": round(float(here.ask(_STALL)), 1),
         "ok": clean(found) and last.settled and not last.dead and (failing or not charged),
     }
     return found if alarms is None else alarms.judged(found)
@@ -164,7 +187,8 @@ class Watch:
         if self._alarms is not None:
             self._alarms.look()
         self.written, self.effects = here.db.execute(
-            "select (select count(*) from written), (select count(*) from effects_log)").fetchall()[0]
+            "select (select count(*) from written), (select count(*) from effects_log)"
+        ).fetchall()[0]
         self.attempts = max(self.attempts, here.outbox_attempts()[0])
         for process in here.fleet.processes.values():
             if process.running is not None and process.running.poll() is None:
@@ -196,7 +220,9 @@ def torment(here: Ground, tormentor: Tormentor, watch: Watch, seconds: float, te
             looked = now_s
         if now_s - told >= TELL_S:
             going_on = f"; now: {', '.join(tormentor.lasting)}" if tormentor.lasting else ""
-            tell(f"{now_s:.0f} of {seconds:.0f} s: {watch.written} written, {watch.effects} handled, "
-                 f"{tormentor.done.total()} faults{going_on}")
+            tell(
+                f"{now_s:.0f} of {seconds:.0f} s: {watch.written} written, {watch.effects} handled, "
+                f"{tormentor.done.total()} faults{going_on}"
+            )
             told = now_s
         time.sleep(TICK_S)

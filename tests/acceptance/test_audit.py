@@ -21,8 +21,14 @@ def ground(pg_database: str, tmp_path: Path) -> Iterator[Ground]:
     with psycopg.connect(pg_database, autocommit=True) as db:
         db.execute(TABLES)
         here = Ground(
-            url=pg_database, broker="memory://", topic="t", folder=tmp_path, environ=dict(os.environ), fleet=Fleet(tmp_path),
-            db=db, admin=open_broker("memory://"),
+            url=pg_database,
+            broker="memory://",
+            topic="t",
+            folder=tmp_path,
+            environ=dict(os.environ),
+            fleet=Fleet(tmp_path),
+            db=db,
+            admin=open_broker("memory://"),
         )
         for event_id, key, version in (("a1", "a", 1), ("b1", "b", 1), ("a2", "a", 2), ("a3", "a", 3)):
             db.execute("insert into written values (%s, %s, %s)", (event_id, key, version))

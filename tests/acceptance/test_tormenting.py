@@ -90,15 +90,24 @@ def test_closing_takes_back_what_lasts(process: Process) -> None:
 
 def test_what_ways_are_told() -> None:
     faults = [
-        Fault(1, "broker", "drop"), Fault(2, "database", "delay", 1, 0.0), Fault(3, "broker", "silent requests", 1),
-        Fault(4, "database", "silent answers", 1), Fault(5, "broker", "lost answers", 0.2),
+        Fault(1, "broker", "drop"),
+        Fault(2, "database", "delay", 1, 0.0),
+        Fault(3, "broker", "silent requests", 1),
+        Fault(4, "database", "silent answers", 1),
+        Fault(5, "broker", "lost answers", 0.2),
     ]
     it, ways, _ = tormentor(faults, [])
     for now_s in (1, 2, 3, 4, 5, 6):
         it.tick(now_s)
     assert ways.told == [
-        ("drop", "broker"), ("delay", "database", 0.01), ("restore", "database"), ("silence", "broker", "requests"),
-        ("restore", "broker"), ("silence", "database", "answers"), ("restore", "database"),
-        ("silence", "broker", "answers"), ("restore", "broker"),
+        ("drop", "broker"),
+        ("delay", "database", 0.01),
+        ("restore", "database"),
+        ("silence", "broker", "requests"),
+        ("restore", "broker"),
+        ("silence", "database", "answers"),
+        ("restore", "database"),
+        ("silence", "broker", "answers"),
+        ("restore", "broker"),
     ]
     assert it.done == {f"{fault.line} {fault.kind}": 1 for fault in faults}

@@ -19,8 +19,7 @@ class Shelf:
         """Runs one statement in a transaction of its own, as the worker would commit it."""
         self.connection.begin()
         if self.store.dialect.name == "postgresql":
-            self.connection.execute(
-                self.admin.sql("select set_config('bothends.commit', pg_current_xact_id()::text, true)"))
+            self.connection.execute(self.admin.sql("select set_config('bothends.commit', pg_current_xact_id()::text, true)"))
         rows = self.connection.execute(self.admin.sql(text, **params)).rows
         self.connection.commit()
         return rows
@@ -45,14 +44,23 @@ class Shelf:
             found = self.sql(
                 "insert into {s}.consumers (name, group_name, service, owner, topics) "
                 "values (:name, :name, :service, :owner, :topics) returning id",
-                name=name, service=name.partition(".")[0], owner=owner, topics='["orders.events"]')
+                name=name,
+                service=name.partition(".")[0],
+                owner=owner,
+                topics='["orders.events"]',
+            )
         return int(found[0][0])
 
     def inbox(self, id_: str, state: str, *, consumer: str = "inventory.stock", age_s: float = 0.0) -> None:
         self.sql(
             "insert into {s}.inbox (consumer, source, id, state, hash, changed_at) "
             "values (:consumer, 'orders', :id, :state, :hash, {ago:age_s})",
-            consumer=self.consumer(consumer), id=id_, state=state, hash=content_hash(b"{}"), age_s=age_s)
+            consumer=self.consumer(consumer),
+            id=id_,
+            state=state,
+            hash=content_hash(b"{}"),
+            age_s=age_s,
+        )
 
     def inbox_state(self, id_: str) -> str | None:
         found = self.sql("select state from {s}.inbox where id = :id", id=id_)
@@ -63,8 +71,16 @@ class Shelf:
         return self._position
 
     def letter(
-        self, id_: str = "m1", key: bytes | None = b"k1", *, consumer: str = "inventory.stock", reason: str = "handler_error",
-        fingerprint: str = "8f31c0de", age_s: float = 0.0, offset: int = 0, body: bytes | None = b'{"sku":"a"}',
+        self,
+        id_: str = "m1",
+        key: bytes | None = b"k1",
+        *,
+        consumer: str = "inventory.stock",
+        reason: str = "handler_error",
+        fingerprint: str = "8f31c0de",
+        age_s: float = 0.0,
+        offset: int = 0,
+        body: bytes | None = b'{"sku":"a"}',
         inbox: str | None = "d",
     ) -> int:
         """An open dead letter with its inbox row; its number."""
@@ -77,9 +93,19 @@ class Shelf:
                values (:consumer, 'team-stock', :reason, :fingerprint, 'ValueError: no', 'orders', :id, 'order.created',
                    :hash, 'orders.events', '', 0, :offset, :keyed, :key, :key, :position, :body, :headers, 5, {ago:age_s})
                returning id""",
-            consumer=self.consumer(consumer), reason=reason, fingerprint=fingerprint, id=id_, hash=content_hash(body),
-            offset=offset, keyed=key is not None, key=key, position=self._next(), body=body,
-            headers=pack_headers([("ce_id", id_.encode())]), age_s=age_s)
+            consumer=self.consumer(consumer),
+            reason=reason,
+            fingerprint=fingerprint,
+            id=id_,
+            hash=content_hash(body),
+            offset=offset,
+            keyed=key is not None,
+            key=key,
+            position=self._next(),
+            body=body,
+            headers=pack_headers([("ce_id", id_.encode())]),
+            age_s=age_s,
+        )
         return int(found[0][0])
 
     def many_letters(self, count: int, fingerprint: str = "8f31c0de") -> None:
@@ -91,15 +117,24 @@ class Shelf:
                     record_offset, keyed, key, position, headers)
                 select :consumer, 'handler_error', :fingerprint, 'm' || i, 'orders.events', '', 0, i, true, {key}, i, :headers
                 from n""",
-            consumer=self.consumer(), fingerprint=fingerprint, first=self._position + 1, last=self._position + count,
-            headers=pack_headers([]))
+            consumer=self.consumer(),
+            fingerprint=fingerprint,
+            first=self._position + 1,
+            last=self._position + count,
+            headers=pack_headers([]),
+        )
         self._position += count
 
     def block(self, key: bytes = b"k1", state: str = "held", *, consumer: str = "inventory.stock", wait_s: float = 60) -> None:
         self.sql(
             "insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at) "
             "values (:consumer, 'orders.events', :keyed, :key, :state, {ago:ago_s})",
-            consumer=self.consumer(consumer), keyed=True, key=key, state=state, ago_s=-wait_s)
+            consumer=self.consumer(consumer),
+            keyed=True,
+            key=key,
+            state=state,
+            ago_s=-wait_s,
+        )
 
     def parked(self, id_: str, key: bytes = b"k1", *, consumer: str = "inventory.stock", dead_letter: int | None = None) -> int:
         """A message that waits behind its key, with its inbox row; its position."""
@@ -110,8 +145,16 @@ class Shelf:
                    record_partition, record_offset, timestamp_ms, record_key, body, headers, attempts, dead_letter)
                values (:consumer, 'orders.events', :keyed, :key, :position, 'orders', :id, 'order.created', :hash, '', 0, 7, 0,
                    :key, :body, :headers, 2, :dead_letter)""",
-            consumer=self.consumer(consumer), keyed=True, key=key, position=position, id=id_, hash=content_hash(b"{}"),
-            body=b"{}", headers=pack_headers([]), dead_letter=dead_letter)
+            consumer=self.consumer(consumer),
+            keyed=True,
+            key=key,
+            position=position,
+            id=id_,
+            hash=content_hash(b"{}"),
+            body=b"{}",
+            headers=pack_headers([]),
+            dead_letter=dead_letter,
+        )
         return position
 
     def key_state(self, key: bytes = b"k1") -> tuple[str, bool] | None:
@@ -133,7 +176,11 @@ class Shelf:
             self.sql(
                 "insert into {s}.outbox (id, source, type, topic, key, body, time) "
                 "values (:id, 'orders', 'order.created', :topic, :key, :body, '2026-01-01T00:00:00Z')",
-                id=id_, topic=topic, key=key, body=b"{}")
+                id=id_,
+                topic=topic,
+                key=key,
+                body=b"{}",
+            )
         return ids
 
     def held(self, seq: int, state: str, *, key: bytes = b"k1", topic: str = "orders.events") -> None:
@@ -141,10 +188,23 @@ class Shelf:
             "insert into {s}.held (seq, lane, id, source, type, topic, key, body, time, version, state, attempts, reason) "
             "values (:seq, 1, :id, 'orders', 'order.created', :topic, :key, :body, '2026-01-01T00:00:00Z', 1, :state, 10, "
             "'too_large')",
-            seq=seq, id=f"h{seq}", topic=topic, key=key, body=b"{}", state=state)
+            seq=seq,
+            id=f"h{seq}",
+            topic=topic,
+            key=key,
+            body=b"{}",
+            state=state,
+        )
 
     def relay(
-        self, name: str, *, left_s: float, state: str = "ok", detail: str = "", wants: str = "poll", source: str = "poll",
+        self,
+        name: str,
+        *,
+        left_s: float,
+        state: str = "ok",
+        detail: str = "",
+        wants: str = "poll",
+        source: str = "poll",
         reason: str = "",
     ) -> None:
         """A relay whose lease ends in ``left_s``."""
@@ -152,7 +212,14 @@ class Shelf:
         self.sql(
             f"insert into {{s}}.relays (name, pid, host, lease_s, lease_until, state, detail, wants, source, "
             f"reason{boot}) values (:name, 1, 'h', 4, {{ago:ago}}, :state, :detail, :wants, :source, :reason{value})",
-            name=name, ago=-left_s, state=state, detail=detail, wants=wants, source=source, reason=reason)
+            name=name,
+            ago=-left_s,
+            state=state,
+            detail=detail,
+            wants=wants,
+            source=source,
+            reason=reason,
+        )
 
     def audits(self) -> list[tuple[str, str, str, str]]:
         """(by, verb, target, reason), oldest first."""

@@ -134,8 +134,14 @@ def test_no_question_reads_all_dead_letters(shelf: Shelf) -> None:
     assert [one["count"] for one in run(causes.causes(admin, Filter(prefixes=["inventory."])), meter)] == [20_000, 3]
     assert run(consumer_status(admin), meter)[0]["dead"] == 20_003
     seen = run(dead.seen_now(admin), meter)
-    for wanted in (Filter(), Filter(prefixes=["inventory."]), Filter(consumer=STOCK), Filter(ids=[19_000]),
-                   Filter(consumer=STOCK, fingerprint=big, seen=seen), Filter(consumer=STOCK, fingerprint=small)):
+    for wanted in (
+        Filter(),
+        Filter(prefixes=["inventory."]),
+        Filter(consumer=STOCK),
+        Filter(ids=[19_000]),
+        Filter(consumer=STOCK, fingerprint=big, seen=seen),
+        Filter(consumer=STOCK, fingerprint=small),
+    ):
         for after in (None, "15000_15000"):
             letter = run(dead.letters(admin, wanted, limit=20, after=after), meter)[0]
         run(redrive_jobs.start(admin, wanted, ANNA, most=20), meter)

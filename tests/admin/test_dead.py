@@ -40,7 +40,9 @@ def test_groups_count_by_fingerprint(shelf: Shelf) -> None:
     example = shelf.letter("b", fingerprint="bbbb", reason="schema")
     found = shelf.run(causes(shelf.admin))
     assert [(g["fingerprint"], g["count"], g["reason"], g["owner"]) for g in found] == [
-        ("aaaa", 3, "handler_error", "team-stock"), ("bbbb", 1, "schema", "team-stock")]
+        ("aaaa", 3, "handler_error", "team-stock"),
+        ("bbbb", 1, "schema", "team-stock"),
+    ]
     assert found[1]["example"] == example
     assert found[0]["error"] == "ValueError: no"
     [largest] = shelf.run(causes(shelf.admin, Filter(consumer="inventory.stock"), limit=1))

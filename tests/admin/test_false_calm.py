@@ -27,11 +27,20 @@ from tests.worker.conftest import TOPIC, Desk, prepared
 from tests.worker.working import publish, working
 
 
-@pytest.mark.parametrize(("error", "said"), [
-    (RegistryError("schema 7 answered 403"), "RegistryError: schema 7 answered 403"),
-    (ValueError("ada@example.org"), "ValueError")], ids=["registry", "other"])
+@pytest.mark.parametrize(
+    ("error", "said"),
+    [
+        (RegistryError("schema 7 answered 403"), "RegistryError: schema 7 answered 403"),
+        (ValueError("ada@example.org"), "ValueError"),
+    ],
+    ids=["registry", "other"],
+)
 def test_a_worker_that_tries_the_same_messages_for_ever_says_why(
-    shelf: Shelf, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception, said: str,
+    shelf: Shelf,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    error: Exception,
+    said: str,
 ) -> None:
     def fail(*_: object) -> None:
         raise error

@@ -144,7 +144,10 @@ def test_a_key_of_several_topics_needs_its_topic(shelf: Shelf) -> None:
     shelf.block()
     shelf.sql(
         "insert into {s}.blocked_keys (consumer, topic, keyed, key, next_at) values (:c, 'more', :keyed, :key, {now})",
-        c=shelf.consumer(), keyed=True, key=b"k1")
+        c=shelf.consumer(),
+        keyed=True,
+        key=b"k1",
+    )
     with pytest.raises(Refused, match=r"more, orders\.events"):
         shelf.run(keys.retry(shelf.admin, STOCK, b"k1", ANNA))
     shelf.run(keys.retry(shelf.admin, STOCK, b"k1", ANNA, topic="orders.events"))

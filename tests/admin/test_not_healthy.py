@@ -14,7 +14,10 @@ def test_a_delayed_event_is_due_and_no_relay_is_alive(shelf: Shelf) -> None:
         assert health.of_outbox("orders", shelf.run(status.outbox_status(shelf.admin))) == []
         shelf.sql(
             "insert into {s}.delayed (seq, lane, id, source, type, topic, time, version, deliver_at) "
-            "values (:seq, 1, 'e', 'orders', 'order.due', 'orders.events', '', 1, {ago:age_s})", seq=seq, age_s=age_s)
+            "values (:seq, 1, 'e', 'orders', 'order.due', 'orders.events', '', 1, {ago:age_s})",
+            seq=seq,
+            age_s=age_s,
+        )
     [finding] = health.of_outbox("orders", shelf.run(status.outbox_status(shelf.admin)))
     assert "bothends relay" in finding.fix
 

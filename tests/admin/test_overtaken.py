@@ -28,9 +28,15 @@ def broker(tmp_path: Path) -> Iterator[Broker]:
 def publish(broker: Broker, *records: tuple[bytes, str | None]) -> None:
     """(key, id) each; without an id: a foreign format."""
     publisher = broker.publisher("test")
-    publisher.send(1, [
-        Outgoing(TOPIC, key, b"{}", [("ce_id", id_.encode()), ("ce_source", b"orders"), ("ce_type", b"paid")] if id_ else [])
-        for key, id_ in records])
+    publisher.send(
+        1,
+        [
+            Outgoing(
+                TOPIC, key, b"{}", [("ce_id", id_.encode()), ("ce_source", b"orders"), ("ce_type", b"paid")] if id_ else []
+            )
+            for key, id_ in records
+        ],
+    )
     assert [report.failures for report in publisher.close(HANG_S)] == [{}]
 
 

@@ -17,12 +17,20 @@ DAY_S = 86_400.0
 def fill(shelf: Shelf, count: int, *, age_s: float, state: str = "p", prefix: str = "old") -> None:
     """``count`` inbox rows of one age, in one statement."""
     numbers = (
-        "select generate_series(1, :count) n" if shelf.store.dialect.name == "postgresql" else
-        "with recursive g (n) as (select 1 union all select n + 1 from g where n < :count) select n from g")
+        "select generate_series(1, :count) n"
+        if shelf.store.dialect.name == "postgresql"
+        else "with recursive g (n) as (select 1 union all select n + 1 from g where n < :count) select n from g"
+    )
     shelf.sql(
         f"insert into {{s}}.inbox (consumer, source, id, state, hash, changed_at) "
         f"select :consumer, 'orders', :prefix || n, :state, :hash, {{ago:age_s}} from ({numbers}) made",
-        consumer=shelf.consumer(), count=count, prefix=prefix, state=state, hash=b"h", age_s=age_s)
+        consumer=shelf.consumer(),
+        count=count,
+        prefix=prefix,
+        state=state,
+        hash=b"h",
+        age_s=age_s,
+    )
 
 
 def left(shelf: Shelf) -> int:
@@ -126,8 +134,16 @@ def test_it_stops_when_told(shelf: Shelf) -> None:
     fill(shelf, 1, age_s=400, prefix="busy")
     answers = iter([True, False])
     purged = Purged()
-    purge_inbox(shelf.connection, shelf.admin, shelf.consumer(), "x", DAY_S, grace_s=300, purged=purged,
-                keep_going=lambda: next(answers))
+    purge_inbox(
+        shelf.connection,
+        shelf.admin,
+        shelf.consumer(),
+        "x",
+        DAY_S,
+        grace_s=300,
+        purged=purged,
+        keep_going=lambda: next(answers),
+    )
     assert 0 < left(shelf) < 1001
 
 
@@ -135,8 +151,12 @@ def test_closed_letters_go_and_their_inbox_rows_stay(shelf: Shelf) -> None:
     states = {"open": "d", "redriven": "k", "done": "p", "discarded": "x"}
     for n, (state, inbox) in enumerate(states.items()):
         number = shelf.letter(f"m{n}", f"k{n}".encode(), inbox=inbox)
-        shelf.sql("update {s}.dead_letters set state = :state, changed_at = {ago:age} where id = :id",
-                  state=state, id=number, age=100 * DAY_S)
+        shelf.sql(
+            "update {s}.dead_letters set state = :state, changed_at = {ago:age} where id = :id",
+            state=state,
+            id=number,
+            age=100 * DAY_S,
+        )
     purge_history(shelf.connection, shelf.admin, 90 * DAY_S, purged=Purged())
     assert {row[0] for row in shelf.sql("select state from {s}.dead_letters")} == {"open", "redriven"}
     assert shelf.inbox_state("m3") == "x"
@@ -149,7 +169,11 @@ def test_an_effect_outlives_its_message(shelf: Shelf) -> None:
         shelf.sql(
             "insert into {s}.effects (consumer, source, message_id, name, state, key, changed_at) "
             "values (:c, 'orders', :id, 'charge', :state, 'k', {ago:age})",
-            c=shelf.consumer(), id=id_, state=state, age=100 * DAY_S)
+            c=shelf.consumer(),
+            id=id_,
+            state=state,
+            age=100 * DAY_S,
+        )
     shelf.letter("m4", inbox=None)
     purge_history(shelf.connection, shelf.admin, 90 * DAY_S, purged=Purged())
     assert {row[0] for row in shelf.sql("select message_id from {s}.effects")} == {"m1", "m3", "m4"}

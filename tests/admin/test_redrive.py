@@ -121,15 +121,21 @@ def test_an_edited_redrive_keeps_its_id_and_both_hashes(shelf: Shelf) -> None:
         shelf.run(edit(shelf.admin, number, b"{}", ANNA))
 
 
-@pytest.mark.parametrize(("given", "state", "result"), [
-    ("charge=repeat", "not_sent", None), ("charge=not-done", "not_sent", None),
-    ('charge=done:{"id":"r1"}', "completed", b'{"id":"r1"}'),
-])
+@pytest.mark.parametrize(
+    ("given", "state", "result"),
+    [
+        ("charge=repeat", "not_sent", None),
+        ("charge=not-done", "not_sent", None),
+        ('charge=done:{"id":"r1"}', "completed", b'{"id":"r1"}'),
+    ],
+)
 def test_an_unknown_effect_needs_a_decision(shelf: Shelf, given: str, state: str, result: bytes | None) -> None:
     number = shelf.letter("m1", reason="outcome_unknown")
     shelf.sql(
         "insert into {s}.effects (consumer, source, message_id, name, state, key) "
-        "values (:consumer, 'orders', 'm1', 'charge', 'unknown', 'charge-1')", consumer=shelf.consumer())
+        "values (:consumer, 'orders', 'm1', 'charge', 'unknown', 'charge-1')",
+        consumer=shelf.consumer(),
+    )
     with pytest.raises(Refused, match="charge=done:JSON"):
         shelf.run(redrive(shelf.admin, number, ANNA))
     made = decision(given)

@@ -79,7 +79,8 @@ def test_retry_all_pressed_twice(shelf: Shelf) -> None:
         with ThreadPoolExecutor(2) as pool:
             (number,) = set(pool.map(press, range(2)))
         child = subprocess.run(
-            [sys.executable, "-c", KILLED, shelf.store.url, str(number), str(before_kill + 25)], check=False, timeout=HANG_S)
+            [sys.executable, "-c", KILLED, shelf.store.url, str(number), str(before_kill + 25)], check=False, timeout=HANG_S
+        )
         assert (child.returncode, shelf.run(job(admin, number))["redriven"]) == (-signal.SIGKILL, before_kill)
         for letter in shelf.run(letters(admin, wanted, limit=LETTERS))[-10:]:
             shelf.run(discard(admin, letter.id, Actor("ben")))
@@ -154,12 +155,20 @@ def test_a_refused_letter_keeps_no_decision_and_stops_no_other(shelf: Shelf) -> 
     for id_, names in (("m1", ["charge"]), ("m2", ["charge", "mail"])):
         shelf.letter(id_, id_.encode(), reason="outcome_unknown")
         for name in names:
-            shelf.sql("insert into {s}.effects (consumer, message_id, source, name, state, key) "
-                      "values (:consumer, :id, 'orders', :name, 'unknown', 'k')", consumer=shelf.consumer(), id=id_, name=name)
+            shelf.sql(
+                "insert into {s}.effects (consumer, message_id, source, name, state, key) "
+                "values (:consumer, :id, 'orders', :name, 'unknown', 'k')",
+                consumer=shelf.consumer(),
+                id=id_,
+                name=name,
+            )
     made = {one.name: one for one in map(decision, ['charge=done:{"a":"="}', "mail=repeat"])}
     assert step(shelf, shelf.run(start(shelf.admin, Filter(), ANNA, decisions=made)), "refused waiting") == (1, 1)
     assert shelf.sql("select state, result from {s}.effects order by message_id, name") == [
-        ("unknown", None), ("completed", b'{"a":"="}'), ("not_sent", None)]
+        ("unknown", None),
+        ("completed", b'{"a":"="}'),
+        ("not_sent", None),
+    ]
 
 
 def test_a_dead_letter_from_before_the_clock_was_set_back_is_redriven(shelf: Shelf) -> None:

@@ -79,8 +79,11 @@ def test_where_each_relay_reads_and_why(shelf: Shelf) -> None:
     shelf.relay("waits", left_s=3600, wants="wal", source="standby", reason="another relay reads the log")
     found = shelf.run(outbox_status(shelf.admin))
     assert [(r["name"], r["wants"], r["source"], r["reason"]) for r in found["relays"]] == [
-        ("told", "poll", "poll", ""), ("auto", "auto", "poll", "wal_level of the server is not logical"),
-        ("reads", "wal", "wal", ""), ("waits", "wal", "standby", "another relay reads the log")]
+        ("told", "poll", "poll", ""),
+        ("auto", "auto", "poll", "wal_level of the server is not logical"),
+        ("reads", "wal", "wal", ""),
+        ("waits", "wal", "standby", "another relay reads the log"),
+    ]
     assert health.of_outbox("orders", found) == []
 
 
@@ -102,17 +105,31 @@ def test_a_relay_on_its_way_to_the_log_is_no_finding(shelf: Shelf, wants: str, r
 
 
 ALL_RIGHT = Facts(
-    180_000, logical=True, recovering=False, may_replicate=True, slots_free=1, senders_free=1, pollers=0, slot=None,
-    position=None)
+    180_000,
+    logical=True,
+    recovering=False,
+    may_replicate=True,
+    slots_free=1,
+    senders_free=1,
+    pollers=0,
+    slot=None,
+    position=None,
+)
 
 
-@pytest.mark.parametrize(("wrong", "fix"), [
-    ({"recovering": True}, "URL of the primary"), ({"version": 130_000}, "upgrade the server"),
-    ({"logical": False}, "wal_level = logical"), ({"may_replicate": False}, "alter role"),
-    ({"pollers": 1}, "the same relay_source"), ({"senders_free": 0}, "raise max_wal_senders"),
-    ({"slots_free": 0}, "raise max_replication_slots"),
-    ({"slot": Slot(True, 0, 0, lost=False)}, "end the transactions"),
-])
+@pytest.mark.parametrize(
+    ("wrong", "fix"),
+    [
+        ({"recovering": True}, "URL of the primary"),
+        ({"version": 130_000}, "upgrade the server"),
+        ({"logical": False}, "wal_level = logical"),
+        ({"may_replicate": False}, "alter role"),
+        ({"pollers": 1}, "the same relay_source"),
+        ({"senders_free": 0}, "raise max_wal_senders"),
+        ({"slots_free": 0}, "raise max_replication_slots"),
+        ({"slot": Slot(True, 0, 0, lost=False)}, "end the transactions"),
+    ],
+)
 def test_each_reason_to_poll_has_its_fix(shelf: Shelf, wrong: dict[str, Any], fix: str) -> None:
     act, reason = plan(ALL_RIGHT._replace(**wrong), keeps=True, messages=True)
     assert act == "poll"
@@ -131,8 +148,15 @@ def test_slots_and_what_they_hold_back(pg_shelf: Shelf) -> None:
     slot = f"test_{uuid.uuid4().hex}"
     pg_shelf.sql("update {s}.relay_log set slot = :slot, position = '1/16' where not messages", slot=slot)
     [missing] = pg_shelf.run(outbox_status(pg_shelf.admin))["slots"]
-    assert missing == {"slot": slot, "carries": "rows", "position": "1/16", "active": False, "wal_status": "missing",
-                       "retained_bytes": None, "temporary": False}
+    assert missing == {
+        "slot": slot,
+        "carries": "rows",
+        "position": "1/16",
+        "active": False,
+        "wal_status": "missing",
+        "retained_bytes": None,
+        "temporary": False,
+    }
     pg_shelf.connection.execute(Sql("select pg_create_logical_replication_slot(:slot, 'pgoutput')", {"slot": slot}))
     try:
         before = pg_shelf.run(outbox_status(pg_shelf.admin))["slots"][0]["retained_bytes"]
@@ -152,10 +176,13 @@ def test_the_temporary_slot_of_auto_is_listed_beside_what_wal_has_left(pg_shelf:
     pg_shelf.connection.execute(Sql("select pg_create_logical_replication_slot(:slot, 'pgoutput')", {"slot": kept}))
     try:
         pg_shelf.connection.execute(
-            Sql("select pg_create_logical_replication_slot(:slot, 'pgoutput', true)", {"slot": f"{kept}_{number}"}))
+            Sql("select pg_create_logical_replication_slot(:slot, 'pgoutput', true)", {"slot": f"{kept}_{number}"})
+        )
         status = pg_shelf.run(outbox_status(pg_shelf.admin))
         assert [(s["slot"], s["temporary"], s["active"]) for s in status["slots"]] == [
-            (kept, False, False), (f"{kept}_{number}", True, True)]
+            (kept, False, False),
+            (f"{kept}_{number}", True, True),
+        ]
         [finding] = health.of_outbox("orders", status)  # at once, however little it is
         assert f"no live relay reads slot {kept}, which has rows" in finding.what
         assert "relay reads drops it when it holds back more than wal_budget_mb" in finding.fix
@@ -177,27 +204,42 @@ def test_a_slot_of_messages_that_was_lost_is_a_finding_for_days(pg_shelf: Shelf)
     assert pg_shelf.run(outbox_status(pg_shelf.admin))["slots_lost"] == []
 
 
-SLOT = {"slot": "be_orders", "carries": "rows", "position": "0/0", "active": False, "wal_status": "reserved",
-        "retained_bytes": 3_200_000_000, "temporary": False}
+SLOT = {
+    "slot": "be_orders",
+    "carries": "rows",
+    "position": "0/0",
+    "active": False,
+    "wal_status": "reserved",
+    "retained_bytes": 3_200_000_000,
+    "temporary": False,
+}
 MISSING = SLOT | {"wal_status": "missing", "retained_bytes": None}
 
 
-@pytest.mark.parametrize(("slot", "wants", "says"), [
-    (SLOT, "wal", ""), (SLOT, "", "slot be_orders holds back 3.2 GB of the write-ahead log"),
-    (SLOT, "poll", "no live relay reads slot be_orders, which has rows and holds back 3.2 GB of the log"),
-    (SLOT, "auto", "no live relay reads slot be_orders, which has rows"),  # it reads, but a slot of its own
-    (SLOT, "message", "no live relay reads slot be_orders, which has rows"), (SLOT | {"carries": "messages"}, "message", ""),
-    (SLOT | {"carries": "messages"}, "wal", "no live relay reads slot be_orders, which has messages"),
-    (SLOT | {"carries": "messages", "retained_bytes": 10}, "poll", "which has messages and holds back 0 kB"),
-    (SLOT | {"retained_bytes": 1_000_000}, "poll", "which has rows and holds back 1.0 MB of the log"),
-    (SLOT | {"temporary": True, "active": True}, "auto", ""),
-    (SLOT | {"carries": "messages", "retained_bytes": 10}, "", "0 kB of the write-ahead log, with the messages in it"),
-    (SLOT | {"retained_bytes": 1_000_000}, "", ""), (MISSING, "", ""),
-    (MISSING, "poll", ""), (MISSING | {"carries": "messages"}, "poll", ""), (MISSING | {"carries": "messages"}, "auto", ""),
-    (SLOT | {"wal_status": "unreserved"}, "wal", "slot be_orders is unreserved"),
-    (SLOT | {"wal_status": "lost", "retained_bytes": None}, "wal", "slot be_orders is lost: it held back more than"),
-    (SLOT | {"wal_status": "lost", "carries": "messages"}, "message", "the messages that were not read are gone"),
-])
+@pytest.mark.parametrize(
+    ("slot", "wants", "says"),
+    [
+        (SLOT, "wal", ""),
+        (SLOT, "", "slot be_orders holds back 3.2 GB of the write-ahead log"),
+        (SLOT, "poll", "no live relay reads slot be_orders, which has rows and holds back 3.2 GB of the log"),
+        (SLOT, "auto", "no live relay reads slot be_orders, which has rows"),  # it reads, but a slot of its own
+        (SLOT, "message", "no live relay reads slot be_orders, which has rows"),
+        (SLOT | {"carries": "messages"}, "message", ""),
+        (SLOT | {"carries": "messages"}, "wal", "no live relay reads slot be_orders, which has messages"),
+        (SLOT | {"carries": "messages", "retained_bytes": 10}, "poll", "which has messages and holds back 0 kB"),
+        (SLOT | {"retained_bytes": 1_000_000}, "poll", "which has rows and holds back 1.0 MB of the log"),
+        (SLOT | {"temporary": True, "active": True}, "auto", ""),
+        (SLOT | {"carries": "messages", "retained_bytes": 10}, "", "0 kB of the write-ahead log, with the messages in it"),
+        (SLOT | {"retained_bytes": 1_000_000}, "", ""),
+        (MISSING, "", ""),
+        (MISSING, "poll", ""),
+        (MISSING | {"carries": "messages"}, "poll", ""),
+        (MISSING | {"carries": "messages"}, "auto", ""),
+        (SLOT | {"wal_status": "unreserved"}, "wal", "slot be_orders is unreserved"),
+        (SLOT | {"wal_status": "lost", "retained_bytes": None}, "wal", "slot be_orders is lost: it held back more than"),
+        (SLOT | {"wal_status": "lost", "carries": "messages"}, "message", "the messages that were not read are gone"),
+    ],
+)
 def test_what_is_wrong_with_a_slot(shelf: Shelf, slot: dict[str, object], wants: str, says: str) -> None:
     if wants:
         shelf.relay("one", left_s=3600, wants=wants, source="standby")
@@ -213,8 +255,12 @@ def test_rates_and_time_to_drain(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) 
     value = ", pg_current_snapshot()" if snapshot else ""
     shelf.outbox(10)
     for ago in (10_000.0, 5_000.0):
-        shelf.sql(f"insert into {{s}}.relay_progress (relay, lanes, hwm{snapshot}, published, at) "
-                  f"values (1, :lanes, 0{value}, 300000, {{ago:ago}})", lanes=lanes, ago=ago)
+        shelf.sql(
+            f"insert into {{s}}.relay_progress (relay, lanes, hwm{snapshot}, published, at) "
+            f"values (1, :lanes, 0{value}, 300000, {{ago:ago}})",
+            lanes=lanes,
+            ago=ago,
+        )
     found = shelf.run(outbox_status(shelf.admin))
     assert found["out_per_s"] == pytest.approx(60, rel=0.1)  # two steps, which reach back 10,000 s
     assert found["waiting"] == 10
@@ -226,8 +272,10 @@ def test_what_the_cursor_covers_does_not_wait(shelf: Shelf) -> None:
         assert shelf.run(outbox_status(shelf.admin))["waiting"] == 1
         return
     shelf.outbox(4)
-    shelf.sql("insert into {s}.relay_progress (relay, lanes, hwm, snapshot) "
-              "select 1, -1, max(seq), pg_current_snapshot() from {s}.outbox")
+    shelf.sql(
+        "insert into {s}.relay_progress (relay, lanes, hwm, snapshot) "
+        "select 1, -1, max(seq), pg_current_snapshot() from {s}.outbox"
+    )
     assert shelf.run(outbox_status(shelf.admin))["waiting"] == 0
     shelf.outbox(2)
     assert shelf.run(outbox_status(shelf.admin))["waiting"] == 2
@@ -235,8 +283,10 @@ def test_what_the_cursor_covers_does_not_wait(shelf: Shelf) -> None:
     late = shelf.store.connect()
     late.begin()
     late.execute(shelf.admin.sql("insert into {s}.outbox (id, source, type, topic, time) values ('l', 's', 't', 'x', '')"))
-    shelf.sql("insert into {s}.relay_progress (relay, lanes, hwm, snapshot) "
-              "select 1, -1, (select last_value from {s}.outbox_seq), pg_current_snapshot()")
+    shelf.sql(
+        "insert into {s}.relay_progress (relay, lanes, hwm, snapshot) "
+        "select 1, -1, (select last_value from {s}.outbox_seq), pg_current_snapshot()"
+    )
     late.commit()
     late.close()
     found = shelf.run(outbox_status(shelf.admin))
@@ -279,8 +329,9 @@ def test_the_life_of_one_event(shelf: Shelf) -> None:
     shelf.inbox(id_, "d")
     number = shelf.letter(id_, inbox=None)
     caused = derived_id("orders", id_, "inventory.stock", 2)
-    shelf.sql("insert into {s}.outbox (id, source, type, topic, time) values (:id, 'inventory', 'stock.updated', 'x', 't')",
-              id=caused)
+    shelf.sql(
+        "insert into {s}.outbox (id, source, type, topic, time) values (:id, 'inventory', 'stock.updated', 'x', 't')", id=caused
+    )
     found = shelf.run(trace(shelf.admin, id_))
     assert [entry["where"] for entry in found] == ["outbox", "inbox", "dead letter", "caused"]
     assert found[1]["state"] == "dead"
@@ -297,17 +348,29 @@ def test_a_life_is_told_in_order_of_time(shelf: Shelf) -> None:
     shelf.inbox(id_, "p", consumer="eu-inventory.stock", age_s=10)
     shelf.letter(id_, consumer="eu-inventory.stock", inbox=None, age_s=5_000)
     shelf.letter(id_, consumer="inventory.other", inbox=None, age_s=7_000)
-    shelf.sql("insert into {s}.outbox (id, source, type, topic, time) values (:id, 'inventory', 'stock.updated', 'x', "
-              "'2026-01-02T00:00:00Z')", id=caused)
+    shelf.sql(
+        "insert into {s}.outbox (id, source, type, topic, time) values (:id, 'inventory', 'stock.updated', 'x', "
+        "'2026-01-02T00:00:00Z')",
+        id=caused,
+    )
     found = shelf.run(trace(shelf.admin, id_))
     assert [(entry["where"], entry.get("consumer")) for entry in found] == [
-        ("outbox", None), ("caused", "eu-inventory.stock"), ("dead letter", "inventory.other"),
-        ("dead letter", "eu-inventory.stock"), ("inbox", "eu-inventory.stock")]
+        ("outbox", None),
+        ("caused", "eu-inventory.stock"),
+        ("dead letter", "inventory.other"),
+        ("dead letter", "eu-inventory.stock"),
+        ("inbox", "eu-inventory.stock"),
+    ]
 
 
 def test_sizes() -> None:
     assert [size(n) for n in (0, 999_400, 1_500_000, 999_900_000, 2_000_000_000)] == [
-        "0 kB", "999 kB", "1.5 MB", "999.9 MB", "2.0 GB"]
+        "0 kB",
+        "999 kB",
+        "1.5 MB",
+        "999.9 MB",
+        "2.0 GB",
+    ]
 
 
 def test_one_is_not_many(shelf: Shelf) -> None:
@@ -328,9 +391,24 @@ def test_a_rising_share_of_duplicates_is_a_finding_with_its_cause() -> None:
         return [{"hour": 100 - n, **dict(zip(names, row, strict=True))} for n, row in enumerate(rows)]
 
     status: dict[str, Any] = {
-        "consumer": "c", "owner": "o", "dead": 0, "dead_on_hold": 0, "held_keys": 0, "topics_lost": [], "schema_keys": 0,
-        "paused": False, "parked_full": False, "hours": [], "lag": 0, "parked": 0, "parked_keys": 0, "worker_seen_age_s": 1.0,
-        "worker_alive": True, "applications": [], "troubles": []}
+        "consumer": "c",
+        "owner": "o",
+        "dead": 0,
+        "dead_on_hold": 0,
+        "held_keys": 0,
+        "topics_lost": [],
+        "schema_keys": 0,
+        "paused": False,
+        "parked_full": False,
+        "hours": [],
+        "lag": 0,
+        "parked": 0,
+        "parked_keys": 0,
+        "worker_seen_age_s": 1.0,
+        "worker_alive": True,
+        "applications": [],
+        "troubles": [],
+    }
     assert health.of_consumer(status) == []
     for rows, said in (
         ([(500, 400, 0), (500, 0, 0), (9000, 0, 0)], "29% of the latest messages were duplicates: they stand in the topic"),

@@ -65,9 +65,14 @@ class Site:
             return
         self.passed_s += seconds - 1
         self.desk.run(earlier(self.desk.store, "inbox", ["changed_at"], seconds))
-        self.desk.connection.execute(self.desk.store.admin.change(
-            "update {s}.meta set value = cast(cast(value as float) - :by as text) where name like :start or name like :got",
-            by=seconds, start="start:%", got="received:%"))
+        self.desk.connection.execute(
+            self.desk.store.admin.change(
+                "update {s}.meta set value = cast(cast(value as float) - :by as text) where name like :start or name like :got",
+                by=seconds,
+                start="start:%",
+                got="received:%",
+            )
+        )
         if self.run is None:
             self.desk.run(earlier(self.desk.store, "consumers", ["seen_at"], seconds))
         else:
@@ -127,8 +132,12 @@ class QueueSite(Site):
     def send(self) -> None:
         self.sent += 1
         with self.channel() as channel:
-            channel.basic_publish("", self.topic.removeprefix("queue:"), b'{"order":"o1"}',
-                                  pika.BasicProperties(message_id=f"m{self.sent}", type="order.placed"))
+            channel.basic_publish(
+                "",
+                self.topic.removeprefix("queue:"),
+                b'{"order":"o1"}',
+                pika.BasicProperties(message_id=f"m{self.sent}", type="order.placed"),
+            )
             channel.queue_declare(self.topic.removeprefix("queue:"), passive=True)  # is answered after the message is taken
 
 
@@ -265,9 +274,16 @@ WAYS = [  # the way, the kind of its finding, and a part of its text; docs/how-t
     (process_keeps_dying, "crashing", "died again and again"),
 ]
 ROWS = [
-    pytest.param(name, *way, id=f"{'server-' * (name in SERVERS)}{name}-{way[0].__name__}",
-                 marks=[pytest.mark.needs("postgresql", SERVERS[name])] if name in SERVERS else [])
-    for name in ("memory", "embedded", *SERVERS) for way in WAYS if (name, way[0]) != ("queue", position_is_lost)]
+    pytest.param(
+        name,
+        *way,
+        id=f"{'server-' * (name in SERVERS)}{name}-{way[0].__name__}",
+        marks=[pytest.mark.needs("postgresql", SERVERS[name])] if name in SERVERS else [],
+    )
+    for name in ("memory", "embedded", *SERVERS)
+    for way in WAYS
+    if (name, way[0]) != ("queue", position_is_lost)
+]
 
 
 @pytest.fixture
@@ -279,7 +295,11 @@ def broker(request: pytest.FixtureRequest, name: str, tmp_path: Path) -> Iterato
 
 @pytest.fixture
 def site(
-    request: pytest.FixtureRequest, name: str, broker: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+    request: pytest.FixtureRequest,
+    name: str,
+    broker: Any,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> Iterator[Site]:
     monkeypatch.setattr("bothends.admin.console._PING_S", HANG_S)
     monkeypatch.setattr("bothends.admin.console.limited", lambda steps, *_: steps)  # its thread knows no simulated time
@@ -389,11 +409,14 @@ def nobody_runs_the_job(site: Site) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("name", ["memory"])
-@pytest.mark.parametrize(("way", "kind", "cause"), [
-    (runs_never_begin, "job_late", "has not finished"),
-    (runs_are_not_planned, "worker_cut_off", "ZeroDivisionError"),
-    (nobody_runs_the_job, "no_worker", "no worker runs this job"),
-])
+@pytest.mark.parametrize(
+    ("way", "kind", "cause"),
+    [
+        (runs_never_begin, "job_late", "has not finished"),
+        (runs_are_not_planned, "worker_cut_off", "ZeroDivisionError"),
+        (nobody_runs_the_job, "no_worker", "no worker runs this job"),
+    ],
+)
 def test_a_stuck_job_turns_health_red_and_green_again(site: Site, way: Any, kind: str, cause: str) -> None:
     runs, service = [], site.desk.service
     service.consumers.clear()
@@ -428,7 +451,10 @@ def _age(shelf: Shelf, seconds: float) -> None:
 
 @pytest.mark.parametrize(("reporter", "others_work", "stays"), [("", False, True), ("", True, False), ("killed", False, False)])
 def test_a_trouble_that_nobody_clears_ends_unless_it_is_still_true(
-    shelf: Shelf, reporter: str, others_work: bool, stays: bool,
+    shelf: Shelf,
+    reporter: str,
+    others_work: bool,
+    stays: bool,
 ) -> None:
     """Workers of an older release clear nothing, and neither does a killed one."""
     shelf.consumer()
@@ -450,7 +476,9 @@ def test_restarts_are_no_progress(shelf: Shelf, tmp_path: Path, monkeypatch: pyt
 
 
 def test_a_partition_that_the_broker_leaves_out_is_not_counted_as_empty(
-    shelf: Shelf, tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+    shelf: Shelf,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     shelf.consumer()
     [consumer] = shelf.run(status.consumer_status(shelf.admin))
@@ -483,7 +511,8 @@ def test_a_relay_says_why_it_has_stopped_until_the_next_one_runs(shelf: Shelf, t
         [finding] = found()
         assert (finding.kind, "belongs to broker kafka:other" in finding.what) == ("relay_stopped", True)
         thread = threading.Thread(
-            target=Relay(shelf.store, broker, settings=RelaySettings(adopt=True)).run, args=(stop, ready), daemon=True)
+            target=Relay(shelf.store, broker, settings=RelaySettings(adopt=True)).run, args=(stop, ready), daemon=True
+        )
         thread.start()
         try:
             assert ready.wait(HANG_S)

@@ -12,14 +12,22 @@ from tests.asking.bank import Deployment
 
 def on(*brokers: str) -> Any:
     """Runs a test on each of these brokers: the embedded one with SQLite, the others with PostgreSQL."""
-    return pytest.mark.parametrize("here", [
-        pytest.param(name, marks=[] if name == "embedded" else [pytest.mark.needs(name), pytest.mark.needs("postgresql")])
-        for name in brokers], indirect=True)
+    return pytest.mark.parametrize(
+        "here",
+        [
+            pytest.param(name, marks=[] if name == "embedded" else [pytest.mark.needs(name), pytest.mark.needs("postgresql")])
+            for name in brokers
+        ],
+        indirect=True,
+    )
 
 
 @pytest.fixture
 def here(
-    request: pytest.FixtureRequest, tmp_path: Path, topic_prefix: str, monkeypatch: pytest.MonkeyPatch,
+    request: pytest.FixtureRequest,
+    tmp_path: Path,
+    topic_prefix: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> Iterator[Deployment]:
     monkeypatch.setenv("BOTHENDS_GROUP_PREFIX", topic_prefix[-20:])
     monkeypatch.setattr("bothends.asking.caller._IDLE_S", 0.05)

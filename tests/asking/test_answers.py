@@ -165,28 +165,48 @@ def test_a_request_after_the_clock_was_moved_has_its_whole_time(pair: Pair) -> N
 
 def test_a_request_whose_outside_call_was_cut_off_does_not_expire(pair: Pair) -> None:
     pair.server = Service("server")
-    pair.serve(lambda request, ctx: ctx.reply(Doubled(ctx.once("call", len, key="four", result=int, if_unknown="repeat"))),
-               effects=True)
-    pair.h.connection().execute(pair.database.store.admin.write(
-        "insert into {s}.effects (consumer, source, message_id, name, state, key) "
-        "select id, 'caller', 'begun', 'call', 'unknown', 'four' from {s}.consumers where name = 'server.numbers'"))
+    pair.serve(
+        lambda request, ctx: ctx.reply(Doubled(ctx.once("call", len, key="four", result=int, if_unknown="repeat"))),
+        effects=True,
+    )
+    pair.h.connection().execute(
+        pair.database.store.admin.write(
+            "insert into {s}.effects (consumer, source, message_id, name, state, key) "
+            "select id, 'caller', 'begun', 'call', 'unknown', 'four' from {s}.consumers where name = 'server.numbers'"
+        )
+    )
     for id in ("begun", "fresh"):
-        pair.publish("number.double", b'{"n":2}', id=id, source="caller", type="number.double", replyto="caller.replies",
-                     deadline="2020-01-01T00:00:00Z")
+        pair.publish(
+            "number.double",
+            b'{"n":2}',
+            id=id,
+            source="caller",
+            type="number.double",
+            replyto="caller.replies",
+            deadline="2020-01-01T00:00:00Z",
+        )
     assert [body and body[:19] for body in pair.replies()[::2]] == [b'{"n":4}', b'{"reason":"expired"']
 
 
 @on_sqlite
 def test_a_request_whose_handler_may_have_asked_another_service_does_not_expire(pair: Pair) -> None:
     """The reply "not carried out" would make the caller repeat the inner request under a new id."""
+
     def double(request: Double, ctx: Any) -> None:
         if ctx.attempt == 1:
             raise RetryAfter(2 * HOUR_S)
         ctx.reply(Doubled(4))
 
     pair.serve(double, effects=True)
-    pair.publish("number.double", b'{"n":2}', id="late", source="caller", type="number.double", replyto="caller.replies",
-                 deadline="2020-01-01T00:00:00Z")
+    pair.publish(
+        "number.double",
+        b'{"n":2}',
+        id="late",
+        source="caller",
+        type="number.double",
+        replyto="caller.replies",
+        deadline="2020-01-01T00:00:00Z",
+    )
     assert b"expired" in pair.replies()[0]
     with pytest.raises(ReplyTimeout):
         pair.ask()
@@ -238,10 +258,16 @@ def test_stray_requests_and_replies_harm_no_caller(pair: Pair, caplog: pytest.Lo
 
 
 @on_sqlite
-@pytest.mark.parametrize(("effects", "inner", "id", "said"), [
-    (False, Check(1), "i", "transaction open"), (True, Check(1), None, "give ask an id="),
-    (True, Double(1), "i", "no free thread"), (True, Check(0), "i", "no free thread"), (True, Check(1), "i", ""),
-])
+@pytest.mark.parametrize(
+    ("effects", "inner", "id", "said"),
+    [
+        (False, Check(1), "i", "transaction open"),
+        (True, Check(1), None, "give ask an id="),
+        (True, Double(1), "i", "no free thread"),
+        (True, Check(0), "i", "no free thread"),
+        (True, Check(1), "i", ""),
+    ],
+)
 def test_a_handler_asks_only_where_it_can_wait(pair: Pair, effects: bool, inner: object, id: str | None, said: str) -> None:
     @pair.caller.consumer("checks", retry=Retry(attempts=1)).handle(Check, effects=True)
     def check(request: Check, ctx: Any) -> None:
@@ -312,15 +338,18 @@ def test_a_unit_test_sees_the_reply() -> None:
     assert ctx.replies == [Doubled(4)]
 
 
-@pytest.mark.parametrize(("wrong", "said"), [
-    (lambda s: s.consumer("c").handle(Check)(lambda request: None), "whose receiver is caller"),
-    (lambda s: s.consumer("c", inbox=False).handle(Double)(lambda request: None), "stored reply"),
-    (lambda s: s.consumer("c").handle(Double, batch=True)(lambda requests: None), "stored reply"),
-    (lambda s: s.ask(Doubled(1), reply=Doubled, timeout_s=1), "@command"),
-    (lambda s: s.ask(Double(1), reply=Doubled, timeout_s=float("nan")), "out of range"),
-    (lambda s: Service("mute").ask(Double(1), reply=Doubled, timeout_s=1), "replies='mute.replies'"),
-    (lambda s: Service("odd", replies="odd.events"), "ends with"),
-])
+@pytest.mark.parametrize(
+    ("wrong", "said"),
+    [
+        (lambda s: s.consumer("c").handle(Check)(lambda request: None), "whose receiver is caller"),
+        (lambda s: s.consumer("c", inbox=False).handle(Double)(lambda request: None), "stored reply"),
+        (lambda s: s.consumer("c").handle(Double, batch=True)(lambda requests: None), "stored reply"),
+        (lambda s: s.ask(Doubled(1), reply=Doubled, timeout_s=1), "@command"),
+        (lambda s: s.ask(Double(1), reply=Doubled, timeout_s=float("nan")), "out of range"),
+        (lambda s: Service("mute").ask(Double(1), reply=Doubled, timeout_s=1), "replies='mute.replies'"),
+        (lambda s: Service("odd", replies="odd.events"), "ends with"),
+    ],
+)
 def test_what_cannot_work_is_refused(wrong: Callable[[Service], object], said: str) -> None:
     with pytest.raises(ConfigError, match=said):
         wrong(Service("shop", replies="shop.replies"))

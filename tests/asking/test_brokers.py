@@ -29,8 +29,11 @@ async def test_many_requests_wait_for_their_server_and_each_gets_its_own_answer(
     first = asyncio.gather(*map(here.ask, range(50)))
     await asyncio.to_thread(until, lambda: len(here.sql(here.shop, "select 1 from {s}.requests where id <> 'r-1'")) == 50)
     if "sqlite" not in str(here.shop.database):
-        assert here.sql(here.shop, "select pg_terminate_backend(pid) from pg_stat_activity "
-                                   "where application_name = 'bothends ask' and datname = current_database()")
+        assert here.sql(
+            here.shop,
+            "select pg_terminate_backend(pid) from pg_stat_activity "
+            "where application_name = 'bothends ask' and datname = current_database()",
+        )
     async with running(here.shop), running(here.bank):
         assert await first == list(range(50))
         assert await asyncio.gather(*map(here.ask, [*range(100), 99])) == [*range(100), 99]
@@ -67,9 +70,13 @@ async def test_an_address_that_does_not_exist_holds_back_no_other_reply(here: De
     envelope = [("ce_source", b"stranger"), ("ce_type", b"card.authorize")]
     with closing(open_broker(here.broker)) as broker:
         publisher = broker.publisher("test")
-        publisher.send(1, [
-            Outgoing(here.topics[0], None, b'{"number":1}', [*envelope, ("ce_id", address), ("ce_replyto", address)])
-            for address in (b"queue:gone", f"{here.topics[0]}-gone.replies".encode())])
+        publisher.send(
+            1,
+            [
+                Outgoing(here.topics[0], None, b'{"number":1}', [*envelope, ("ce_id", address), ("ce_replyto", address)])
+                for address in (b"queue:gone", f"{here.topics[0]}-gone.replies".encode())
+            ],
+        )
         publisher.close(HANG_S)
     async with running(here.shop), running(here.bank):
         await asyncio.to_thread(until, lambda: here.holds() == [1, 1])

@@ -24,8 +24,14 @@ def pretended(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[tuple[int
     def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
         calls.append((rounds, quick))
         ratio = figure([0.5], "of it", 2)
-        return report("Pretended", "How.", "Not.", setting={"n": 1}, figures={"ratio": ratio},
-                      goals=[goal("relay", ratio, "at least", 0.6)])
+        return report(
+            "Pretended",
+            "How.",
+            "Not.",
+            setting={"n": 1},
+            figures={"ratio": ratio},
+            goals=[goal("relay", ratio, "at least", 0.6)],
+        )
 
     module: Any = types.ModuleType("bench.enqueue")
     module.measure = measure
@@ -79,10 +85,14 @@ def test_a_comparison_or_a_part_is_only_printed(option: str, monkeypatch: pytest
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.parametrize(("arguments", "says"), [
-    (["nonsense"], "no such bench: nonsense"), (["enqueue", "--rounds", "0"], "--rounds is 1 to 1000"),
-    (["enqueue", "--rounds", "1001"], "--rounds is 1 to 1000"),
-])
+@pytest.mark.parametrize(
+    ("arguments", "says"),
+    [
+        (["nonsense"], "no such bench: nonsense"),
+        (["enqueue", "--rounds", "0"], "--rounds is 1 to 1000"),
+        (["enqueue", "--rounds", "1001"], "--rounds is 1 to 1000"),
+    ],
+)
 def test_wrong_use_is_said(arguments: list[str], says: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as left:
         command.main(arguments)

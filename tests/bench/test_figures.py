@@ -34,9 +34,15 @@ def test_a_percentile_of_one() -> None:
     assert percentile([7.0], 99) == 7.0
 
 
-@pytest.mark.parametrize(("sense", "limit", "met"), [
-    ("at least", 0.6, True), ("at least", 0.61, False), ("at most", 0.6, True), ("at most", 0.59, False),
-])
+@pytest.mark.parametrize(
+    ("sense", "limit", "met"),
+    [
+        ("at least", 0.6, True),
+        ("at least", 0.61, False),
+        ("at most", 0.6, True),
+        ("at most", 0.59, False),
+    ],
+)
 def test_a_goal_is_held_to_the_median(sense: str, limit: float, met: bool) -> None:
     made = goal("relay", figure([0.5, 0.6, 0.9], "of it", 2), sense, limit)  # type: ignore[arg-type]
     assert made["met"] is met

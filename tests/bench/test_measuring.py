@@ -25,71 +25,171 @@ from tests.waiting import HANG_S, until
 FIGURES = {
     "idempotency": {"bare_us", "by_hand_us", "inbox_us", "copy_us", "ratio", "ask_ms"},
     "latency": {
-        f"{source}_{name}" for source in ("poll", "wal", "message") for name in (
-            "rate_per_s", "p50_ms", "p99_ms", "max_ms", "with_commit_p50_ms", "with_commit_p99_ms", "commit_p50_ms")
-    } | {"wake_p50_ms", "wake_p99_ms"},
+        f"{source}_{name}"
+        for source in ("poll", "wal", "message")
+        for name in ("rate_per_s", "p50_ms", "p99_ms", "max_ms", "with_commit_p50_ms", "with_commit_p99_ms", "commit_p50_ms")
+    }
+    | {"wake_p50_ms", "wake_p99_ms"},
     "worker": {
-        broker + name.format(members) for broker, members in (("", 1), ("rabbitmq_", 1), ("redis_", 1), ("", 2)) for name in (
-            "one_by_one_{}_per_s", "worker_{}_per_s", "worker_pipeline_{}_per_s", "worker_batch_{}_per_s",
-            "ratio_{}", "ratio_pipeline_{}", "ratio_batch_{}")},
-    "enqueue": {"bare_us", "bare+trip_us", "add_us", "pipelined_bare_us", "pipelined_add_us", "add_over_trip",
-                "add_over_bare", "pipelined_add_over_bare", "message_us", "pipelined_message_us", "message_over_trip",
-                "message_over_bare", "pipelined_message_over_bare", "bare+insert_us", "add_over_insert"},
+        broker + name.format(members)
+        for broker, members in (("", 1), ("rabbitmq_", 1), ("redis_", 1), ("", 2))
+        for name in (
+            "one_by_one_{}_per_s",
+            "worker_{}_per_s",
+            "worker_pipeline_{}_per_s",
+            "worker_batch_{}_per_s",
+            "ratio_{}",
+            "ratio_pipeline_{}",
+            "ratio_batch_{}",
+        )
+    },
+    "enqueue": {
+        "bare_us",
+        "bare+trip_us",
+        "add_us",
+        "pipelined_bare_us",
+        "pipelined_add_us",
+        "add_over_trip",
+        "add_over_bare",
+        "pipelined_add_over_bare",
+        "message_us",
+        "pipelined_message_us",
+        "message_over_trip",
+        "message_over_bare",
+        "pipelined_message_over_bare",
+        "bare+insert_us",
+        "add_over_insert",
+    },
     "failing_key": {"healthy_per_s", "failing_per_s", "healthy_p99_ms", "failing_p99_ms", "throughput_ratio", "p99_ratio"},
     "backlog": {"small_per_s", "large_per_s", "slowest_window_per_s", "rss_max_mb", "rss_growth_mb", "ratio"},
     "pinned": {
-        *(f"{when}_{what}" for when in ("before", "last") for what in (
-            "claim_p50_ms", "claim_p99_ms", "settle_p50_ms", "lease_p50_ms", "confirmed_p50_ms", "confirmed_p99_ms",
-            "empty_p50_ms", "claim_cpu_us", "relay_cpu_us")),
-        "claim_p50_ratio", "claim_p99_ratio", "claim_cpu_ratio", "settle_p50_ratio", "server_cpu_s", "outbox_kb",
-        "relay_progress_kb", "relays_kb", "relay_lanes_kb", "relays_dead",
+        *(
+            f"{when}_{what}"
+            for when in ("before", "last")
+            for what in (
+                "claim_p50_ms",
+                "claim_p99_ms",
+                "settle_p50_ms",
+                "lease_p50_ms",
+                "confirmed_p50_ms",
+                "confirmed_p99_ms",
+                "empty_p50_ms",
+                "claim_cpu_us",
+                "relay_cpu_us",
+            )
+        ),
+        "claim_p50_ratio",
+        "claim_p99_ratio",
+        "claim_cpu_ratio",
+        "settle_p50_ratio",
+        "server_cpu_s",
+        "outbox_kb",
+        "relay_progress_kb",
+        "relays_kb",
+        "relay_lanes_kb",
+        "relays_dead",
     },
     "kill": {
-        *(f"{kind}_{what}" for kind in ("relay", "worker_supervisor", LEFT) for what in (
-            "p50_ms", "p99_ms", "p100_ms", "gap_s")),
-        "calm_p50_ms", "calm_p99_ms", "longest_gap_s", "longest_gap_left_s", "doubled",
+        *(
+            f"{kind}_{what}"
+            for kind in ("relay", "worker_supervisor", LEFT)
+            for what in ("p50_ms", "p99_ms", "p100_ms", "gap_s")
+        ),
+        "calm_p50_ms",
+        "calm_p99_ms",
+        "longest_gap_s",
+        "longest_gap_left_s",
+        "doubled",
     },
     "rebalance": {
-        *(f"{end}_{what}" for end in ("stopped", "killed") for what in (
-            "events", "duplicates", "per_million", "p50_ms", "p99_ms", "max_ms")), "doubled",
+        *(
+            f"{end}_{what}"
+            for end in ("stopped", "killed")
+            for what in ("events", "duplicates", "per_million", "p50_ms", "p99_ms", "max_ms")
+        ),
+        "doubled",
     },
     "embedded": {"add_alone_per_s", "add_together_per_s", "relay_per_s", "worker_per_s"},
     "upgrade": {"rewrite_s", "postgresql_s", "ratio", "sqlite_s", "check_ms"},
     "check": {"celery_s", "django_s", "fastapi_s", "sqlite_s"},
     "brokers": {
-        *(f"{broker}_{step}_{what}" for broker in ("postgresql", "kafka", "redis", "rabbitmq", "mqtt")
-          for step in ("publish", "read")
-          for what in ("adapter_per_s", "adapter_cpu_us", "bare_per_s", "bare_cpu_us", "ratio")),
+        *(
+            f"{broker}_{step}_{what}"
+            for broker in ("postgresql", "kafka", "redis", "rabbitmq", "mqtt")
+            for step in ("publish", "read")
+            for what in ("adapter_per_s", "adapter_cpu_us", "bare_per_s", "bare_cpu_us", "ratio")
+        ),
         *(f"{cloud}_{what}" for cloud in ("sqs", "pubsub", "servicebus") for what in ("requests", "requests_ratio")),
-        "sqs_idle_requests", "servicebus_idle_requests",
+        "sqs_idle_requests",
+        "servicebus_idle_requests",
     },
     "dashboard": {"page_ms", "page_p99_ms", "after_start_ms"},
     "peers": {
-        f"{peer}_{what}" for peer in ("raw", "ours-poll", "one-by-one") for what in (
-            "drain_per_s", "live_per_s", "live_warm_per_s", "written_per_s", "p50_ms", "p99_ms", "cpu_s",
-            "postgresql_cpu_s", "kafka_cpu_s",
-            "rss_mb", "swapped", "again")
-    } - {"raw_postgresql_cpu_s", "raw_live_per_s", "raw_live_warm_per_s", "raw_written_per_s", "raw_p50_ms", "raw_p99_ms",
-         "one-by-one_live_per_s", "one-by-one_live_warm_per_s", "one-by-one_written_per_s"},
+        f"{peer}_{what}"
+        for peer in ("raw", "ours-poll", "one-by-one")
+        for what in (
+            "drain_per_s",
+            "live_per_s",
+            "live_warm_per_s",
+            "written_per_s",
+            "p50_ms",
+            "p99_ms",
+            "cpu_s",
+            "postgresql_cpu_s",
+            "kafka_cpu_s",
+            "rss_mb",
+            "swapped",
+            "again",
+        )
+    }
+    - {
+        "raw_postgresql_cpu_s",
+        "raw_live_per_s",
+        "raw_live_warm_per_s",
+        "raw_written_per_s",
+        "raw_p50_ms",
+        "raw_p99_ms",
+        "one-by-one_live_per_s",
+        "one-by-one_live_warm_per_s",
+        "one-by-one_written_per_s",
+    },
 }
 GOALS = {
-    "idempotency": [], "keeping": [0.9] * 6,
-    "latency": [6, 15, 3, 10, 3, 10], "worker": [4, 8, 8, 2.5, 2.2], "enqueue": [1.1, 1.1, 1.08, 1.05],
-    "failing_key": [0.95, 1.05], "backlog": [0.8, 200], "growth": [1.1] * 3, "pinned": [1.5] * 3, "kill": [5, 10, 0],
-    "rebalance": [0], "embedded": [], "scale": [], "peers": [50], "dashboard": [100], "upgrade": [],
-    "brokers": [0.6] * 10 + [1.5] * 3, "check": [30, 30],
+    "idempotency": [],
+    "keeping": [0.9] * 6,
+    "latency": [6, 15, 3, 10, 3, 10],
+    "worker": [4, 8, 8, 2.5, 2.2],
+    "enqueue": [1.1, 1.1, 1.08, 1.05],
+    "failing_key": [0.95, 1.05],
+    "backlog": [0.8, 200],
+    "growth": [1.1] * 3,
+    "pinned": [1.5] * 3,
+    "kill": [5, 10, 0],
+    "rebalance": [0],
+    "embedded": [],
+    "scale": [],
+    "peers": [50],
+    "dashboard": [100],
+    "upgrade": [],
+    "brokers": [0.6] * 10 + [1.5] * 3,
+    "check": [30, 30],
 }
 SMALLER: dict[str, dict[str, Any]] = {
     "idempotency": {"TRANSACTIONS": 3, "REQUESTS": 3},
-    "latency": {"RATE": 100}, "worker": {"EVENTS_QUICK": 80, "MEMBERS": 2},
+    "latency": {"RATE": 100},
+    "worker": {"EVENTS_QUICK": 80, "MEMBERS": 2},
     "enqueue": {"ROUNDS_QUICK": 1, "ROUND": 2, "WARM_ROUNDS": 0},
     "failing_key": {"EVENTS_QUICK": 60, "KEYS": 20, "PACE": 50},
     "backlog": {"WAITING_QUICK": 3_000, "SMALL": 300},
     "growth": {"SIZES_QUICK": (0, 200), "HANDLED_QUICK": 20, "ADDED_QUICK": 5, "SMALL": 300},
-    "keeping": {"QUICK": (300, 60, 5, 900)}, "pinned": {"RATE": 50},
+    "keeping": {"QUICK": (300, 60, 5, 900)},
+    "pinned": {"RATE": 50},
     "kill": {"RATE_QUICK": 50, "KINDS": {name: KINDS[name] for name in ("relay", "worker_supervisor", LEFT)}},
     "rebalance": {"RATE": 100},
-    "scale": {}, "upgrade": {}, "brokers": {}, "check": {},
+    "scale": {},
+    "upgrade": {},
+    "brokers": {},
+    "check": {},
     "dashboard": {"INBOX_QUICK": 1_000},
     "embedded": {"EVENTS_QUICK": 120, "ALONE_QUICK": 20},
     "peers": {"QUICK": Sizes(backlog=200, live=100, seconds=0.4, warm_seconds=0.1)},
@@ -232,6 +332,7 @@ def test_places_are_gone_afterwards() -> None:
 @pytest.mark.needs("postgresql", "kafka")
 def test_what_was_delivered_before_lies_where_it_is_looked_for() -> None:
     with growth.site(200) as site:
+
         def count(table: str) -> int:
             row = site.connection.execute(f"select count(*) from bothends.{table}".encode()).fetchone()
             assert row is not None

@@ -15,8 +15,15 @@ from bench.figures import figure, goal, report
 from bench.sections import HEADLINE
 
 MACHINE = {
-    "cpu": "Pretend 3000", "cores": 2, "memory_gb": 24.0, "kernel": "6.1", "python": "3.11.7", "postgresql": "15.18",
-    "psycopg": "3.2", "confluent-kafka": "2.16", "bothends": "0.1",
+    "cpu": "Pretend 3000",
+    "cores": 2,
+    "memory_gb": 24.0,
+    "kernel": "6.1",
+    "python": "3.11.7",
+    "postgresql": "15.18",
+    "psycopg": "3.2",
+    "confluent-kafka": "2.16",
+    "bothends": "0.1",
 }
 
 
@@ -24,11 +31,20 @@ def result(name: str, *, measured: float = 0.7, series: bool = False) -> dict[st
     ratio = figure([measured, measured + 0.05, measured - 0.05], "of the client's rate", 3)
     points = {"columns": ["s", "events", "rss_mb"], "points": [[0, 0, 50], [1, 1000, 60]]} if series else None
     return {
-        "bench": name, "quick": False, "measured_at": "2026-01-01T00:00:00Z",
-        **report(f"Title of {name}", "How it was done.", "What it leaves out.", setting={"events": 1000, "body_bytes": 200},
-                 figures={"ratio": ratio, "rate_per_s": figure([123456.0], "events/s")},
-                 goals=[goal("relay against client", ratio, "at least", 0.6)], series=points),
-        "load": {"before": 0.1, "mean": 2.5, "max": 3.0, "seconds": 61.2}, "machine": MACHINE,
+        "bench": name,
+        "quick": False,
+        "measured_at": "2026-01-01T00:00:00Z",
+        **report(
+            f"Title of {name}",
+            "How it was done.",
+            "What it leaves out.",
+            setting={"events": 1000, "body_bytes": 200},
+            figures={"ratio": ratio, "rate_per_s": figure([123456.0], "events/s")},
+            goals=[goal("relay against client", ratio, "at least", 0.6)],
+            series=points,
+        ),
+        "load": {"before": 0.1, "mean": 2.5, "max": 3.0, "seconds": 61.2},
+        "machine": MACHINE,
     }
 
 

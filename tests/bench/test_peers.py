@@ -23,8 +23,15 @@ from bench.peers.rounds import Sizes, drop_slots, one_round
 from tests.waiting import HANG_S, until
 
 FIGURES = {
-    "drain_per_s": 1000.0, "cpu_s": 20.0, "postgresql_cpu_s": 10.0, "kafka_cpu_s": 5.0, "rss_mb": 60.0, "swapped": 0,
-    "again": 0, "p50_ms": 5.0, "p99_ms": 9.0,
+    "drain_per_s": 1000.0,
+    "cpu_s": 20.0,
+    "postgresql_cpu_s": 10.0,
+    "kafka_cpu_s": 5.0,
+    "rss_mb": 60.0,
+    "swapped": 0,
+    "again": 0,
+    "p50_ms": 5.0,
+    "p99_ms": 9.0,
 }
 
 
@@ -64,10 +71,17 @@ def arrived(*events: int) -> Arrived:
     return found
 
 
-@pytest.mark.parametrize(("value", "event"), [
-    (body(17), 17), (b'{"n": "0000000017", "note": "x"}', 17), (b'{"payload":"{\\"n\\":\\"0000000017\\"}"}', 17),
-    (b"x", -1), (b"", -1), (None, -1),
-])
+@pytest.mark.parametrize(
+    ("value", "event"),
+    [
+        (body(17), 17),
+        (b'{"n": "0000000017", "note": "x"}', 17),
+        (b'{"payload":"{\\"n\\":\\"0000000017\\"}"}', 17),
+        (b"x", -1),
+        (b"", -1),
+        (None, -1),
+    ],
+)
 def test_an_event_is_known_in_whatever_a_peer_makes_of_its_body(value: bytes | None, event: int) -> None:
     assert number(value) == event
 
@@ -87,10 +101,16 @@ def test_order_is_per_key_and_repetitions_are_no_disorder() -> None:
     assert (found.first_ms, found.last_ms, found.seconds) == (5000, 5003, 0.003)
 
 
-@pytest.mark.parametrize(("data", "value"), [
-    (b"", 0), (b"\x00\x00\x00\x00", 0x2362F9DE), (b"\x21\x43\x65\x87", 0xF55B516B), (b"\x21\x43\x65", 0x7E4A8634),
-    (b"\x21", 0x72661CF4),
-])
+@pytest.mark.parametrize(
+    ("data", "value"),
+    [
+        (b"", 0),
+        (b"\x00\x00\x00\x00", 0x2362F9DE),
+        (b"\x21\x43\x65\x87", 0xF55B516B),
+        (b"\x21\x43\x65", 0x7E4A8634),
+        (b"\x21", 0x72661CF4),
+    ],
+)
 def test_namastacks_partitions_are_by_murmur3(data: bytes, value: int) -> None:
     assert murmur3(data) == value
     assert 0 <= partition(data.hex()) < 256
@@ -171,10 +191,13 @@ def test_what_the_servers_have_used_only_grows(postgresql_url: str, kafka_url: s
 
 
 @pytest.mark.needs("postgresql", "kafka")
-@pytest.mark.parametrize(("program", "start_s", "reason"), [
-    ("raise SystemExit('no such table')", HANG_S, "ended with status 1: no such table"),
-    ("import sys; print('waits', flush=True); sys.stdin.read()", 0.5, "0 of 1 events published within 0.5 s"),
-])
+@pytest.mark.parametrize(
+    ("program", "start_s", "reason"),
+    [
+        ("raise SystemExit('no such table')", HANG_S, "ended with status 1: no such table"),
+        ("import sys; print('waits', flush=True); sys.stdin.read()", 0.5, "0 of 1 events published within 0.5 s"),
+    ],
+)
 def test_a_peer_that_does_not_work_has_its_reason_in_the_result(
     program: str, start_s: float, reason: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -222,7 +245,8 @@ def test_goals_hold_ours_against_what_was_measured() -> None:
     ours = FIGURES | {"drain_per_s": 6000.0, "live_per_s": 4000.0}
     found = peers._goals({"ours-poll": [ours], "debezium": [FIGURES | {"live_per_s": 1000.0}], "pactix": [FIGURES]})
     assert [(goal["what"], goal["measured"], goal["met"]) for goal in found] == [
-        ("ours-poll drain against debezium", 6.0, True), ("ours-poll live against debezium", 4.0, False),
+        ("ours-poll drain against debezium", 6.0, True),
+        ("ours-poll live against debezium", 4.0, False),
         ("ours-poll drain against pactix", 6.0, False),
     ]
 
@@ -234,9 +258,17 @@ def result() -> dict[str, Any]:
     found: peers.Rounds = {"ours-poll": [FIGURES | live], "pactix": [FIGURES | {"swapped": 3}]}
     table = peers._table(found, {"walbox": "it ended | so"}, ["ours-poll", "pactix", "walbox"], sizes)
     return {
-        "bench": "peers", "title": "Peers", "how": "How.", "silent_on": "Not.", "goals": [], "machine": {"cores": 2},
+        "bench": "peers",
+        "title": "Peers",
+        "how": "How.",
+        "silent_on": "Not.",
+        "goals": [],
+        "machine": {"cores": 2},
         "setting": {"rounds": 1, "body_bytes": 200, "keys": 10},
-        "series": {}, "figures": peers._figures(found), "table": table, "measured_at": "2026-01-01T00:00:00Z",
+        "series": {},
+        "figures": peers._figures(found),
+        "table": table,
+        "measured_at": "2026-01-01T00:00:00Z",
         "load": {"before": 0.1, "mean": 2.5, "max": 3.0, "seconds": 61.2},
     }
 
@@ -275,9 +307,13 @@ def test_later_rounds_repeat_only_backlogs_and_a_broken_peer_costs_no_other(monk
     assert [row["missing"] for row in found["table"]["rows"]] == ["its round ended with OSError", "", ""]
 
 
-@pytest.mark.parametrize(("arguments", "says"), [
-    (["latency", "--only", "raw"], "--only goes with the one name peers"), (["--only", "raw"], "--only goes with"),
-])
+@pytest.mark.parametrize(
+    ("arguments", "says"),
+    [
+        (["latency", "--only", "raw"], "--only goes with the one name peers"),
+        (["--only", "raw"], "--only goes with"),
+    ],
+)
 def test_only_is_for_peers(arguments: list[str], says: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         command.main(arguments)
@@ -299,7 +335,8 @@ def test_ours_writes_the_same_event_as_a_row_and_as_a_message(tmp_path: Path) ->
         ours.prepare(Site(url, "somewhere", "", tmp_path, 1), connection)
         ours.write(connection, 42, 42)
         row = connection.execute(
-            "select id, source, type, topic, key, body, content_type, time, version, headers from bothends.outbox").fetchone()
+            "select id, source, type, topic, key, body, content_type, time, version, headers from bothends.outbox"
+        ).fetchone()
         connection.execute("create publication peers")
         connection.execute("select pg_create_logical_replication_slot(current_database(), 'pgoutput')")
         message = Ours("message")
@@ -307,7 +344,8 @@ def test_ours_writes_the_same_event_as_a_row_and_as_a_message(tmp_path: Path) ->
         message.write(connection, 42, 42)
         log = connection.execute(
             "select data from pg_logical_slot_get_binary_changes(current_database(), null, null, 'proto_version', '1', "
-            "'publication_names', 'peers', 'messages', 'true')").fetchall()
+            "'publication_names', 'peers', 'messages', 'true')"
+        ).fetchall()
         connection.execute("select pg_drop_replication_slot(current_database())")
     assert row is not None
     id, source, type, topic, key, content, content_type, time, dataversion, _, headers = unpack(message._message(42, 42))[0]

@@ -19,9 +19,17 @@ from bothends.relay.settings import RelaySettings
 
 SETTINGS = RelaySettings()
 UNITS = {
-    "add_wal_bytes": 800.0, "bare_wal_bytes": 200.0, "page_of_2000_wal_bytes": 2000.0, "batch_of_100_wal_bytes": 60_000.0,
-    "outbox_row_bytes": 600.0, "inbox_row_bytes": 300.0, "relay_per_s": 10_000.0, "relay_cpu_us": 20.0,
-    "worker_1_per_s": 1_000.0, "add_us": 700.0, "bare_us": 400.0,
+    "add_wal_bytes": 800.0,
+    "bare_wal_bytes": 200.0,
+    "page_of_2000_wal_bytes": 2000.0,
+    "batch_of_100_wal_bytes": 60_000.0,
+    "outbox_row_bytes": 600.0,
+    "inbox_row_bytes": 300.0,
+    "relay_per_s": 10_000.0,
+    "relay_cpu_us": 20.0,
+    "worker_1_per_s": 1_000.0,
+    "add_us": 700.0,
+    "bare_us": 400.0,
 }
 
 

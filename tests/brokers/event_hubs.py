@@ -57,8 +57,11 @@ def _not_created(request: BytesIO) -> bytes:
 
 def _fewer_versions(answer: bytes) -> bytes:
     end = 7 + 7 * (answer[6] - 1)
-    kept = [struct.pack("!hhhx", key, oldest, min(newest, _NEWEST.get(key, newest)))
-            for key, oldest, newest in struct.iter_unpack("!hhhx", answer[7:end]) if key not in _UNKNOWN]
+    kept = [
+        struct.pack("!hhhx", key, oldest, min(newest, _NEWEST.get(key, newest)))
+        for key, oldest, newest in struct.iter_unpack("!hhhx", answer[7:end])
+        if key not in _UNKNOWN
+    ]
     return answer[:6] + bytes([len(kept) + 1]) + b"".join(kept) + answer[end:]
 
 

@@ -24,8 +24,20 @@ def produce(servers: str, topic: str, key: bytes, value: bytes, headers: list[tu
     for name_bytes, data in headers:
         library.rd_kafka_header_add(packed, name_bytes, ctypes.c_ssize_t(len(name_bytes)), data, ctypes.c_ssize_t(len(data)))
     refused = library.rd_kafka_producev(
-        client, number(_TOPIC), topic.encode(), number(_VALUE), value, size(len(value)), number(_KEY), key, size(len(key)),
-        number(_FLAGS), number(_COPY), number(_HEADERS), packed, number(_END),
+        client,
+        number(_TOPIC),
+        topic.encode(),
+        number(_VALUE),
+        value,
+        size(len(value)),
+        number(_KEY),
+        key,
+        size(len(key)),
+        number(_FLAGS),
+        number(_COPY),
+        number(_HEADERS),
+        packed,
+        number(_END),
     )
     assert refused == 0
     assert library.rd_kafka_flush(client, int(HANG_S * 1000)) == 0

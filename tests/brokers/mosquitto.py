@@ -32,9 +32,20 @@ class Mosquitto:
     def __init__(self, folder: Path, port: int, *settings: str) -> None:
         self.port, self.url = port, f"mqtt://127.0.0.1:{port}"
         self._file, self.log = folder / "mosquitto.conf", folder / "mosquitto.log"
-        self._file.write_text("\n".join((
-            f"listener {port} 127.0.0.1", "allow_anonymous true", f"user {getpass.getuser()}", f"log_dest file {self.log}",
-            f"persistence_location {folder}/", "set_tcp_nodelay true", *settings, "")))
+        self._file.write_text(
+            "\n".join(
+                (
+                    f"listener {port} 127.0.0.1",
+                    "allow_anonymous true",
+                    f"user {getpass.getuser()}",
+                    f"log_dest file {self.log}",
+                    f"persistence_location {folder}/",
+                    "set_tcp_nodelay true",
+                    *settings,
+                    "",
+                )
+            )
+        )
         self.start()
 
     def start(self) -> None:

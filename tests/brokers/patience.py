@@ -16,14 +16,30 @@ T = TypeVar("T")
 LONG_S = 2 * HANG_S
 """A lease, session or timeout that must not run out: whatever waits for its end hangs."""
 _LIMITS = (
-    "time_limit.POLL_S", "log.groups.LEASE_S", "log.groups._STORED_S", "log.groups._LEAVE_S", "log.broker.LEASE_S",
-    "embedded.LEASE_S", "embedded._OPEN_TIMEOUT_S", "redis.client.ANSWER_S", "rabbitmq.connection.ANSWER_S",
-    "rabbitmq.reading.ANSWER_S", "rabbitmq.records._DECLARE_S", "kafka.REQUEST_S", "kafka._GROUP_EMPTY_S",
-    "kafka.positions._REQUEST_S", "kafka.records._FETCH_S", "kafka.subscription._ANSWER_S", "kafka.subscription._CLOSE_S",
-    "rabbitmq.topics._BEING_WRITTEN_S", "rabbitmq.topics._EMPTY_S",
+    "time_limit.POLL_S",
+    "log.groups.LEASE_S",
+    "log.groups._STORED_S",
+    "log.groups._LEAVE_S",
+    "log.broker.LEASE_S",
+    "embedded.LEASE_S",
+    "embedded._OPEN_TIMEOUT_S",
+    "redis.client.ANSWER_S",
+    "rabbitmq.connection.ANSWER_S",
+    "rabbitmq.reading.ANSWER_S",
+    "rabbitmq.records._DECLARE_S",
+    "kafka.REQUEST_S",
+    "kafka._GROUP_EMPTY_S",
+    "kafka.positions._REQUEST_S",
+    "kafka.records._FETCH_S",
+    "kafka.subscription._ANSWER_S",
+    "kafka.subscription._CLOSE_S",
+    "rabbitmq.topics._BEING_WRITTEN_S",
+    "rabbitmq.topics._EMPTY_S",
 )
 _PAUSES = {
-    "log.groups.GroupsInRows.beat_s": 0.1, "log.groups.BackgroundGroups.beat_s": 0.05, "log.groups._LOOK_AGAIN_S": 0.03,
+    "log.groups.GroupsInRows.beat_s": 0.1,
+    "log.groups.BackgroundGroups.beat_s": 0.05,
+    "log.groups._LOOK_AGAIN_S": 0.03,
     "kafka.positions._OTHERS_S": 0.2,  # members that one thread polls in turn wait for each other in vain
 }
 

@@ -151,9 +151,7 @@ def test_a_held_lock_is_the_brokers_outage_and_fails_no_event(broker: EmbeddedBr
     assert sum(high for _, high in broker.open_records().ends("t")) == 30
 
 
-def test_an_abandoned_publisher_has_written_nothing_behind_a_lock(
-    broker: EmbeddedBroker, holder: sqlite3.Connection
-) -> None:
+def test_an_abandoned_publisher_has_written_nothing_behind_a_lock(broker: EmbeddedBroker, holder: sqlite3.Connection) -> None:
     publisher = broker.publisher("p")
     holder.execute("begin immediate")
     publisher.send(0, numbered(0, 10))

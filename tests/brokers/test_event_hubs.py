@@ -39,11 +39,17 @@ def hub(azure: EventHubs, patient: None, monkeypatch: pytest.MonkeyPatch) -> Ite
         yield broker
 
 
-@pytest.mark.parametrize(("place", "session_ms"), [
-    ("shop.servicebus.windows.net:9093", 30_000), ("Shop.servicebus.chinacloudapi.cn:9093", 30_000),
-    ("private:9093?event_hubs=true", 30_000), ("private:9093?event_hubs=true&session.timeout.ms=45000", "45000"),
-    ("shop.servicebus.windows.net:9093?event_hubs=false", None), ("servicebus.windows.net.example:9093", None),
-])
+@pytest.mark.parametrize(
+    ("place", "session_ms"),
+    [
+        ("shop.servicebus.windows.net:9093", 30_000),
+        ("Shop.servicebus.chinacloudapi.cn:9093", 30_000),
+        ("private:9093?event_hubs=true", 30_000),
+        ("private:9093?event_hubs=true&session.timeout.ms=45000", "45000"),
+        ("shop.servicebus.windows.net:9093?event_hubs=false", None),
+        ("servicebus.windows.net.example:9093", None),
+    ],
+)
 def test_it_is_known_by_its_host_or_by_a_parameter(place: str, session_ms: object) -> None:
     settings = KafkaBroker(f"kafka://{place}")._settings  # no client is made
     assert settings.get("session.timeout.ms") == session_ms
@@ -72,13 +78,18 @@ def test_throttling_is_the_brokers_fault_only_there(azure: EventHubs, hub: Kafka
 
 
 def test_a_throttled_relay_waits_and_spends_no_attempt(
-    azure: EventHubs, hub: KafkaBroker, kafka_url: str, pg_database: str, topic_prefix: str,
+    azure: EventHubs,
+    hub: KafkaBroker,
+    kafka_url: str,
+    pg_database: str,
+    topic_prefix: str,
 ) -> None:
     apply(store := open_store(pg_database))
     with closing(Kafka(kafka_url, f"{topic_prefix}hub")) as kafka, pytest.MonkeyPatch.context() as patch:
         with psycopg.connect(pg_database) as db:
-            db.cursor().executemany(INSERT, [(f"{key}{n}", kafka.topic, key.encode(), b"%d" % n)
-                                             for n in range(20) for key in "abcde"])
+            db.cursor().executemany(
+                INSERT, [(f"{key}{n}", kafka.topic, key.encode(), b"%d" % n) for n in range(20) for key in "abcde"]
+            )
         patch.setattr(kafka, "broker", hub)
         azure.throttle = 6
         with relaying(store, kafka, publish=Retry(attempts=1, then="hold")) as seen:
@@ -111,19 +122,26 @@ def test_a_group_goes_on_from_notes_that_fit(hub: KafkaBroker, topic: str) -> No
 
 @pytest.mark.parametrize("ids_at_first", [False, True])
 def test_a_group_keeps_its_position_when_topics_gain_or_lose_their_ids(
-    hub: KafkaBroker, kafka_url: str, topic: str, ids_at_first: bool,
+    hub: KafkaBroker,
+    kafka_url: str,
+    topic: str,
+    ids_at_first: bool,
 ) -> None:
     publish(hub, numbered(topic, 0, 4, keys=1))
     with closing(KafkaBroker(kafka_url)) as with_ids:
-        for broker, expected in zip((with_ids, hub) if ids_at_first else (hub, with_ids), ([b"0", b"1"], [b"2", b"3"]),
-                                    strict=True):
+        for broker, expected in zip(
+            (with_ids, hub) if ids_at_first else (hub, with_ids), ([b"0", b"1"], [b"2", b"3"]), strict=True
+        ):
             with closing(Reader(broker, f"{topic}.g", topic)) as reader:
                 reader.ack(records := reader.read(2)[:2])
             assert values(records) == expected
 
 
 def test_at_most_once_pauses_between_commits(
-    azure: EventHubs, hub: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
+    azure: EventHubs,
+    hub: KafkaBroker,
+    topic: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     assert 1 / COMMIT_EVERY_S + 1 / STORE_EVERY_S <= 4  # the second kind passes the markers of transactions
     monkeypatch.setattr("bothends.brokers.kafka.event_hubs.COMMIT_EVERY_S", LONG_S)
@@ -152,14 +170,17 @@ def test_refused_admin_requests_say_what_to_do(hub: KafkaBroker, topic: str) -> 
 def test_the_commands_say_what_to_do(azure: EventHubs, bothends: Cli, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
     monkeypatch.setenv("BOTHENDS_BROKER_URL", azure.url)
     app = bothends.folder / "shop.py"
-    app.write_text(app.read_text().replace("orders.events", topic) + f'''
+    app.write_text(
+        app.read_text().replace("orders.events", topic)
+        + f'''
 @event("order.paid", key="order_id", topic="{topic}2")
 @dataclass(frozen=True)
 class Paid:
     order_id: str
 
 stock.handle(Paid)(lambda paid: None)
-''')
+'''
+    )
     bothends("schema", "apply")
     assert "az eventhubs eventhub create" in bothends("topics", "create", status=2) + bothends.err
     assert "Event Hubs does not show how long it keeps events" in bothends("doctor", status=1)

@@ -150,8 +150,11 @@ def test_a_record_whose_headers_cannot_be_read_now_comes_later(
 def test_requests_to_a_broker_that_is_away_are_bounded_and_blame_it(nowhere: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.REQUEST_S", 0.3)
     away = KafkaBroker(f"kafka://{nowhere}")
-    for ask in (lambda: away.topic("t"), lambda: away.lag("g", ["t"]),
-                lambda: away.read("t", partition=0, offset=0, max_records=1)):
+    for ask in (
+        lambda: away.topic("t"),
+        lambda: away.lag("g", ["t"]),
+        lambda: away.read("t", partition=0, offset=0, max_records=1),
+    ):
         with pytest.raises(PublishError) as refusal:
             returned(ask)
         assert refusal.value.blame is Blame.BROKER

@@ -46,11 +46,15 @@ def ask_everything_at_once(broker: KafkaBroker, round: int) -> None:
     groups = [f"group-{n}" for n in range(3)]
     with ThreadPoolExecutor(4 * len(groups)) as pool:
         lags = [pool.submit(broker.lag, f"moved-{round - 1}-{group}", ["t"]) for group in groups]
-        others = [future for group in groups for future in (
-            pool.submit(broker.claim, f"claimed-{group}", DatabaseId("one", "here")),
-            pool.submit(broker.set_position, f"moved-{round}-{group}", RecordPosition("t", 0, 1)),
-            pool.submit(broker.forget, f"forgotten-{group}"),
-        )]
+        others = [
+            future
+            for group in groups
+            for future in (
+                pool.submit(broker.claim, f"claimed-{group}", DatabaseId("one", "here")),
+                pool.submit(broker.set_position, f"moved-{round}-{group}", RecordPosition("t", 0, 1)),
+                pool.submit(broker.forget, f"forgotten-{group}"),
+            )
+        ]
     assert [future.exception() for future in lags + others if future.exception()] == []
     assert [lag.result() for lag in lags] == [[Lag("t", 0, 1 if round else -1, 0, 2)]] * len(groups)
 
@@ -79,11 +83,20 @@ def refusing(method: str, code: int, times: int) -> type[Consumer]:
     return type("Refusing", (Consumer,), {method: ask})
 
 
-@pytest.mark.parametrize("code", [
-    KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
-], ids=lambda code: KafkaError(code).name())
+@pytest.mark.parametrize(
+    "code",
+    [
+        KafkaError.NOT_COORDINATOR,
+        KafkaError.COORDINATOR_NOT_AVAILABLE,
+        KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+    ],
+    ids=lambda code: KafkaError(code).name(),
+)
 def test_a_commit_is_read_back_from_a_new_coordinator(
-    kafka: KafkaBroker, topic: str, code: int, monkeypatch: pytest.MonkeyPatch,
+    kafka: KafkaBroker,
+    topic: str,
+    code: int,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A member makes it when it gives up a partition. If it failed, the next member would get handled records again."""
     monkeypatch.setattr("bothends.brokers.kafka.Consumer", refusing("committed", code, 2))
@@ -101,7 +114,9 @@ def test_reading_outlasts_a_new_leader(kafka: KafkaBroker, topic: str, monkeypat
 
 
 def test_a_lost_position_is_reported_with_what_a_new_leader_has(
-    kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
+    kafka: KafkaBroker,
+    topic: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     kafka.set_position(topic + "-g", RecordPosition(topic, 0, 7))
     client = refusing("get_watermark_offsets", KafkaError.NOT_LEADER_FOR_PARTITION, 2)
@@ -112,18 +127,28 @@ def test_a_lost_position_is_reported_with_what_a_new_leader_has(
     assert (lost.value.position, lost.value.high) == (7, 0)
 
 
-@pytest.mark.parametrize("code", [
-    KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.FENCED_LEADER_EPOCH, KafkaError.UNKNOWN_LEADER_EPOCH,
-    KafkaError.OFFSET_NOT_AVAILABLE, KafkaError.REPLICA_NOT_AVAILABLE, KafkaError._UNKNOWN_PARTITION,
-    KafkaError._DESTROY_BROKER,
-], ids=lambda code: KafkaError(code).name())
+@pytest.mark.parametrize(
+    "code",
+    [
+        KafkaError.NOT_LEADER_FOR_PARTITION,
+        KafkaError.FENCED_LEADER_EPOCH,
+        KafkaError.UNKNOWN_LEADER_EPOCH,
+        KafkaError.OFFSET_NOT_AVAILABLE,
+        KafkaError.REPLICA_NOT_AVAILABLE,
+        KafkaError._UNKNOWN_PARTITION,
+        KafkaError._DESTROY_BROKER,
+    ],
+    ids=lambda code: KafkaError(code).name(),
+)
 def test_the_lag_outlasts_a_new_leader(kafka: KafkaBroker, topic: str, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.Consumer", refusing("offsets_for_times", code, 2))
     assert kafka.lag("nobody", [topic]) == [Lag(topic, 0, -1, 0, 0), Lag(topic, 1, -1, 0, 0)]
 
 
 def test_a_coordinator_that_never_comes_is_the_brokers_fault(
-    kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
+    kafka: KafkaBroker,
+    topic: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.Consumer", refusing("committed", KafkaError.NOT_COORDINATOR, 10_000))
     pauses: list[float] = []  # on this clock each takes a tenth of the time that the request has

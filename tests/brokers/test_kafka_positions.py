@@ -70,13 +70,17 @@ def test_a_position_in_a_topic_of_the_same_name_before_is_none(kafka: KafkaBroke
     publish(kafka, [Outgoing(topic, b"%d" % n, b"%d" % n, []) for n in range(100)])
     late = Consumer({"bootstrap.servers": kafka.url.removeprefix("kafka://"), "group.id": group, "log_level": 0})
     committed(late, [Partition(topic, 0)], HANG_S)  # waits for the group's coordinator
-    late.commit(offsets=[TopicPartition(topic, 0, 7, encode(Note("the-one-before"))), TopicPartition(topic, 1, 7, "")],
-                asynchronous=False)
+    late.commit(
+        offsets=[TopicPartition(topic, 0, 7, encode(Note("the-one-before"))), TopicPartition(topic, 1, 7, "")],
+        asynchronous=False,
+    )
     late.close()
     reader = Reader(kafka, group, topic, start=StartAt("latest"))
     reader.read(93)
     assert {number: min(r.origin.offset for r in reader.records if r.origin.partition == number) for number in (0, 1)} == {
-        0: 0, 1: 7}
+        0: 0,
+        1: 7,
+    }
     reader.close()
 
 
@@ -134,7 +138,9 @@ def test_a_refused_commit_fails_although_another_member_has_stored_the_same_offs
 
 
 def test_repeated_questions_for_the_lag_share_a_client_and_see_every_change(
-    kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
+    kafka: KafkaBroker,
+    topic: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     group, connect = topic + "-g", Mock(wraps=Consumer)
     monkeypatch.setattr("bothends.brokers.kafka.Consumer", connect)

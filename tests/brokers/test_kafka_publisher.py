@@ -29,18 +29,21 @@ def small_topic(kafka: KafkaBroker, name: str) -> str:
     return name
 
 
-@pytest.mark.parametrize(("code", "blame", "reason"), [
-    (KafkaError.MSG_SIZE_TOO_LARGE, Blame.MESSAGE, "too_large"),
-    (KafkaError.INVALID_RECORD, Blame.MESSAGE, "invalid"),
-    (KafkaError.UNKNOWN_TOPIC_OR_PART, Blame.TOPIC, "unknown_topic"),
-    (KafkaError._UNKNOWN_TOPIC, Blame.TOPIC, "unknown_topic"),
-    (KafkaError.TOPIC_AUTHORIZATION_FAILED, Blame.TOPIC, "denied"),
-    (KafkaError.LEADER_NOT_AVAILABLE, Blame.TOPIC, "no_leader"),
-    (KafkaError._TRANSPORT, Blame.BROKER, "transport"),
-    (KafkaError._ALL_BROKERS_DOWN, Blame.BROKER, "all_brokers_down"),
-    (KafkaError.CLUSTER_AUTHORIZATION_FAILED, Blame.BROKER, "denied"),
-    (KafkaError._TIMED_OUT, Blame.BROKER, "timed_out"),
-])
+@pytest.mark.parametrize(
+    ("code", "blame", "reason"),
+    [
+        (KafkaError.MSG_SIZE_TOO_LARGE, Blame.MESSAGE, "too_large"),
+        (KafkaError.INVALID_RECORD, Blame.MESSAGE, "invalid"),
+        (KafkaError.UNKNOWN_TOPIC_OR_PART, Blame.TOPIC, "unknown_topic"),
+        (KafkaError._UNKNOWN_TOPIC, Blame.TOPIC, "unknown_topic"),
+        (KafkaError.TOPIC_AUTHORIZATION_FAILED, Blame.TOPIC, "denied"),
+        (KafkaError.LEADER_NOT_AVAILABLE, Blame.TOPIC, "no_leader"),
+        (KafkaError._TRANSPORT, Blame.BROKER, "transport"),
+        (KafkaError._ALL_BROKERS_DOWN, Blame.BROKER, "all_brokers_down"),
+        (KafkaError.CLUSTER_AUTHORIZATION_FAILED, Blame.BROKER, "denied"),
+        (KafkaError._TIMED_OUT, Blame.BROKER, "timed_out"),
+    ],
+)
 def test_blame(code: int, blame: Blame, reason: str) -> None:
     for failure in (KafkaError(code), KafkaException(KafkaError(code))):
         error = publish_error(failure, "topic 'x'")
@@ -50,8 +53,12 @@ def test_blame(code: int, blame: Blame, reason: str) -> None:
 
 def test_what_the_promises_rest_on() -> None:
     assert PRODUCER == {
-        "acks": "all", "enable.idempotence": True, "enable.gapless.guarantee": True, "message.timeout.ms": 0,
-        "partitioner": "murmur2_random", "allow.auto.create.topics": False,
+        "acks": "all",
+        "enable.idempotence": True,
+        "enable.gapless.guarantee": True,
+        "message.timeout.ms": 0,
+        "partitioner": "murmur2_random",
+        "allow.auto.create.topics": False,
     }
 
 
@@ -81,8 +88,9 @@ def test_a_rejection_leaves_no_holes(kafka: KafkaBroker, topic_prefix: str) -> N
     for key in (b"k0", b"k1", b"k2", b"k3"):
         sent = [r.value for records in batches.values() for r in records if r.key == key]
         assert log[key] == sent[: len(log[key])], "a run without holes"
-        confirmed = [r.value for n, records in batches.items() for i, r in enumerate(records)
-                     if r.key == key and i not in failures[n]]
+        confirmed = [
+            r.value for n, records in batches.items() for i, r in enumerate(records) if r.key == key and i not in failures[n]
+        ]
         assert set(confirmed) <= set(log[key]), "what is in no list was appended"
     kafka.delete_topic(topic)
 
@@ -197,7 +205,9 @@ def test_a_record_that_is_larger_than_the_whole_queue_is_to_blame_itself(nowhere
     publisher.send(0, [Outgoing("t", b"k", b"x" * 200_000, []), Outgoing("t", b"k", b"small", [])])
     [report] = publisher.poll(0)
     assert [(n, f.blame, f.reason) for n, f in sorted(report.failures.items())] == [
-        (0, Blame.MESSAGE, "too_large"), (1, Blame.MESSAGE, "not_sent")]
+        (0, Blame.MESSAGE, "too_large"),
+        (1, Blame.MESSAGE, "not_sent"),
+    ]
     publisher.abandon()
 
 
@@ -217,8 +227,13 @@ def test_keys_go_where_java_puts_them(kafka: KafkaBroker, topic_prefix: str) -> 
     """Kafka's own partitioner: (murmur2(key) & 0x7fffffff) % partitions. Values of org.apache.kafka.common.utils.Utils."""
     topic = topic_prefix + "murmur"
     kafka.create_topic(topic, 10)
-    murmur2 = {b"21": -973932308, b"foobar": -790332482, b"a-little-bit-long-string": -985981536,
-               b"a-little-bit-longer-string": -1486304829, b"lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8": -58897971}
+    murmur2 = {
+        b"21": -973932308,
+        b"foobar": -790332482,
+        b"a-little-bit-long-string": -985981536,
+        b"a-little-bit-longer-string": -1486304829,
+        b"lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8": -58897971,
+    }
     publish(kafka, [Outgoing(topic, key, b"", []) for key in murmur2])
     for key, value in murmur2.items():
         found = kafka.read(topic, partition=(value & 0x7FFFFFFF) % 10, offset=0, max_records=10)

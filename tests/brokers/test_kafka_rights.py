@@ -39,7 +39,9 @@ class GuardedNode(KafkaNode):
     def configuration(self) -> str:
         first, _, second = self.ports
         users = " ".join(f'user_{user}="secret"' for user in USERS)
-        return super().configuration() + f"""
+        return (
+            super().configuration()
+            + f"""
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,PROXIED:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT
 advertised.listeners=PLAINTEXT://127.0.0.1:{first},PROXIED://127.0.0.1:{second}
 sasl.enabled.mechanisms=PLAIN
@@ -47,18 +49,23 @@ listener.name.proxied.plain.sasl.jaas.config=org.apache.kafka.common.security.pl
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS
 """
+        )
 
 
 def documented() -> list[AclBinding]:
     page = (Path(__file__).parents[2] / "docs/how-to/kafka.md").read_text().partition("## ACLs")[2]
     granted = {
-        (user, kind, right) for row, *cells in re.findall(r"^\| `(?:\w+ )?(\w+)[^|]*\|([^|]*)\|([^|]*)\|", page, re.MULTILINE)
-        for kind, cell in zip(("topic", "group"), cells, strict=True) for right in re.findall(r"\w+", cell)
+        (user, kind, right)
+        for row, *cells in re.findall(r"^\| `(?:\w+ )?(\w+)[^|]*\|([^|]*)\|([^|]*)\|", page, re.MULTILINE)
+        for kind, cell in zip(("topic", "group"), cells, strict=True)
+        for right in re.findall(r"\w+", cell)
         for user in (row, {"relay": "run", "work": "run", "create": "recover", "reset": "recover"}.get(row, row))
     }
     granted |= {("blind", "topic", "Describe"), ("blind", "group", "Read")}
-    return [AclBinding(kind, "shop", "prefixed", f"User:{user}", "*", re.sub("(?<=.)([A-Z])", r"_\1", right), "allow")
-            for user, kind, right in granted]
+    return [
+        AclBinding(kind, "shop", "prefixed", f"User:{user}", "*", re.sub("(?<=.)([A-Z])", r"_\1", right), "allow")
+        for user, kind, right in granted
+    ]
 
 
 @pytest.fixture(scope="module")
@@ -110,8 +117,15 @@ def test_every_command_needs_only_the_rights_of_its_row(node: GuardedNode, bothe
     own = ("run", "relay", "work", "topics create", "topics delete", "topics recover", "consumers reset")
     users = {command: command.split()[-1] for command in own} | {"consumers forget": "reset"}
     run_every_command(
-        bothends, "sqlite:///shop.db", node.url_of("status"), name=name, keep=keep, admin_broker_url=node.url,
-        for_admin=("demo",), broker_urls={command: node.url_of(user) for command, user in users.items()})
+        bothends,
+        "sqlite:///shop.db",
+        node.url_of("status"),
+        name=name,
+        keep=keep,
+        admin_broker_url=node.url,
+        for_admin=("demo",),
+        broker_urls={command: node.url_of(user) for command, user in users.items()},
+    )
 
 
 def test_each_refusal_names_the_missing_right(login: Login) -> None:
@@ -123,8 +137,17 @@ def test_each_refusal_names_the_missing_right(login: Login) -> None:
     def write(user: str, to: str) -> None:
         publisher = login(user).publisher("p")
         publisher.send(0, numbered(to, 0, 1))
-        failure = until(lambda: next((failure for report in publisher.poll(0.05) for failure in report.failures.values()
-                                      if failure.reason != "not_sent"), publisher.broken()))
+        failure = until(
+            lambda: next(
+                (
+                    failure
+                    for report in publisher.poll(0.05)
+                    for failure in report.failures.values()
+                    if failure.reason != "not_sent"
+                ),
+                publisher.broken(),
+            )
+        )
         publisher.abandon()
         raise failure
 
@@ -156,5 +179,6 @@ def test_each_refusal_names_the_missing_right(login: Login) -> None:
     ]
     with ThreadPoolExecutor(len(acts)) as pool:
         said = list(pool.map(lambda act: until(lambda: refusal(act[1])), acts))  # a stalled server refuses nothing
-    assert [(right, text) for (right, _), text in zip(acts, said, strict=True)
-            if right not in text.partition("denied")[2]] == []
+    assert [
+        (right, text) for (right, _), text in zip(acts, said, strict=True) if right not in text.partition("denied")[2]
+    ] == []

@@ -22,8 +22,9 @@ pytestmark = pytest.mark.usefixtures("patient")
 
 def transact(broker: Broker, topic: str, bodies: Sequence[bytes]) -> None:
     """Commits the records, and then aborts two more."""
-    producer = Producer({"bootstrap.servers": broker.url.split("/")[2], "transactional.id": topic, "log_level": 0,
-                         "retry.backoff.ms": 10})
+    producer = Producer(
+        {"bootstrap.servers": broker.url.split("/")[2], "transactional.id": topic, "log_level": 0, "retry.backoff.ms": 10}
+    )
     producer.init_transactions(HANG_S)
     for batch, end in ((bodies, producer.commit_transaction), ([b"no", b"no"], producer.abort_transaction)):
         producer.begin_transaction()
@@ -101,12 +102,25 @@ def unconnected(nowhere: str) -> Iterator[KafkaBroker]:
 
 
 @pytest.mark.parametrize("without_value", [False, True])
-@pytest.mark.parametrize(("missing", "keep_s"), [
-    ("min.insync.replicas", 60), ("retention.bytes", 60), ("retention.ms", None), ("segment.ms", None),
-    ("cleanup.policy", None)])
+@pytest.mark.parametrize(
+    ("missing", "keep_s"),
+    [
+        ("min.insync.replicas", 60),
+        ("retention.bytes", 60),
+        ("retention.ms", None),
+        ("segment.ms", None),
+        ("cleanup.policy", None),
+    ],
+)
 def test_any_setting_may_be_missing(unconnected: KafkaBroker, missing: str, keep_s: int | None, without_value: bool) -> None:
-    settings = {"min.insync.replicas": "2", "retention.bytes": "-1", "retention.ms": "60000", "segment.ms": "1000",
-                "cleanup.policy": "delete", missing: None}
+    settings = {
+        "min.insync.replicas": "2",
+        "retention.bytes": "-1",
+        "retention.ms": "60000",
+        "segment.ms": "1000",
+        "cleanup.policy": "delete",
+        missing: None,
+    }
     unconnected._open = Sparse({name: value for name, value in settings.items() if value or without_value})
     assert unconnected.risks("t") == []
     assert unconnected.window("t").keep_s == keep_s

@@ -57,7 +57,8 @@ def test_header_names_that_are_not_utf8_stop_nobody(kafka: KafkaBroker, topic: s
     reader = Reader(kafka, topic + "-g", topic)
     reader.read(2)
     assert [list(record.headers) for record in reader.records] == [
-        [("id", b"m1"), ("n\udcff\udcfe", b"\xc3\x28"), ("name", "ø".encode())], [("id", b"m2")],
+        [("id", b"m1"), ("n\udcff\udcfe", b"\xc3\x28"), ("name", "ø".encode())],
+        [("id", b"m2")],
     ]
     assert reader.records[0].key == b"\x83"
     assert reader.records[0].headers[1][0].encode("utf-8", "surrogateescape") == b"n\xff\xfe"
@@ -78,8 +79,14 @@ def test_a_header_without_a_value_is_empty(kafka: KafkaBroker, topic: str) -> No
 
 def test_aborted_and_committed_transactions_leave_gaps(kafka: KafkaBroker, topic: str) -> None:
     """Markers and aborted records take offsets; they are not delivered, and do not hold the position."""
-    producer = Producer({"bootstrap.servers": servers(kafka), "transactional.id": topic, "log_level": 0,
-                         "transaction.timeout.ms": int(LONG_S * 1000)})
+    producer = Producer(
+        {
+            "bootstrap.servers": servers(kafka),
+            "transactional.id": topic,
+            "log_level": 0,
+            "transaction.timeout.ms": int(LONG_S * 1000),
+        }
+    )
     producer.init_transactions(HANG_S)
     for n, commit in enumerate((True, False, True)):
         producer.begin_transaction()
@@ -142,7 +149,9 @@ def test_a_topic_that_comes_later_is_read(kafka_url: str, topic_prefix: str) -> 
 
 
 def test_records_stay_with_the_client_while_all_partitions_are_briefly_paused(
-    kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
+    kafka: KafkaBroker,
+    topic: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.subscription._BUFFER_RECORDS_MAX", 2000)
     monkeypatch.setattr("bothends.brokers.kafka.subscription._LEAVE_S", 3600)
@@ -163,7 +172,9 @@ def test_records_stay_with_the_client_while_all_partitions_are_briefly_paused(
 
 
 def test_a_soft_pause_becomes_a_hard_one_and_loses_nothing(
-    kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
+    kafka: KafkaBroker,
+    topic: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.subscription._BUFFER_RECORDS_MAX", 2000)
     monkeypatch.setattr("bothends.brokers.kafka.subscription._LEAVE_S", 0)
@@ -186,7 +197,9 @@ def test_a_soft_pause_becomes_a_hard_one_and_loses_nothing(
 
 
 def test_a_partition_that_left_with_a_full_buffer_is_read_when_it_comes_back(
-    kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
+    kafka: KafkaBroker,
+    topic: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.subscription._BUFFER_BYTES_MAX", 1)
     monkeypatch.setattr("bothends.brokers.kafka.subscription._LEAVE_S", 0)
@@ -229,7 +242,7 @@ def test_rewinding_a_paused_partition(kafka: KafkaBroker, topic: str) -> None:
     seen = len(reader.records)
     reader.subscription.resume([partition])
     reader.read(seen + 10)
-    assert [r.origin.offset for r in reader.records[seen:seen + 10]] == list(range(5, 15))
+    assert [r.origin.offset for r in reader.records[seen : seen + 10]] == list(range(5, 15))
     reader.close()
 
 
@@ -320,9 +333,7 @@ def test_a_topic_made_anew_is_noticed_before_a_record_is_handed_out(kafka: Kafka
     reader.close()
 
 
-def test_set_position_refuses_while_somebody_reads(
-    kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_set_position_refuses_while_somebody_reads(kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     from bothends.errors import ConfigError
 
     monkeypatch.setattr("bothends.brokers.kafka._GROUP_EMPTY_S", 0.3)
@@ -409,6 +420,7 @@ def test_throughput_of_a_group_is_not_one_by_one(kafka: KafkaBroker, topic: str)
 
 def test_waiting_does_not_spin(kafka: KafkaBroker, topic: str) -> None:
     """The client cannot wait for less than a millisecond: the rest of a timeout must not become a busy loop."""
+
     class Counting:
         def __init__(self, client: Any) -> None:
             self.client, self.polls = client, 0
@@ -467,7 +479,9 @@ def test_a_missing_topic_is_one_warning_that_says_what_to_do(
 
 
 def test_records_that_wait_for_the_id_of_their_topic_are_an_outage(
-    kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch,
+    kafka: KafkaBroker,
+    topic: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The ids come from one node, which may be dead while others deliver. ``make prove CASE=leader`` kills real ones."""
     said: list[str] = []

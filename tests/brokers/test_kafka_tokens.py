@@ -84,13 +84,16 @@ class TokenNode(KafkaNode):
     def configuration(self) -> str:
         first, _, second = self.ports
         module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"
-        return super().configuration() + f"""
+        return (
+            super().configuration()
+            + f"""
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,PROXIED:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT
 advertised.listeners=PLAINTEXT://127.0.0.1:{first},PROXIED://127.0.0.1:{second}
 sasl.enabled.mechanisms=OAUTHBEARER
 listener.name.proxied.oauthbearer.sasl.jaas.config={module} required unsecuredLoginStringClaim_sub="kafka";
 connections.max.reauth.ms=3600000
 """
+        )
 
 
 @pytest.fixture(scope="module")
@@ -100,10 +103,16 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TokenNode]:
         yield node
 
 
-@pytest.mark.parametrize("wrong", [
-    "sasl.mechanism=PLAIN", "sasl.mechanisms=SCRAM-SHA-512", "security.protocol=SSL", "sasl.oauthbearer.extensions=a",
-    "password_from=s3cret",
-])
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        "sasl.mechanism=PLAIN",
+        "sasl.mechanisms=SCRAM-SHA-512",
+        "security.protocol=SSL",
+        "sasl.oauthbearer.extensions=a",
+        "password_from=s3cret",
+    ],
+)
 def test_settings_that_cannot_work_with_a_token_are_refused(nowhere: str, wrong: str) -> None:
     with pytest.raises(ConfigError) as refused:
         KafkaBroker(f"kafka://{nowhere}?{FROM}&{wrong}")
@@ -126,7 +135,9 @@ def test_without_a_first_token_the_broker_is_away(nowhere: str, issuer: Issuer) 
 
 @pytest.mark.usefixtures("hasty")
 def test_a_later_failure_is_reported_and_the_last_token_stays(
-    nowhere: str, issuer: Issuer, monkeypatch: pytest.MonkeyPatch,
+    nowhere: str,
+    issuer: Issuer,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.login._WAIT_S", HANG_S)
     callback = Token(f"kafka://{nowhere}", FROM.partition("=")[2], {})
@@ -152,7 +163,9 @@ def test_clients_do_not_wait_for_a_function_that_hangs(nowhere: str, issuer: Iss
 @pytest.mark.needs("kafka")
 @pytest.mark.usefixtures("patient", "hasty")
 def test_on_a_node_events_flow_while_the_function_hangs(
-    node: TokenNode, issuer: Issuer, monkeypatch: pytest.MonkeyPatch,
+    node: TokenNode,
+    issuer: Issuer,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     with closing(KafkaBroker(node.guarded_url)) as broker:
         broker.create_topic("hang", 1)
@@ -188,7 +201,9 @@ def test_on_a_node_every_kind_of_client_logs_in(node: TokenNode) -> None:
 @pytest.mark.needs("kafka")
 @pytest.mark.usefixtures("patient", "hasty")
 def test_on_a_node_clients_outlive_their_tokens_and_an_outage_of_the_issuer(
-    node: TokenNode, issuer: Issuer, caplog: pytest.LogCaptureFixture,
+    node: TokenNode,
+    issuer: Issuer,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level("DEBUG", logger="bothends")
     issuer.life_s, said = 4.0, []

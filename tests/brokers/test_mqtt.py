@@ -37,6 +37,7 @@ def serve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Serve]:
     """Returns a function that starts a server with settings. ``partitions`` makes the topic t with a queue for the group g."""
     be_patient_with_mqtt(monkeypatch)
     with ExitStack() as stack:
+
         def start(*settings: str, partitions: int = 1, probe: int = 0) -> tuple[Mosquitto, MqttBroker]:
             server = stack.enter_context(closing(Mosquitto(tmp_path, stack.enter_context(reserved_port()), *settings)))
             broker = stack.enter_context(closing(MqttBroker(server.url, probe=probe, lease_s=3_600)))
@@ -80,7 +81,11 @@ def test_a_plain_client_reads_events_by_the_documented_layout(serve: Serve) -> N
     assert (message.topic, message.qos, message.payload) == (f"t/{zlib.crc32(b'17') % 4}", 1, b"{}")
     assert (properties.ContentType, properties.UserProperty[0][0]) == ("application/json", "bothends-time")
     assert properties.UserProperty[1:] == [
-        ("bothends-key", "17"), ("ce_id", "m1"), ("content-type", "application/json"), ("bothends-header-base64", "cmF3:/w==")]
+        ("bothends-key", "17"),
+        ("ce_id", "m1"),
+        ("content-type", "application/json"),
+        ("bothends-header-base64", "cmF3:/w=="),
+    ]
 
 
 def test_a_topic_filter_brings_cloud_events_and_plain_messages_in_order(serve: Serve) -> None:
@@ -90,8 +95,12 @@ def test_a_topic_filter_brings_cloud_events_and_plain_messages_in_order(serve: S
     with plain(server.url) as program:
         program.publish("tills/1/sales", b"old", retain=True)
         assert (broker.queues.create("g", name), broker.queues.create("g", name)) == (True, False)
-        program.publish("tills/1/sales", b"0", ContentType="application/json", UserProperty=[
-            ("specversion", "1.0"), ("id", "m1"), ("source", "till"), ("type", "sold"), ("partitionkey", "17")])
+        program.publish(
+            "tills/1/sales",
+            b"0",
+            ContentType="application/json",
+            UserProperty=[("specversion", "1.0"), ("id", "m1"), ("source", "till"), ("type", "sold"), ("partitionkey", "17")],
+        )
         program.publish("tills/1/other", b"other")
         for body in (b"1", b"1"):
             program.publish("tills/2/sales", body, qos=2, UserProperty=[("bothends-header-base64", "!")])
@@ -100,8 +109,10 @@ def test_a_topic_filter_brings_cloud_events_and_plain_messages_in_order(serve: S
             taker.ack()
             program.publish("tills/2/sales", b"2", qos=0)
             assert [one.value for one in taker.read(4)] == [b"0", b"1", b"1", b"2"]
-    assert dict(event.headers).items() >= {
-        "ce_id": b"m1", "ce_source": b"till", "ce_type": b"sold", "content-type": b"application/json"}.items()
+    assert (
+        dict(event.headers).items()
+        >= {"ce_id": b"m1", "ce_source": b"till", "ce_type": b"sold", "content-type": b"application/json"}.items()
+    )
     assert (event.key, first.key, dict(first.headers)["ce_type"]) == (b"17", b"tills/2/sales", b"tills/2/sales")
     assert first.origin != second.origin
     broker.forget("g")
@@ -122,8 +133,10 @@ def test_a_topic_filter_belongs_to_one_database(serve: Serve) -> None:
     broker.queues.create("g", "queue:tills/#")
     with closing(Taker(broker, "g", "queue:tills/#", database=DatabaseId("a", "one"))) as taker:
         taker.ready(1)
-        with (pytest.raises(ConfigError, match="--adopt"),
-              closing(Taker(broker, "g", "queue:tills/#", database=DatabaseId("b", "other"))) as other):
+        with (
+            pytest.raises(ConfigError, match="--adopt"),
+            closing(Taker(broker, "g", "queue:tills/#", database=DatabaseId("b", "other"))) as other,
+        ):
             other.ready(1)
         assert (taker.poll(), taker.taken) == ([], [])
 
@@ -143,7 +156,9 @@ def test_a_refusal_inside_the_acknowledgement_is_the_topics_fault(serve: Serve, 
     allowed, denied = (next(key for key in (b"%d" % n for n in range(9)) if zlib.crc32(key) % 2 == at) for at in (0, 1))
     failures = failures_of(broker, [Outgoing("t", key, b"%d" % n, []) for n, key in enumerate((allowed, denied, denied))])
     assert {n: (one.blame, one.reason) for n, one in failures.items()} == {
-        1: (Blame.TOPIC, "denied"), 2: (Blame.TOPIC, "not_sent")}
+        1: (Blame.TOPIC, "denied"),
+        2: (Blame.TOPIC, "not_sent"),
+    }
     assert "'t/1': Not authorized" in str(failures[1])
     with closing(Taker(broker, "g", "t")) as taker:
         assert numbers(taker.read(1)) == [0]
@@ -333,7 +348,9 @@ def test_what_the_server_or_the_protocol_cannot_carry_is_the_events_fault(serve:
     for record in (Outgoing("t", b"k", b"x" * 2_000, []), Outgoing("t", b"k", b"", [("long", b"x" * 65_536)])):
         failures = failures_of(broker, [record, Outgoing("t", b"k", b"1", [])])
         assert [(failures[n].blame, failures[n].reason) for n in (0, 1)] == [
-            (Blame.MESSAGE, "too_large"), (Blame.MESSAGE, "not_sent")]
+            (Blame.MESSAGE, "too_large"),
+            (Blame.MESSAGE, "not_sent"),
+        ]
 
 
 def test_a_topic_with_more_partitions_than_its_queue_is_refused_until_topics_create(serve: Serve) -> None:
@@ -364,9 +381,28 @@ def test_a_worker_follows_a_queue_made_anew_with_fewer_partitions(serve: Serve, 
 
 def test_tls_and_passwords_are_checked(serve: Serve, tmp_path: Path) -> None:
     subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=test",
-         "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", "key", "-out", "cert"],
-        cwd=tmp_path, check=True, capture_output=True)
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:prime256v1",
+            "-nodes",
+            "-subj",
+            "/CN=test",
+            "-addext",
+            "subjectAltName=IP:127.0.0.1",
+            "-keyout",
+            "key",
+            "-out",
+            "cert",
+        ],
+        cwd=tmp_path,
+        check=True,
+        capture_output=True,
+    )
     subprocess.run(["mosquitto_passwd", "-b", "-c", "users", "shop", "p@ss"], cwd=tmp_path, check=True, capture_output=True)
     server, _ = serve(f"certfile {tmp_path}/cert", f"keyfile {tmp_path}/key", f"password_file {tmp_path}/users", partitions=0)
     url = f"mqtts://shop:p%40ss@127.0.0.1:{server.port}?probe=0&cafile={tmp_path}/cert"

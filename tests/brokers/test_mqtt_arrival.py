@@ -7,8 +7,16 @@ from bothends.brokers.mqtt.arrival import Arrival, arrival_of
 from bothends.brokers.mqtt.connection import properties_of
 
 PAIRS = [("name", "ä" * 300), ("name", ""), ("", "x")]
-EVERY = dict(PayloadFormatIndicator=1, MessageExpiryInterval=70_000, ContentType="text/plain", ResponseTopic="back",
-             CorrelationData=b"\x26\xff", SubscriptionIdentifier=[5, 20_000], TopicAlias=300, UserProperty=PAIRS)
+EVERY = dict(
+    PayloadFormatIndicator=1,
+    MessageExpiryInterval=70_000,
+    ContentType="text/plain",
+    ResponseTopic="back",
+    CorrelationData=b"\x26\xff",
+    SubscriptionIdentifier=[5, 20_000],
+    TopicAlias=300,
+    UserProperty=PAIRS,
+)
 
 
 def test_every_property_of_a_message_is_read_or_passed_over():

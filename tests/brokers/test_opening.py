@@ -27,8 +27,17 @@ def test_a_missing_client_names_the_extra(monkeypatch: pytest.MonkeyPatch, url: 
         open_broker(url)
 
 
-@pytest.mark.parametrize("setting", ["acks=1", "enable.idempotence=false", "message.timeout.ms=5000", "partitioner=murmur2",
-                                     "enable.auto.commit=true", "auto.offset.reset=latest"])
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "acks=1",
+        "enable.idempotence=false",
+        "message.timeout.ms=5000",
+        "partitioner=murmur2",
+        "enable.auto.commit=true",
+        "auto.offset.reset=latest",
+    ],
+)
 def test_settings_that_break_a_promise_are_refused(setting: str) -> None:
     with pytest.raises(ConfigError, match="but bothends needs"):
         open_broker(f"kafka://localhost:9092/?{setting}")
@@ -70,9 +79,18 @@ def test_credentials_and_options_go_to_the_client() -> None:
     assert settings["bootstrap.servers"] == "h:1"
 
 
-@pytest.mark.parametrize("url", ["embedded://", "embedded:///", "embedded://host/path", "embedded:///x.log?colour=red",
-                                 "embedded:///x.log?retention_days=soon", "embedded:///x.log?retention_days=-1",
-                                 "memory://x?y=1"])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "embedded://",
+        "embedded:///",
+        "embedded://host/path",
+        "embedded:///x.log?colour=red",
+        "embedded:///x.log?retention_days=soon",
+        "embedded:///x.log?retention_days=-1",
+        "memory://x?y=1",
+    ],
+)
 def test_urls_that_mean_nothing_are_refused(url: str) -> None:
     with pytest.raises(ConfigError):
         open_broker(url)
@@ -94,10 +112,15 @@ def test_a_broker_that_is_not_there_is_said_in_time(nowhere: str) -> None:
     broker.close()
 
 
-@pytest.mark.parametrize("url", [
-    "sqs://test:test@127.0.0.1:1?region=us-east-1&account=000000000000&tls=false", "pubsub://127.0.0.1:1/shop?emulator=true",
-    "servicebus://policy:key@127.0.0.1:1?tls=false",
-], ids=["sqs", "pubsub", "servicebus"])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "sqs://test:test@127.0.0.1:1?region=us-east-1&account=000000000000&tls=false",
+        "pubsub://127.0.0.1:1/shop?emulator=true",
+        "servicebus://policy:key@127.0.0.1:1?tls=false",
+    ],
+    ids=["sqs", "pubsub", "servicebus"],
+)
 def test_the_brokers_of_clouds_take_options_as_keywords(url):
     open_broker(url, lease_s=20).close()
     with pytest.raises(ConfigError, match="lease_time"):

@@ -58,8 +58,14 @@ def records(broker: Any) -> Iterator[Any]:
 
 
 def grow_older(url: str, topic: str, days: int) -> None:
-    sql(url, "update bothends_broker.segments set closes_at = closes_at - make_interval(days => %s), expires_at = expires_at - "
-        "make_interval(days => %s) where topic = (select id from bothends_broker.topics where name = %s)", days, days, topic)
+    sql(
+        url,
+        "update bothends_broker.segments set closes_at = closes_at - make_interval(days => %s), expires_at = expires_at - "
+        "make_interval(days => %s) where topic = (select id from bothends_broker.topics where name = %s)",
+        days,
+        days,
+        topic,
+    )
 
 
 def test_the_first_topic_makes_the_tables_also_for_several_callers_at_once(pg_database: str) -> None:
@@ -97,8 +103,10 @@ def test_appenders_of_the_same_topics_in_any_order_leave_no_gap_and_never_deadlo
         broker.create_topic(name, 3)
 
     def append(who: int) -> None:
-        with closing(open_broker(f"{url}?options=-c%20default_transaction_isolation%3Dserializable")) as own, \
-                closing(own.open_records()) as records:  # type: ignore[attr-defined]
+        with (
+            closing(open_broker(f"{url}?options=-c%20default_transaction_isolation%3Dserializable")) as own,
+            closing(own.open_records()) as records,
+        ):  # type: ignore[attr-defined]
             for n in range(20):
                 batch = [Outgoing(name, b"%d-%d" % (who, key), b"%d" % n, []) for name in topics for key in range(4)]
                 assert until(lambda: _appended(records, batch[::-1] if who % 2 else batch))  # noqa: B023
@@ -140,22 +148,29 @@ def test_a_client_that_stops_before_the_end_of_its_request_keeps_no_lock(broker:
 def test_an_append_is_durable_whatever_the_session_says(url: str, topic: str) -> None:
     [table] = tables_of(url, topic)
     sql(url, f"alter table {table} add check (current_setting('synchronous_commit') = 'on')")
-    with closing(open_broker(f"{url}?options=-c%20synchronous_commit%3Doff")) as hasty, \
-            closing(hasty.open_records()) as records:  # type: ignore[attr-defined]
+    with (
+        closing(open_broker(f"{url}?options=-c%20synchronous_commit%3Doff")) as hasty,
+        closing(hasty.open_records()) as records,
+    ):  # type: ignore[attr-defined]
         assert records.append(numbered(topic, 0, 1), HANG_S) == {}
 
 
 def test_a_warning_about_something_else_does_not_repeat_an_append(url: str, topic: str, records: Any) -> None:
     """A server that nears the wraparound of its transaction ids warns in every transaction."""
     [table] = tables_of(url, topic)
-    sql(url, f"create function {topic}() returns trigger language plpgsql as $$ begin raise warning 'vacuum soon'; "
-        f"return null; end $$; create trigger warns after insert on {table} execute function public.{topic}()")
+    sql(
+        url,
+        f"create function {topic}() returns trigger language plpgsql as $$ begin raise warning 'vacuum soon'; "
+        f"return null; end $$; create trigger warns after insert on {table} execute function public.{topic}()",
+    )
     assert records.append(numbered(topic, 0, 1), HANG_S) == {}
 
 
 def test_a_long_transaction_hides_nothing_and_no_row_gets_a_second_version(url: str, topic: str, records: Any) -> None:
-    versions = " union all ".join(f"select '{table}', ctid::text, xmin::text from bothends_broker.{table}"
-                                  for table in ("meta", "owners", "topics", "partitions", "segments"))
+    versions = " union all ".join(
+        f"select '{table}', ctid::text, xmin::text from bothends_broker.{table}"
+        for table in ("meta", "owners", "topics", "partitions", "segments")
+    )
     records.append(numbered(topic, 0, 1), HANG_S)
     with psycopg.connect(url) as long:
         long.execute("set transaction isolation level repeatable read; select pg_current_xact_id()")
@@ -170,8 +185,10 @@ def test_reading_needs_no_write(url: str, topic: str, records: Any) -> None:
     mine = DatabaseId("1", "shop")
     records.append(numbered(topic, 0, 3), HANG_S)
     records.owner(topic, mine)
-    with closing(open_broker(f"{url}?options=-c%20default_transaction_read_only%3Don")) as broker, \
-            closing(broker.open_records()) as reader:  # type: ignore[attr-defined]
+    with (
+        closing(open_broker(f"{url}?options=-c%20default_transaction_read_only%3Don")) as broker,
+        closing(broker.open_records()) as reader,
+    ):  # type: ignore[attr-defined]
         reader.version()
         assert len(reader.read(Partition(topic, 0), 0, 10, reader.topic(topic).id)) == 3
         assert reader.owner(topic, DatabaseId("2", "other")) == mine
@@ -195,8 +212,10 @@ def test_old_records_go_by_whole_tables_and_a_backup_only_delays_that(broker: An
         assert tables_of(url, topic)[:2] == [old, new]
     grow_older(url, topic, 8)
     broker.create_topic(other := f"{topic}-busy", 1)
-    until(lambda: len(set(tables_of(url, topic)) & {old, new}) == 0 and broker.lag("g", [topic])[0][3:] == (6, 6),
-          meanwhile=lambda: publish(broker, numbered(other, 0, 1)))
+    until(
+        lambda: len(set(tables_of(url, topic)) & {old, new}) == 0 and broker.lag("g", [topic])[0][3:] == (6, 6),
+        meanwhile=lambda: publish(broker, numbered(other, 0, 1)),
+    )
     assert sql(url, "select to_regclass(%s)", old) == [(None,)]
     publish(broker, numbered(topic, 6, 7))
     assert [record.origin.offset for record in log_of(broker, topic)] == [6], "offsets go on in a topic that was empty"
@@ -221,8 +240,11 @@ def test_what_is_appended_while_the_connection_is_lost_is_read(
     records.version()
     assert records.read(place, 0, 10, log) == []
     broker.close()
-    sql(url, "select pg_terminate_backend(pid, 60000) from pg_stat_activity "
-        "where datname = current_database() and application_name = 'bothends broker'")
+    sql(
+        url,
+        "select pg_terminate_backend(pid, 60000) from pg_stat_activity "
+        "where datname = current_database() and application_name = 'bothends broker'",
+    )
     publish(broker, numbered(topic, 0, 1))
     with pytest.raises(PublishError):
         returned(lambda: records.wait(0, LONG_S))
@@ -240,8 +262,12 @@ def test_a_kept_console_notices_nothing_of_connections_that_were_cut_while_idle(
         kept.broker(shop).create_topic("t", 1)
         for cut in ("bothends broker", "bothends %"):
             before = kept.answering_broker(shop).lag("group", ["t"])
-            assert sql(pg_database, "select pg_terminate_backend(pid, 60000) from pg_stat_activity "
-                       "where datname = current_database() and application_name like %s", cut)
+            assert sql(
+                pg_database,
+                "select pg_terminate_backend(pid, 60000) from pg_stat_activity "
+                "where datname = current_database() and application_name like %s",
+                cut,
+            )
             kept.renew()
             assert kept.database(shop).connection.usable()
             assert kept.answering_broker(shop).lag("group", ["t"]) == before
@@ -324,8 +350,10 @@ def test_a_role_that_may_read_everything_is_kept_out_as_the_guide_says(pg_databa
     role = f"role_{uuid.uuid4().hex}"
     sql(pg_database, f"create role {role} login in role pg_read_all_data")
     try:
-        with closing(open_broker(pg_database)) as owner, \
-                closing(open_broker(pg_database.replace("postgres@", f"{role}@"))) as its:
+        with (
+            closing(open_broker(pg_database)) as owner,
+            closing(open_broker(pg_database.replace("postgres@", f"{role}@"))) as its,
+        ):
             owner.create_topic("t", 1)
             assert its.create_topic("u", 1), "it has USAGE on every schema"
             sql(pg_database, "revoke execute on all routines in schema bothends_broker from public")
@@ -360,8 +388,10 @@ def password() -> str:
 
 def test_the_url_of_an_application_works(url: str) -> None:
     ASKED.clear()
-    given = (url.replace("postgresql://", "postgresql+asyncpg://") + "?ssl=prefer&retention_days=0"
-             f"&options=-c%20search_path%3Dshop%20-c%20TimeZone%3DAsia/Tokyo&password_from={__name__}:password")
+    given = (
+        url.replace("postgresql://", "postgresql+asyncpg://") + "?ssl=prefer&retention_days=0"
+        f"&options=-c%20search_path%3Dshop%20-c%20TimeZone%3DAsia/Tokyo&password_from={__name__}:password"
+    )
     with closing(open_broker(given)) as broker:
         assert broker.create_topic("endless", 1)
         publish(broker, numbered("endless", 0, 1))

@@ -27,8 +27,15 @@ def sql(url: str, statement: str, *values: object) -> list[tuple]:
 
 def tables_of(url: str, topic: str) -> list[str]:
     """The tables that have the topic's records, the oldest first."""
-    return [name for name, in sql(url, "select bothends_broker.table_of(s) from bothends_broker.segments s "
-                                  "join bothends_broker.topics t on t.id = s.topic where name = %s order by number", topic)]
+    return [
+        name
+        for (name,) in sql(
+            url,
+            "select bothends_broker.table_of(s) from bothends_broker.segments s "
+            "join bothends_broker.topics t on t.id = s.topic where name = %s order by number",
+            topic,
+        )
+    ]
 
 
 class TestInTheDatabaseOfTheService(BrokerConformance):
@@ -52,8 +59,11 @@ class TestNeighbours(NeighbourConformance):
 
     def cut(self, broker: Broker, topic: str, keep: int) -> None:
         [table] = tables_of(broker.url, topic)
-        sql(broker.url, f'drop trigger unchanged on {table}; delete from {table} where "offset" <= '
-            f'(select max("offset") - {keep} from {table})')
+        sql(
+            broker.url,
+            f'drop trigger unchanged on {table}; delete from {table} where "offset" <= '
+            f'(select max("offset") - {keep} from {table})',
+        )
 
     def declare_anew(self, broker: Broker, topic: str) -> None:
         sql(broker.url, "drop schema bothends_broker cascade")

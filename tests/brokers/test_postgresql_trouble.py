@@ -44,14 +44,22 @@ from bothends.stores import open_store
 settings = RelaySettings(lease_s=2.0, renew_s=0.2, poll_idle_s=0.01)
 Relay(open_store(sys.argv[1]), open_broker(sys.argv[1]), name=sys.argv[2], settings=settings).run(threading.Event())
 """
-WAITING = ("select pid from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock' "
-           "and query like 'call bothends_broker.append%'")
+WAITING = (
+    "select pid from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock' "
+    "and query like 'call bothends_broker.append%'"
+)
 
 
 def add(url: str, start: int, stop: int, body: str | None = None) -> None:
-    sql(url, "insert into bothends.outbox (id, source, type, topic, key, body, time) select n::text, 'shop', 'placed', 't', "
+    sql(
+        url,
+        "insert into bothends.outbox (id, source, type, topic, key, body, time) select n::text, 'shop', 'placed', 't', "
         "convert_to('k' || mod(n, 20), 'UTF8'), convert_to(coalesce(%s, n::text), 'UTF8'), now() "
-        "from generate_series(%s::int, %s::int) n", body, start, stop - 1)
+        "from generate_series(%s::int, %s::int) n",
+        body,
+        start,
+        stop - 1,
+    )
 
 
 def test_a_relay_that_is_frozen_in_its_append_holds_up_no_other(pg_database: str) -> None:
@@ -160,14 +168,18 @@ def test_a_service_that_goes_back_together_with_its_broker_needs_no_repair(tmp_p
         url = f"postgresql://postgres@{hosts}/postgres"
 
         def start(command: str) -> subprocess.Popen[bytes]:
-            process = stack.enter_context(subprocess.Popen(
-                [sys.executable, "-m", "bothends", command, "shop"], cwd=tmp_path,
-                env=os.environ | {"BOTHENDS_DATABASE_URL": url, "BOTHENDS_BROKER_URL": url}))
+            process = stack.enter_context(
+                subprocess.Popen(
+                    [sys.executable, "-m", "bothends", command, "shop"],
+                    cwd=tmp_path,
+                    env=os.environ | {"BOTHENDS_DATABASE_URL": url, "BOTHENDS_BROKER_URL": url},
+                )
+            )
             stack.callback(process.kill)
             return process
 
         def effects() -> list[int]:
-            return [number for number, in sql(url, "select id from effects order by id")]
+            return [number for (number,) in sql(url, "select id from effects order by id")]
 
         relay, worker = start("relay"), start("work")
         add(url, 5, 8, body="{}")  # the standby is not running, and never gets these
@@ -204,14 +216,22 @@ def health(folder: Path, database: str, broker_url: str) -> list[str]:
     """Returns what the command says of lost events, for a service that only publishes."""
     (folder / "shop.py").write_text("from bothends import Service\nshop = Service('shop')\n")
     said = subprocess.run(
-        [sys.executable, "-m", "bothends", "health", "shop", "--json"], cwd=folder, stdout=subprocess.PIPE, timeout=HANG_S,
-        env=os.environ | {"BOTHENDS_DATABASE_URL": database, "BOTHENDS_BROKER_URL": broker_url})
+        [sys.executable, "-m", "bothends", "health", "shop", "--json"],
+        cwd=folder,
+        stdout=subprocess.PIPE,
+        timeout=HANG_S,
+        env=os.environ | {"BOTHENDS_DATABASE_URL": database, "BOTHENDS_BROKER_URL": broker_url},
+    )
     return [f"{one['kind']}: {one['what']}" for one in json.loads(said.stdout)["findings"]]
 
 
 def grow_older(database: str, seconds: int) -> None:
-    sql(database, "update bothends.meta set value = (split_part(value, ' ', 1)::float8 - %s) || substring(value from ' .*') "
-        "where starts_with(name, 'receipt:')", seconds)
+    sql(
+        database,
+        "update bothends.meta set value = (split_part(value, ' ', 1)::float8 - %s) || substring(value from ' .*') "
+        "where starts_with(name, 'receipt:')",
+        seconds,
+    )
 
 
 def test_health_tells_what_a_failover_has_lost_although_no_relay_saw_it(postgresql_url: str, tmp_path: Path) -> None:
@@ -254,8 +274,12 @@ def test_a_commit_whose_wait_for_the_standby_is_cancelled_is_not_confirmed() -> 
         broker: Any = open_broker(server.url)
         with closing(broker), closing(broker.open_records()) as records:
             broker.create_topic("t", 1)
-            canceller = threading.Thread(target=until, args=(lambda: sql(
-                server.url, "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'"),))
+            canceller = threading.Thread(
+                target=until,
+                args=(
+                    lambda: sql(server.url, "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'"),
+                ),
+            )
             canceller.start()
             with pytest.raises(PublishError, match="not confirmed"):
                 returned(lambda: records.append(numbered("t", 0, 1), HANG_S))

@@ -73,12 +73,20 @@ def _numbers(records):
 # URLs and names
 
 
-@pytest.mark.parametrize(("url", "said"), [
-    ("pubsub://shop", "HOST/PROJECT"), ("pubsub:///a/b", "HOST/PROJECT"), ("pubsub://me:secret@host/shop", "HOST/PROJECT"),
-    ("pubsub://host:port/shop", "HOST/PROJECT"), ("pubsub:///shop?lease_s=601", "from 1 to 600"),
-    ("pubsub:///shop?wait_s=nan", "wait_s is a number"), ("pubsub:///shop?emulator=true", "emulator's host"),
-    ("pubsub://host/shop?emulator=yes", "true or false"), ("pubsub:///shop?token=secret", "unknown option 'token'"),
-])
+@pytest.mark.parametrize(
+    ("url", "said"),
+    [
+        ("pubsub://shop", "HOST/PROJECT"),
+        ("pubsub:///a/b", "HOST/PROJECT"),
+        ("pubsub://me:secret@host/shop", "HOST/PROJECT"),
+        ("pubsub://host:port/shop", "HOST/PROJECT"),
+        ("pubsub:///shop?lease_s=601", "from 1 to 600"),
+        ("pubsub:///shop?wait_s=nan", "wait_s is a number"),
+        ("pubsub:///shop?emulator=true", "emulator's host"),
+        ("pubsub://host/shop?emulator=yes", "true or false"),
+        ("pubsub:///shop?token=secret", "unknown option 'token'"),
+    ],
+)
 def test_a_wrong_url_is_refused_without_its_secrets(url, said):
     with pytest.raises(ConfigError, match=said) as caught:
         open_broker(url)
@@ -133,27 +141,50 @@ def test_the_plain_sdk_reads_an_event(broker, plain, topic):
     attributes = dict(one.message.attributes)
     assert json.loads(attributes.pop("bothends")) == {"headers": ["ce-id", "content-type", "tag", ["tag", "Yg=="]]}
     assert (one.message.data, one.message.ordering_key, attributes) == (
-        b'{"sku":"brie"}', "17", {"ce-id": "e1", "content-type": "application/json", "tag": "a"})
+        b'{"sku":"brie"}',
+        "17",
+        {"ce-id": "e1", "content-type": "application/json", "tag": "a"},
+    )
 
 
 def test_messages_of_the_plain_sdk_are_events(broker, plain, topic):
     event = {"specversion": "1.0", "id": "e1", "source": "till", "type": "sold"}
     binary = {f"ce-{name}": value for name, value in event.items()} | {"Content-Type": "application/json"}
-    ids = plain.publish(topic, *({"data": data, "attributes": attributes, "ordering_key": "17"} for data, attributes in [
-        (b"1", binary), (json.dumps(event | {"data": 2}).encode(), {"content-type": "application/cloudevents+json"}),
-        (b"3", {"eventType": "OBJECT_FINALIZE"}), (b"4", {"bothends": "[" * 1_000})]))
+    ids = plain.publish(
+        topic,
+        *(
+            {"data": data, "attributes": attributes, "ordering_key": "17"}
+            for data, attributes in [
+                (b"1", binary),
+                (json.dumps(event | {"data": 2}).encode(), {"content-type": "application/cloudevents+json"}),
+                (b"3", {"eventType": "OBJECT_FINALIZE"}),
+                (b"4", {"bothends": "[" * 1_000}),
+            ]
+        ),
+    )
     with closing(Taker(broker, GROUP, topic)) as taker:
         found = [from_record(record) for record in taker.drain(4)]
     assert [(one.id, one.source, one.type, one.key, one.body) for one in found] == [
-        ("e1", "till", "sold", b"17", b"1"), ("e1", "till", "sold", b"17", b"2"),
-        (ids[2], topic, "OBJECT_FINALIZE", b"17", b"3"), (ids[3], topic, topic, b"17", b"4")]
+        ("e1", "till", "sold", b"17", b"1"),
+        ("e1", "till", "sold", b"17", b"2"),
+        (ids[2], topic, "OBJECT_FINALIZE", b"17", b"3"),
+        (ids[3], topic, topic, b"17", b"4"),
+    ]
 
 
-@pytest.mark.parametrize(("key", "headers"), [
-    (b"k" * 1_025, [(f"h{n}", b"%d" % n) for n in range(200)]), (b"", [("large", b"\xff" * 48_000)]),
-    (b"bothends-sha256-0", [(name, b"1") for name in ("goog", "Goog", "ce-id", "ce_id", "bothends", "bothends-1", "n" * 257)]),
-    ("é".encode() * 513, [("fits", "é".encode() * 512), ("over", "é".encode() * 513), ("", b"1")]),
-], ids=["many", "large", "reserved", "wide"])
+@pytest.mark.parametrize(
+    ("key", "headers"),
+    [
+        (b"k" * 1_025, [(f"h{n}", b"%d" % n) for n in range(200)]),
+        (b"", [("large", b"\xff" * 48_000)]),
+        (
+            b"bothends-sha256-0",
+            [(name, b"1") for name in ("goog", "Goog", "ce-id", "ce_id", "bothends", "bothends-1", "n" * 257)],
+        ),
+        ("é".encode() * 513, [("fits", "é".encode() * 512), ("over", "é".encode() * 513), ("", b"1")]),
+    ],
+    ids=["many", "large", "reserved", "wide"],
+)
 def test_a_message_keeps_the_limits_that_the_emulator_does_not_check(key, headers):
     message = encode(Outgoing("events", key, b"", headers)).message
     assert 0 < len(message.ordering_key.encode()) <= 1_024
@@ -177,8 +208,9 @@ def test_headers_that_cannot_travel_are_the_events_fault(header, reason):
 @pytest.mark.parametrize("keys", [1, 50])
 def test_a_request_has_one_key_and_all_its_events(broker, front, topic, keys):
     publish(broker, events(topic, 0, 1_000, keys=keys) + [Outgoing(topic, None, b"1", [])] * 1_001)
-    sent = sorted((list({one.ordering_key for one in request.messages}), len(request.messages))
-                  for request in front.requests["Publish"])
+    sent = sorted(
+        (list({one.ordering_key for one in request.messages}), len(request.messages)) for request in front.requests["Publish"]
+    )
     assert sent == sorted([([""], 1), ([""], 1_000), *(([f"k{n}"], 1_000 // keys) for n in range(keys))])
 
 
@@ -260,8 +292,9 @@ def test_broker_that_neither_accepts_nor_refuses(broker, front, topic, monkeypat
 
 def test_a_subscription_has_order_the_longest_retention_and_no_end(front, monkeypatch):
     monkeypatch.setattr(google.auth, "default", lambda **_: (None, None))
-    monkeypatch.setattr("bothends.brokers.pubsub.client.PublisherGrpcTransport.create_channel",
-                        lambda host, **_: grpc.insecure_channel(host))
+    monkeypatch.setattr(
+        "bothends.brokers.pubsub.client.PublisherGrpcTransport.create_channel", lambda host, **_: grpc.insecure_channel(host)
+    )
     front.before["CreateSubscription"] = lambda request, _: request
     with closing(open_broker(front.url, emulator=False)) as broker:
         assert broker.queues.create(GROUP, "never.made")
@@ -283,16 +316,25 @@ def test_the_owner_fits_into_labels_and_keeps_the_others(broker, front, topic):
 
 
 def test_settings_that_lose_events_are_risks(broker, front, topic):
-    front.changes = {"dead_letter_policy": {"dead_letter_topic": "dead"}, "expiration_policy": {"ttl": {"seconds": 86_400}},
-                     "filter": "attributes:a", "message_transforms": [{"javascript_udf": {"code": "1"}}]}
+    front.changes = {
+        "dead_letter_policy": {"dead_letter_topic": "dead"},
+        "expiration_policy": {"ttl": {"seconds": 86_400}},
+        "filter": "attributes:a",
+        "message_transforms": [{"javascript_udf": {"code": "1"}}],
+    }
     state = broker.queues.state(GROUP, topic)
     assert [risk.rule for risk in state.risks] == ["dead-letter-policy", "expiration", "filter", "transform"]
     assert (state.deliveries_max, broker.risks(topic)) == (5, [])
 
 
-@pytest.mark.parametrize(("changes", "said"), [
-    ({"detached": True}, "detached"), ({"push_config": {"push_endpoint": "x"}}, "pull subscription"),
-    ({"topic": "_deleted-topic_"}, "read what is left as queue:shop.stock~")])
+@pytest.mark.parametrize(
+    ("changes", "said"),
+    [
+        ({"detached": True}, "detached"),
+        ({"push_config": {"push_endpoint": "x"}}, "pull subscription"),
+        ({"topic": "_deleted-topic_"}, "read what is left as queue:shop.stock~"),
+    ],
+)
 def test_a_subscription_that_gets_or_gives_nothing_is_refused(broker, front, topic, changes, said):
     front.changes = changes
     with pytest.raises(ConfigError, match=said), closing(Taker(broker, GROUP, topic)) as taker:
@@ -305,7 +347,8 @@ def test_all_pages_of_subscriptions_are_read(broker, front):
     prefix = Target(front.url, {}).subscriptions(GROUP)
     front.before["ListSubscriptions"] = lambda request, _: sdk.ListSubscriptionsResponse(
         subscriptions=[{"name": f"{prefix}page{request.page_token}"}, {"name": f"{prefix[:-1]}2~other"}],
-        next_page_token="" if request.page_token else "2")
+        next_page_token="" if request.page_token else "2",
+    )
     with broker.queues.server() as server:
         assert server.places(GROUP) == [Place(GROUP, "page"), Place(GROUP, "page2")]
 

@@ -53,6 +53,11 @@ class TestPubSub(QueueConformance):
     def limit_deliveries(self, broker, group, topic, most):
         target = Target(broker.url, {})
         policy = {"dead_letter_topic": target.topic(topic), "max_delivery_attempts": most}
-        _call(broker, "update_subscription", {
-            "subscription": {"name": target.subscription(Place(group, topic)), "dead_letter_policy": policy},
-            "update_mask": {"paths": ["dead_letter_policy"]}})
+        _call(
+            broker,
+            "update_subscription",
+            {
+                "subscription": {"name": target.subscription(Place(group, topic)), "dead_letter_policy": policy},
+                "update_mask": {"paths": ["dead_letter_policy"]},
+            },
+        )

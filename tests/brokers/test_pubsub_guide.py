@@ -12,8 +12,9 @@ from tests.docs.running import Reader
 
 def test_the_guide_is_true(pubsub_url: str, tmp_path: Path) -> None:
     address, project = urlsplit(pubsub_url).netloc, f"guide-{uuid.uuid4().hex[:12]}"
-    with Reader(tmp_path, replace={"localhost:8085": address, "my-project": project},
-                environment={"NO_GCE_CHECK": "True"}) as reader:
+    with Reader(
+        tmp_path, replace={"localhost:8085": address, "my-project": project}, environment={"NO_GCE_CHECK": "True"}
+    ) as reader:
         reader.read(blocks(ROOT / "docs/how-to/pubsub.md"))
     with closing(open_broker(f"pubsub://{address}/{project}?emulator=true")) as broker:
         assert broker.queues.state("shop.stock", "shop.events").name == "shop.stock~shop.events"

@@ -22,7 +22,10 @@ _OPTIONS = {"sqs": "wait_s=1", "pubsub": "wait_s=0.3", "servicebus": "wait_s=0.2
 
 @pytest.fixture(params=[pytest.param(name, marks=pytest.mark.needs(name)) for name in _OPTIONS])
 def here(
-    request: pytest.FixtureRequest, tmp_path: Path, topic_prefix: str, monkeypatch: pytest.MonkeyPatch,
+    request: pytest.FixtureRequest,
+    tmp_path: Path,
+    topic_prefix: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> Iterator[Deployment]:
     prefix = topic_prefix[-20:]
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
@@ -51,7 +54,8 @@ async def test_each_request_gets_its_own_answer_and_takes_effect_once(here: Depl
 
 
 async def test_failed_events_hold_up_no_others_and_a_short_delay_waits_for_no_long_one(
-    here: Deployment, monkeypatch: pytest.MonkeyPatch,
+    here: Deployment,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Event 0 is due again in an hour. Events 1 to 5 fail until all later ones are done."""
     done: set[int] = set()

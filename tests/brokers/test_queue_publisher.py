@@ -24,7 +24,8 @@ class Service:
         self.requests, self.accepted, self.faults = [], [], defaultdict(list, faults or {})
         self._lock = threading.Lock()
         self.publisher = QueuePublisher(
-            lambda: self, Sending(lambda record: Encoded(record, 100), 10, bytes_max, keys, threads))
+            lambda: self, Sending(lambda record: Encoded(record, 100), 10, bytes_max, keys, threads)
+        )
 
     def send(self, topic, messages):
         with self._lock:
@@ -98,6 +99,15 @@ def test_wrong_credentials_break_the_publisher_and_fail_no_record():
 
 
 def test_the_digest_tells_where_one_part_ends():
-    records = [Outgoing("t", *parts) for parts in (
-        (b"a", b"b", []), (b"ab", b"", []), (b"ab", None, []), (None, b"ab", []), (b"", b"ab", []), (b"a", b"", [("b", b"")]))]
+    records = [
+        Outgoing("t", *parts)
+        for parts in (
+            (b"a", b"b", []),
+            (b"ab", b"", []),
+            (b"ab", None, []),
+            (None, b"ab", []),
+            (b"", b"ab", []),
+            (b"a", b"", [("b", b"")]),
+        )
+    ]
     assert len(set(map(digest_of, records))) == len(records)

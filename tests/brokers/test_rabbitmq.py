@@ -57,8 +57,12 @@ def plain(amqp_url: str) -> Iterator[Connection]:
 
 
 def placed(topic: str, number: int, type: bytes = b"order.placed") -> Outgoing:
-    return Outgoing(topic, b"%d" % (number % 7), b'{"order_id": %d}' % number, [
-        ("ce_id", b"%d" % number), ("ce_source", b"shop"), ("ce_type", type), ("content-type", b"application/json")])
+    return Outgoing(
+        topic,
+        b"%d" % (number % 7),
+        b'{"order_id": %d}' % number,
+        [("ce_id", b"%d" % number), ("ce_source", b"shop"), ("ce_type", type), ("content-type", b"application/json")],
+    )
 
 
 # Other people's programs
@@ -96,7 +100,8 @@ def test_messages_of_a_plain_producer_are_handled(rabbitmq: Broker, topic: str, 
     messages = [from_record(record) for record in reader.read(20)]
     reader.close()
     assert [(m.id, m.source, m.type, m.content_type) for m in messages] == [
-        (f"m{number}", "legacy", "order.placed", "application/json") for number in range(20)]
+        (f"m{number}", "legacy", "order.placed", "application/json") for number in range(20)
+    ]
     assert {m.partition for m in messages} == {0}, "in one partition, so in order"
 
 
@@ -133,7 +138,9 @@ def test_a_queue_of_another_program_that_rejects_messages_is_named(
     rabbitmq.create_topic(other, 1)
     failures = records.append([placed(other, 0), *(placed(topic, number) for number in range(1, 9))], HANG_S)
     assert [(failures[index].blame, failures[index].reason) for index in range(9)] == [
-        (Blame.TOPIC, "not_sent"), *[(Blame.TOPIC, "queue_full")] * 8]
+        (Blame.TOPIC, "not_sent"),
+        *[(Blame.TOPIC, "queue_full")] * 8,
+    ]
     assert f"bound to the exchange {topic!r}" in str(failures[1])
     channel.queue_delete(queue)
     assert records.append([placed(topic, 1)], HANG_S) == {}
@@ -162,12 +169,15 @@ def test_queues_of_another_program_with_the_names_of_streams_are_left_alone(
 # Headers
 
 
-def test_headers_that_would_be_orders_to_the_server_are_only_headers(
-    rabbitmq: Broker, topic: str, plain: Connection
-) -> None:
+def test_headers_that_would_be_orders_to_the_server_are_only_headers(rabbitmq: Broker, topic: str, plain: Connection) -> None:
     queue = plain.channel().queue_declare("", exclusive=True).method.queue
-    headers = [("BCC", queue.encode()), ("CC", queue.encode()), ("bothends-key", b"x"), ("timestamp_in_ms", b"soon"),
-               ("x-stream-offset", b"7")]
+    headers = [
+        ("BCC", queue.encode()),
+        ("CC", queue.encode()),
+        ("bothends-key", b"x"),
+        ("timestamp_in_ms", b"soon"),
+        ("x-stream-offset", b"7"),
+    ]
     publish(rabbitmq, [Outgoing(topic, b"k", b"", headers)])
     [record] = log_of(rabbitmq, topic)
     assert (record.key, sorted(record.headers)) == (b"k", headers)
@@ -180,7 +190,9 @@ def test_headers_that_do_not_fit_are_the_messages_fault(
 ) -> None:
     failures = records.append([placed(topic, 1), Outgoing(topic, b"k", b"", headers)], HANG_S)
     assert {index: (error.blame, error.reason) for index, error in failures.items()} == {
-        0: (Blame.MESSAGE, "not_sent"), 1: (Blame.MESSAGE, reason)}
+        0: (Blame.MESSAGE, "not_sent"),
+        1: (Blame.MESSAGE, reason),
+    }
     assert records.append([placed(topic, 2)], HANG_S) == {}
     assert len(log_of(rabbitmq, topic)) == 1
 
@@ -409,10 +421,15 @@ def test_an_exchange_that_another_program_makes_anew_leads_to_the_streams_again(
 # URLs
 
 
-@pytest.mark.parametrize(("url", "why"), [
-    ("amqp://shop:hunter2@h:x", "write it like"), ("amqp://shop:hunter2@h/?colour=red", "colour"),
-    ("amqp://shop:hunter2@h/?retention_days=-1", "retention_days"), ("amqp://shop:hunter2@h/?segment_mb=0", "segment_mb"),
-])
+@pytest.mark.parametrize(
+    ("url", "why"),
+    [
+        ("amqp://shop:hunter2@h:x", "write it like"),
+        ("amqp://shop:hunter2@h/?colour=red", "colour"),
+        ("amqp://shop:hunter2@h/?retention_days=-1", "retention_days"),
+        ("amqp://shop:hunter2@h/?segment_mb=0", "segment_mb"),
+    ],
+)
 def test_urls_that_mean_nothing_are_refused(url: str, why: str) -> None:
     with pytest.raises(ConfigError, match=why) as refusal:
         open_broker(url)
@@ -464,10 +481,13 @@ def test_a_network_that_swallows_everything_hangs_nobody(
         proxies.close()
 
 
-@pytest.mark.parametrize(("code", "text"), [
-    (404, "NOT_FOUND - home node 'rabbit@one' of durable queue 'orders.0' in vhost '/' is down or inaccessible"),
-    (406, "PRECONDITION_FAILED - queue 'orders.0' in vhost '/' does not have a replica on the local node"),
-])
+@pytest.mark.parametrize(
+    ("code", "text"),
+    [
+        (404, "NOT_FOUND - home node 'rabbit@one' of durable queue 'orders.0' in vhost '/' is down or inaccessible"),
+        (406, "PRECONDITION_FAILED - queue 'orders.0' in vhost '/' does not have a replica on the local node"),
+    ],
+)
 def test_a_node_that_is_starting_is_away_and_its_streams_are_not_missing(code: int, text: str) -> None:
     refusal = refusal_of("orders", ChannelClosedByBroker(code, text))
     assert isinstance(refusal, PublishError)

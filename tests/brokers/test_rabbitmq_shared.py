@@ -215,11 +215,14 @@ def test_a_node_without_a_replica_is_told_how_to_get_one() -> None:
     assert "rabbitmq-streams add_replica" in str(refusal_of("orders", ChannelClosedByBroker(406, text)))
 
 
-@pytest.mark.parametrize(("text", "reason"), [
-    ("NOT_ALLOWED - access to vhost 'shop' refused for user 'u'", "denied"),
-    ("NOT_ALLOWED - access to vhost 'shop' refused for user 'u': connection limit (5) is reached", "unavailable"),
-    ("INTERNAL_ERROR - access to vhost 'shop' refused for user 'u': vhost 'shop' is down", "unavailable"),
-])
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("NOT_ALLOWED - access to vhost 'shop' refused for user 'u'", "denied"),
+        ("NOT_ALLOWED - access to vhost 'shop' refused for user 'u': connection limit (5) is reached", "unavailable"),
+        ("INTERNAL_ERROR - access to vhost 'shop' refused for user 'u': vhost 'shop' is down", "unavailable"),
+    ],
+)
 def test_a_refusal_that_ends_by_itself_is_an_outage(text: str, reason: str) -> None:
     assert unavailable(ProbableAccessDeniedError(text)).reason == reason
 
@@ -234,7 +237,7 @@ class TestNeighbours(NeighbourConformance):
             channel, odd = connection.channel(), pika.BasicProperties(headers={"bothends-again-": None}, timestamp=1)
             for body in bodies:
                 channel.basic_publish(topic, "", body, odd)
-            until(lambda: values(log_of(broker, topic))[-len(bodies):] == list(bodies))
+            until(lambda: values(log_of(broker, topic))[-len(bodies) :] == list(bodies))
 
 
 # Times
@@ -248,24 +251,43 @@ def test_a_message_without_a_time_hides_no_newer_event(rabbitmq: Broker, topic: 
     assert rabbitmq.starts([topic], StartAt(datetime(2020, 1, 1, tzinfo=UTC))) == {Partition(topic, 0): 0}
 
 
-@pytest.mark.parametrize(("log", "first"), [
-    ("nnnnn?nnnn", 0), ("oo???oonn", 7), ("oo??nn", 2), ("oonnnonnnn", 2), ("oonnooooooo", 2), ("????", 0), ("ooo", 3), ("", 0),
-])
+@pytest.mark.parametrize(
+    ("log", "first"),
+    [
+        ("nnnnn?nnnn", 0),
+        ("oo???oonn", 7),
+        ("oo??nn", 2),
+        ("oonnnonnnn", 2),
+        ("oonnooooooo", 2),
+        ("????", 0),
+        ("ooo", 3),
+        ("", 0),
+    ],
+)
 def test_the_search_for_a_time_skips_no_new_record(log: str, first: int) -> None:
     """Each letter is a record: old, new, or without a time."""
+
     class Log:
         def read(self, _: Partition, offset: int, count: int) -> list[Record]:
-            return [Record(RecordPosition("t", 0, at), None, b"", [], {"o": 1, "n": 9, "?": -1}[log[at]], "log")
-                    for at in range(offset, min(len(log), offset + count))]
+            return [
+                Record(RecordPosition("t", 0, at), None, b"", [], {"o": 1, "n": 9, "?": -1}[log[at]], "log")
+                for at in range(offset, min(len(log), offset + count))
+            ]
 
     records: Any = Log()
     assert since(records, Partition("t", 0), 0, len(log), 5) == first
 
 
-@pytest.mark.parametrize(("properties", "at_ms"), [
-    ({"timestamp": 1_790_000_000}, 1_790_000_000_000), ({"timestamp": 1_790_000_000_123}, 1_790_000_000_123),
-    ({"timestamp": 2**64 - 1}, -1), ({"headers": {"timestamp_in_ms": 2**63 - 1}}, -1), ({}, -1),
-])
+@pytest.mark.parametrize(
+    ("properties", "at_ms"),
+    [
+        ({"timestamp": 1_790_000_000}, 1_790_000_000_000),
+        ({"timestamp": 1_790_000_000_123}, 1_790_000_000_123),
+        ({"timestamp": 2**64 - 1}, -1),
+        ({"headers": {"timestamp_in_ms": 2**63 - 1}}, -1),
+        ({}, -1),
+    ],
+)
 def test_the_time_of_a_record_is_a_date_or_unknown(properties: dict[str, Any], at_ms: int) -> None:
     assert foreign(**properties).timestamp_ms == at_ms
 
@@ -291,12 +313,24 @@ def test_a_repeated_name_that_does_not_fit_is_the_messages_fault() -> None:
 
 @pytest.mark.parametrize("prefix", ["cloudEvents_", "cloudEvents:", "ce-", "Ce-"])
 def test_cloudevents_of_other_producers_are_recognised(prefix: str) -> None:
-    attributes = {"specversion": "1.0", "id": "4711", "source": "/till", "type": "order.placed", "partitionkey": "17",
-                  "time": datetime(2026, 3, 1, tzinfo=UTC), "datacontenttype": "application/json"}
+    attributes = {
+        "specversion": "1.0",
+        "id": "4711",
+        "source": "/till",
+        "type": "order.placed",
+        "partitionkey": "17",
+        "time": datetime(2026, 3, 1, tzinfo=UTC),
+        "datacontenttype": "application/json",
+    }
     record = foreign(message_id="of-the-library", headers={prefix + name: value for name, value in attributes.items()})
     message = from_record(record)
     assert (message.id, message.source, message.type, message.content_type, record.key) == (
-        "4711", "/till", "order.placed", "application/json", b"17")
+        "4711",
+        "/till",
+        "order.placed",
+        "application/json",
+        b"17",
+    )
     assert dict(record.headers)["ce_time"] == b"2026-03-01T00:00:00+00:00"
 
 
@@ -312,14 +346,21 @@ def test_an_empty_header_is_not_the_id_none() -> None:
 
 def test_odd_headers_stop_no_reader(rabbitmq: Broker, topic: str, plain: Connection) -> None:
     odd: list[dict[str, Any]] = [
-        {"bothends-again-": "x"}, {"bothends-again-7": 1}, {"x-stream-offset": "soon"}, {"x-stream-offset": 700},
-        {"timestamp_in_ms": "now"}, {"bothends-key": 1.5, "x-list": [1, {"a": None}]}, {"bothends-partition": "two"}]
+        {"bothends-again-": "x"},
+        {"bothends-again-7": 1},
+        {"x-stream-offset": "soon"},
+        {"x-stream-offset": 700},
+        {"timestamp_in_ms": "now"},
+        {"bothends-key": 1.5, "x-list": [1, {"a": None}]},
+        {"bothends-partition": "two"},
+    ]
     channel = plain.channel()
     for number, headers in enumerate(odd):
         channel.basic_publish(topic, "order.placed", b"%d" % number, pika.BasicProperties(headers=headers))
     until(lambda: len(log_of(rabbitmq, topic)) == len(odd))
     assert [(record.origin.offset, record.value) for record in log_of(rabbitmq, topic)] == [
-        (number, b"%d" % number) for number in range(len(odd))]
+        (number, b"%d" % number) for number in range(len(odd))
+    ]
 
 
 @pytest.mark.parametrize("source", ["topic", "queue"])
@@ -330,7 +371,8 @@ def test_a_message_whose_headers_nest_deeply_arrives(
     for _ in range(40):
         deep = [deep]
     properties = pika.BasicProperties(
-        content_type="text/plain", message_id="m1", headers={"a": "b", "x-deep": deep, "deep": {"in": deep}, "z": 7})
+        content_type="text/plain", message_id="m1", headers={"a": "b", "x-deep": deep, "deep": {"in": deep}, "z": 7}
+    )
     with monkeypatch.context() as lenient:
         lenient.setattr("pika.data._MAX_FIELD_NESTING_DEPTH", 100)
         encoded = properties.encode()

@@ -37,13 +37,17 @@ USUAL_VALUES = st.sampled_from([b"", b"a", b"%s", b"order.placed", b"v" * 255])
 VALUES = USUAL_VALUES | st.sampled_from([b"v" * 256, "é".encode(), b"\xff"])
 BODIES = st.sampled_from([b"", b"{}", b"b" * (FRAME_MAX - 8), b"b" * (FRAME_MAX - 7), b"b" * 3 * FRAME_MAX])
 RECORDS = st.builds(
-    Outgoing, st.just("shop.events"), st.none() | VALUES, st.none() | BODIES,
+    Outgoing,
+    st.just("shop.events"),
+    st.none() | VALUES,
+    st.none() | BODIES,
     st.lists(st.tuples(USUAL_NAMES, USUAL_VALUES), unique_by=lambda header: header[0])
-    | st.lists(st.tuples(NAMES, VALUES), max_size=4).filter(lambda found: [name for name, _ in found].count("n" * 255) < 2))
+    | st.lists(st.tuples(NAMES, VALUES), max_size=4).filter(lambda found: [name for name, _ in found].count("n" * 255) < 2),
+)
 
 
 def content(channel: int, method: Any, properties: pika.BasicProperties, body: bytes) -> bytes:
-    parts = [frame.Body(channel, body[at:at + FRAME_MAX - 8]) for at in range(0, len(body), FRAME_MAX - 8)]
+    parts = [frame.Body(channel, body[at : at + FRAME_MAX - 8]) for at in range(0, len(body), FRAME_MAX - 8)]
     frames = [frame.Method(channel, method), frame.Header(channel, len(body), properties), *parts]
     return b"".join(one.marshal() for one in frames)
 
@@ -66,9 +70,15 @@ def test_so_is_a_reply_to_a_queue(queue: bytes, mandatory: bool) -> None:
         assert wire.frames_of(record, 3, 7, FRAME_MAX) == (by_pika(record, mandatory), True)
 
 
-@given(RECORDS, st.dictionaries(
-    st.sampled_from(["bothends-partition", "timestamp_in_ms", "bothends-key", "tenant", b"\xff"]),
-    st.sampled_from([None, 0, -1, 2**62, True, "text", b"\xff", [1]]), max_size=1), st.sampled_from([None, "gzip"]))
+@given(
+    RECORDS,
+    st.dictionaries(
+        st.sampled_from(["bothends-partition", "timestamp_in_ms", "bothends-key", "tenant", b"\xff"]),
+        st.sampled_from([None, 0, -1, 2**62, True, "text", b"\xff", [1]]),
+        max_size=1,
+    ),
+    st.sampled_from([None, "gzip"]),
+)
 def test_a_message_is_read_as_pika_would_read_it_or_left_to_pika(record: Outgoing, odd: Any, encoding: str | None) -> None:
     properties = message_of(record, 3)[3]
     properties.headers |= odd | {"x-stream-offset": 2**40}
@@ -100,18 +110,28 @@ def test_usual_events_take_the_short_way_in_both_directions(rabbitmq: Broker, to
 
 @pytest.mark.usefixtures("patient")
 def test_usual_and_other_messages_keep_their_order_with_small_frames(amqp_url: str, topic: str) -> None:
-    records = [Outgoing(topic, key, body, headers) for key in (b"key", b"\xff", None)
-               for body in (b"{}", b"", None, b"b" * 30_000) for headers in (ENVELOPE, [*ENVELOPE, ("é", b"\xff")])] * 5
+    records = [
+        Outgoing(topic, key, body, headers)
+        for key in (b"key", b"\xff", None)
+        for body in (b"{}", b"", None, b"b" * 30_000)
+        for headers in (ENVELOPE, [*ENVELOPE, ("é", b"\xff")])
+    ] * 5
     with closing(open_broker(amqp_url, frame_max=8192)) as broker:
         publish(broker, records)
         assert [Outgoing(topic, one.key, one.value, sorted(one.headers)) for one in log_of(broker, topic)] == records
 
 
 @pytest.mark.usefixtures("patient")
-@pytest.mark.parametrize(("headers", "reason"), [
-    ([("h", b"v")] * 6000, "too_large"), ([("é" * 100 + str(n), b"v") for n in range(900)], "too_large"),
-    ([("\udcff", b"v")], "header"), ([("n" * 70 + "\udcff", b"v")], "header"),
-], ids=["one name", "wide names", "no UTF-8", "long and no UTF-8"])
+@pytest.mark.parametrize(
+    ("headers", "reason"),
+    [
+        ([("h", b"v")] * 6000, "too_large"),
+        ([("é" * 100 + str(n), b"v") for n in range(900)], "too_large"),
+        ([("\udcff", b"v")], "header"),
+        ([("n" * 70 + "\udcff", b"v")], "header"),
+    ],
+    ids=["one name", "wide names", "no UTF-8", "long and no UTF-8"],
+)
 def test_headers_that_cannot_travel_are_the_records_fault(
     rabbitmq: Any, topic: str, headers: list[tuple[str, bytes]], reason: str
 ) -> None:
@@ -125,8 +145,19 @@ def test_headers_that_cannot_travel_are_the_records_fault(
 
 @pytest.mark.usefixtures("patient")
 def test_headers_that_the_server_would_drop_or_fail_at_arrive(rabbitmq: Broker, topic: str) -> None:
-    names = ("x-death", "x-exchange", "x-routing-key", "x-cc", "x-basic-type", "x-basic-delivery-mode", "x-amqp-1.0-properties",
-             "x-amqp-1.0-app-properties", "x-amqp-1.0-message-annotations", "x-basic-expiration", "x-request-id")
+    names = (
+        "x-death",
+        "x-exchange",
+        "x-routing-key",
+        "x-cc",
+        "x-basic-type",
+        "x-basic-delivery-mode",
+        "x-amqp-1.0-properties",
+        "x-amqp-1.0-app-properties",
+        "x-amqp-1.0-message-annotations",
+        "x-basic-expiration",
+        "x-request-id",
+    )
     records = [Outgoing(topic, b"key", b"{}", sorted([*ENVELOPE, (name, b"v")])) for name in names]
     publish(rabbitmq, records)
     assert [Outgoing(topic, one.key, one.value, sorted(one.headers)) for one in log_of(rabbitmq, topic)] == records
@@ -157,7 +188,9 @@ def test_deliveries_keep_their_order_wherever_the_network_cuts_them(sizes: list[
     sent = [(1, b"a"), (1, b"b"), (2, b"c"), (1, b"declined"), (1, b"d" * (FRAME_MAX + 1)), (1, b""), (1, b"e"), (1, b"f")]
     data = b"".join(
         content(channel, spec.Basic.Deliver("consumer", tag, False, "t", "key"), pika.BasicProperties(), body)
-        + (frame.Heartbeat().marshal() if tag % 3 == 0 else b"") for tag, (channel, body) in enumerate(sent))
+        + (frame.Heartbeat().marshal() if tag % 3 == 0 else b"")
+        for tag, (channel, body) in enumerate(sent)
+    )
     got: list[tuple[int, bytes]] = []
 
     def take(tag: int, properties: bytes, body: bytes) -> bool:

@@ -42,8 +42,20 @@ class Server:
     def __init__(self, folder: Path, port: int, *options: str) -> None:
         self.port = port
         self.url = f"redis://127.0.0.1:{self.port}"
-        self._command = ["redis-server", "--port", str(self.port), "--bind", "127.0.0.1", "--dir", str(folder),
-                         "--appendonly", "yes", "--save", "", *options]
+        self._command = [
+            "redis-server",
+            "--port",
+            str(self.port),
+            "--bind",
+            "127.0.0.1",
+            "--dir",
+            str(folder),
+            "--appendonly",
+            "yes",
+            "--save",
+            "",
+            *options,
+        ]
         self.client: Any = redis.Redis("127.0.0.1", self.port, socket_timeout=HANG_S, retry=Retry(NoBackoff(), 0))
         self.start()
 
@@ -246,8 +258,10 @@ def test_records_are_removed_after_their_time_and_who_was_too_slow_is_told(serve
     assert broker.window("t").keep_s == 7 * 86_400
 
 
-@pytest.mark.parametrize("url", ["redis://h/?retention_days=x", "redis://h/?retention_days=-1", "redis://h/?persistence=no",
-                                 "redis://h/?no_such_option=1"])
+@pytest.mark.parametrize(
+    "url",
+    ["redis://h/?retention_days=x", "redis://h/?retention_days=-1", "redis://h/?persistence=no", "redis://h/?no_such_option=1"],
+)
 def test_a_url_with_a_wrong_option_is_refused(url: str) -> None:
     with pytest.raises(ConfigError, match="redis://h/"):
         RedisBroker(url)
@@ -272,7 +286,9 @@ def test_keys_of_another_program_are_named_and_left_alone(server: Server, broker
     publisher.send(0, [*numbered("t", 0, 1), *numbered("orders", 0, 30)])
     failures = reports_of(publisher, 1)[0]
     assert {(failure.blame, failure.reason) for failure in failures.values()} == {
-        (Blame.TOPIC, "not_sent"), (Blame.TOPIC, "storage")}
+        (Blame.TOPIC, "not_sent"),
+        (Blame.TOPIC, "storage"),
+    }
     assert "'orders:1'" in str(failures[1])
     publisher.abandon()
     broker.delete_topic("orders")

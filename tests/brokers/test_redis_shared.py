@@ -169,8 +169,11 @@ def test_a_policy_that_evicts_only_keys_that_expire_is_accepted(server: Server) 
 
 
 def test_a_server_without_the_command_for_its_time_takes_events(tmp_path: Path) -> None:
-    with (reserved_port() as port, closing(Server(tmp_path, port, "--rename-command", "TIME", "")) as own,
-          closing(open_broker(own.url)) as broker):
+    with (
+        reserved_port() as port,
+        closing(Server(tmp_path, port, "--rename-command", "TIME", "")) as own,
+        closing(open_broker(own.url)) as broker,
+    ):
         broker.create_topic("t", 1)
         assert "clock" in [risk.rule for risk in broker.risks()]
         publish(broker, numbered("t", 0, 1))
@@ -208,11 +211,16 @@ def test_the_documented_rights_are_enough(server: Server, tmp_path: Path, change
         assert [risk.rule for risk in broker.risks() if risk.level == "unknown"] == unknown
         broker.delete_topic(topic)
     assert {entry["object"] for entry in server.client.acl_log()} <= {
-        "config|get", "client|setinfo", *(["info"] if changes else [])}, "what is refused is only advice"
+        "config|get",
+        "client|setinfo",
+        *(["info"] if changes else []),
+    }, "what is refused is only advice"
 
 
-@pytest.mark.parametrize(("change", "right"), [("-xadd", "+xadd"), ("-multi", "+multi"), ("-exec", "+exec"),
-                                               ("resetkeys", "~bothends:*"), ("resetpass", "password")])
+@pytest.mark.parametrize(
+    ("change", "right"),
+    [("-xadd", "+xadd"), ("-multi", "+multi"), ("-exec", "+exec"), ("resetkeys", "~bothends:*"), ("resetpass", "password")],
+)
 def test_a_publisher_that_is_refused_names_the_right(server: Server, tmp_path: Path, change: str, right: str) -> None:
     with documented_user(server, tmp_path) as broker:
         broker.create_topic("shop.events", 1)
@@ -230,6 +238,8 @@ def test_a_publisher_that_is_refused_names_the_right(server: Server, tmp_path: P
 def test_a_member_that_is_refused_names_the_right(server: Server, tmp_path: Path, command: str) -> None:
     with documented_user(server, tmp_path, f"-{command}") as broker:
         broker.create_topic("shop.events", 1)
-        with (closing(Reader(broker, "g", "shop.events", database=SHOP)) as reader,
-              pytest.raises(PublishError, match=rf"denied .*: \+{command}$")):
+        with (
+            closing(Reader(broker, "g", "shop.events", database=SHOP)) as reader,
+            pytest.raises(PublishError, match=rf"denied .*: \+{command}$"),
+        ):
             until(reader.poll)

@@ -56,11 +56,21 @@ def requests(broker: ServiceBusBroker, path: str) -> Counter[str]:
         return Counter(json.load(connection.getresponse()))
 
 
-@pytest.mark.parametrize(("rest", "said"), [
-    ("", "write servicebus://NAME"), ("a:secret@127.0.0.1/topic", "write servicebus://NAME"), ("a@127.0.0.1", "POLICY:KEY@"),
-    ("a:secret@127.0.0.1?lease=1", "unknown option 'lease'"), ("a:secret@127.0.0.1?lease_s=nan", "from 1 to 300"),
-    ("a:secret@127.0.0.1?sessions=0", "from 1 to 256"), ("a:secret@127.0.0.1?tls=no", "true or false"),
-    ("a:secret@127.0.0.1:1", "tls=false"), ("127.0.0.1:1?tls=false", "for emulators"), ("a:secret;b@127.0.0.1", "no ';'")])
+@pytest.mark.parametrize(
+    ("rest", "said"),
+    [
+        ("", "write servicebus://NAME"),
+        ("a:secret@127.0.0.1/topic", "write servicebus://NAME"),
+        ("a@127.0.0.1", "POLICY:KEY@"),
+        ("a:secret@127.0.0.1?lease=1", "unknown option 'lease'"),
+        ("a:secret@127.0.0.1?lease_s=nan", "from 1 to 300"),
+        ("a:secret@127.0.0.1?sessions=0", "from 1 to 256"),
+        ("a:secret@127.0.0.1?tls=no", "true or false"),
+        ("a:secret@127.0.0.1:1", "tls=false"),
+        ("127.0.0.1:1?tls=false", "for emulators"),
+        ("a:secret;b@127.0.0.1", "no ';'"),
+    ],
+)
 def test_a_wrong_url_is_refused_without_its_key(rest: str, said: str) -> None:
     with pytest.raises(ConfigError, match=said) as caught:
         ServiceBusBroker(f"servicebus://{rest}")
@@ -103,26 +113,50 @@ def test_the_plain_sdk_reads_the_documented_layout_and_gets_no_copy(broker: Serv
     with Namespace(broker.url).client(10) as client:
         message = next(client.get_subscription_receiver(topic, "mails", prefetch_count=1, keep_alive=0))
         assert (message.session_id, message.subject, message.message_id, str(message)) == (
-            "17", "order.placed", digest_of(sent), "{}")
+            "17",
+            "order.placed",
+            digest_of(sent),
+            "{}",
+        )
         assert message.application_properties == {
-            b"bothends-layout": b"1", b"ce_id": b"m1", b"ce_type": b"order.placed",
-            b"bothends-base64-raw": base64.b64encode(b"\xff")}
+            b"bothends-layout": b"1",
+            b"ce_id": b"m1",
+            b"ce_type": b"order.placed",
+            b"bothends-base64-raw": base64.b64encode(b"\xff"),
+        }
 
 
 def test_messages_of_the_plain_sdk_get_an_envelope(broker: ServiceBusBroker, topic: str) -> None:
-    cloud: dict[Any, Any] = {"cloudEvents:id": "c1", "cloudEvents_type": "paid", "ce-source": "bank", "n": 7,
-                             "cloudEvents:time": datetime(2026, 1, 2, tzinfo=UTC), "bothends-base64-x": "?"}
+    cloud: dict[Any, Any] = {
+        "cloudEvents:id": "c1",
+        "cloudEvents_type": "paid",
+        "ce-source": "bank",
+        "n": 7,
+        "cloudEvents:time": datetime(2026, 1, 2, tzinfo=UTC),
+        "bothends-base64-x": "?",
+    }
     with Namespace(broker.url).client(10) as client, client.get_topic_sender(topic, keep_alive=0) as sender:
-        sender.send_messages([
-            ServiceBusMessage("1", message_id="m1", subject="placed", session_id="k"),
-            ServiceBusMessage("2", message_id="m2", application_properties=cloud, session_id="k"),
-            AmqpAnnotatedMessage(value_body={"sku": ["brie"]}, properties={"message_id": "m3", "group_id": "k"})])
+        sender.send_messages(
+            [
+                ServiceBusMessage("1", message_id="m1", subject="placed", session_id="k"),
+                ServiceBusMessage("2", message_id="m2", application_properties=cloud, session_id="k"),
+                AmqpAnnotatedMessage(value_body={"sku": ["brie"]}, properties={"message_id": "m3", "group_id": "k"}),
+            ]
+        )
     with closing(Taker(broker, GROUP, f"queue:{topic}/subscriptions/{GROUP}")) as taker:
         plain, event, value = taker.drain(3)
-    assert (plain.key, dict(plain.headers)) == (b"k", {
-        "ce_id": b"m1", "ce_type": b"placed", "ce_source": plain.origin.topic.encode()})
-    assert {"ce_id": b"c1", "ce_type": b"paid", "ce_source": b"bank", "ce_time": b"2026-01-02T00:00:00+00:00", "n": b"7",
-            "bothends-base64-x": b"?"}.items() <= dict(event.headers).items()
+    assert (plain.key, dict(plain.headers)) == (
+        b"k",
+        {"ce_id": b"m1", "ce_type": b"placed", "ce_source": plain.origin.topic.encode()},
+    )
+    assert {
+        "ce_id": b"c1",
+        "ce_type": b"paid",
+        "ce_source": b"bank",
+        "ce_time": b"2026-01-02T00:00:00+00:00",
+        "n": b"7",
+        "bothends-base64-x": b"?",
+    }.items() <= dict(event.headers).items()
     assert value.value == b'{"sku": ["brie"]}'
 
 
@@ -139,10 +173,18 @@ def test_settings_that_lose_events_are_reported(broker: ServiceBusBroker, topic:
         return broker.queues.state(GROUP, topic)
 
     assert (broker.risks(topic), state().risks, state().keep_s) == ([], (), None)
-    admin.update_topic(admin.get_topic(topic), enable_express=True, enable_partitioning=True,
-                       auto_delete_on_idle=timedelta(days=1), default_message_time_to_live=timedelta(hours=1))
+    admin.update_topic(
+        admin.get_topic(topic),
+        enable_express=True,
+        enable_partitioning=True,
+        auto_delete_on_idle=timedelta(days=1),
+        default_message_time_to_live=timedelta(hours=1),
+    )
     assert {one.rule for one in broker.risks(topic)} == {
-        "servicebus-auto-delete", "servicebus-partitioned", "servicebus-express"}
+        "servicebus-auto-delete",
+        "servicebus-partitioned",
+        "servicebus-express",
+    }
     assert broker.topic(topic).state == "denied"
     with Namespace(broker.url).client(10) as client, client.get_topic_sender(topic, keep_alive=0) as sender:
         sender.send_messages(ServiceBusMessage("without a session"))

@@ -39,6 +39,7 @@ def test_certificates_are_checked() -> None:
 
 def test_a_batch_may_take_seconds_to_write(broker: ServiceBusBroker, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The socket is one whose buffer stays full for a second after each large write."""
+
     def send(sock: socket.socket, data: bytes) -> int:
         if len(data) > 30_000 and (sock.gettimeout() or 1.0) < 1.0:
             raise TimeoutError("The write operation timed out")

@@ -32,8 +32,13 @@ from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 
 NOWHERE = "sqs://key:s3cret@127.0.0.1:{port}?region=us-east-1&account=000000000000&tls=false"
-ENVELOPE = [("ce_specversion", b"1.0"), ("ce_id", b"m1"), ("ce_source", b"shop"), ("ce_type", b"order.placed"),
-            ("content-type", b"application/json")]
+ENVELOPE = [
+    ("ce_specversion", b"1.0"),
+    ("ce_id", b"m1"),
+    ("ce_source", b"shop"),
+    ("ce_type", b"order.placed"),
+    ("content-type", b"application/json"),
+]
 
 
 @pytest.fixture(autouse=True)
@@ -109,11 +114,20 @@ def set_attributes(broker: Any, place: Place, **attributes: str) -> None:
 # The URL and names
 
 
-@pytest.mark.parametrize(("rest", "said"), [
-    ("?regoin=eu-west-1", "'regoin' is no option"), ("?account=12", "twelve digits"), ("?tls=no", "true or false"),
-    ("?wait_s=21", "at most 20"), ("?wait_s=0", "above 0"), ("?lease_s=nan", "lease_s"), ("?lease_s=x", "lease_s"),
-    ("?region=", "eu-west-1"), ("/123/orders", "write sqs://"),
-])
+@pytest.mark.parametrize(
+    ("rest", "said"),
+    [
+        ("?regoin=eu-west-1", "'regoin' is no option"),
+        ("?account=12", "twelve digits"),
+        ("?tls=no", "true or false"),
+        ("?wait_s=21", "at most 20"),
+        ("?wait_s=0", "above 0"),
+        ("?lease_s=nan", "lease_s"),
+        ("?lease_s=x", "lease_s"),
+        ("?region=", "eu-west-1"),
+        ("/123/orders", "write sqs://"),
+    ],
+)
 def test_a_wrong_url_is_refused_without_its_secret(rest: str, said: str) -> None:
     with pytest.raises(ConfigError, match=said) as raised:
         open_broker(f"sqs://key:s3cret@127.0.0.1:1{rest}")
@@ -162,8 +176,9 @@ def test_an_entry_keeps_the_limits_of_sns_and_comes_back_exactly(key: bytes | No
     assert re.fullmatch("[0-9a-f]{64}", entry["MessageDeduplicationId"])
     for value in (entry["Message"], *(one["StringValue"] for one in entry["MessageAttributes"].values())):
         assert re.fullmatch("[\t\n\r -\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]+", value.strip())
-    found = record_of(Partition("t", 0), {
-        "MessageId": "1", "Body": entry["Message"], "MessageAttributes": entry["MessageAttributes"]})
+    found = record_of(
+        Partition("t", 0), {"MessageId": "1", "Body": entry["Message"], "MessageAttributes": entry["MessageAttributes"]}
+    )
     assert (found.key, found.value, found.headers) == (key, body, headers)
 
 
@@ -175,12 +190,21 @@ def test_the_size_counts_attributes_and_base64() -> None:
             encode(Outgoing("t", b"k", body, ENVELOPE))
 
 
-@pytest.mark.parametrize(("body", "attributes"), [
-    ("[" * 100_000, {}), ('{"x":' * 100_000, {}), ("x", {"bothends": "{"}),
-    ("x!", {"bothends": '{"headers":[],"body":"base64"}'}),
-    ('{"Type":"Notification","TopicArn":"t","MessageId":"1","Message":"m",'
-     '"MessageAttributes":{"a":{"Type":"Binary","Value":"!"}}}', {}),
-], ids=range(5))
+@pytest.mark.parametrize(
+    ("body", "attributes"),
+    [
+        ("[" * 100_000, {}),
+        ('{"x":' * 100_000, {}),
+        ("x", {"bothends": "{"}),
+        ("x!", {"bothends": '{"headers":[],"body":"base64"}'}),
+        (
+            '{"Type":"Notification","TopicArn":"t","MessageId":"1","Message":"m",'
+            '"MessageAttributes":{"a":{"Type":"Binary","Value":"!"}}}',
+            {},
+        ),
+    ],
+    ids=range(5),
+)
 def test_a_message_that_is_not_understood_arrives_as_it_is(body: str, attributes: dict[str, str]) -> None:
     found = record_of(Partition("t", 0), {"MessageId": "1", "Body": body, "MessageAttributes": text(**attributes)})
     assert (found.value, dict(found.headers)) == (body.encode(), {name: value.encode() for name, value in attributes.items()})
@@ -190,12 +214,17 @@ def test_the_plain_sdk_reads_an_event(broker: Any, place: Place) -> None:
     publish(broker, [Outgoing(place.topic, b"17", b'{"order_id":17}', [*ENVELOPE, ("raw", b"\xff")])])
     with sdk(broker, "sqs") as sqs:
         (message,) = sqs.receive_message(
-            QueueUrl=sqs.get_queue_url(QueueName=queue_name(place))["QueueUrl"], MessageAttributeNames=["All"],
-            MessageSystemAttributeNames=["All"], WaitTimeSeconds=20)["Messages"]
+            QueueUrl=sqs.get_queue_url(QueueName=queue_name(place))["QueueUrl"],
+            MessageAttributeNames=["All"],
+            MessageSystemAttributeNames=["All"],
+            WaitTimeSeconds=20,
+        )["Messages"]
     attributes = {name: one["StringValue"] for name, one in message["MessageAttributes"].items()}
     assert (message["Body"], message["Attributes"]["MessageGroupId"]) == ('{"order_id":17}', "17")
     assert json.loads(attributes.pop("bothends")) == {
-        "key": "17", "headers": [*([name, value.decode()] for name, value in ENVELOPE), ["raw", {"base64": "/w=="}]]}
+        "key": "17",
+        "headers": [*([name, value.decode()] for name, value in ENVELOPE), ["raw", {"base64": "/w=="}]],
+    }
     assert attributes == {name: value.decode() for name, value in ENVELOPE[1:]}
 
 
@@ -210,7 +239,10 @@ def test_events_of_other_programs_are_read_from_their_fifo_queue_in_order(broker
     with plain_queue(broker, sent, fifo=True) as name, closing(Taker(broker, "g", name)) as taker:
         found = [from_record(one) for one in taker.drain(3)]
     assert [(one.source, one.type, one.key, one.body) for one in found] == [
-        ("till", "a", b"17", b'{"n":1}'), ("till", "b", b"17", b'{"n":2}'), (name, "c", b"17", b'{"n":3}')]
+        ("till", "a", b"17", b'{"n":1}'),
+        ("till", "b", b"17", b'{"n":2}'),
+        (name, "c", b"17", b'{"n":3}'),
+    ]
     assert (found[0].id, found[1].id, str(uuid.UUID(found[2].id))) == ("m1", "m2", found[2].id)
 
 
@@ -220,8 +252,9 @@ def test_a_notification_of_sns_is_unwrapped_unless_it_is_an_events_body(broker: 
     with plain_queue(broker, [], fifo=True) as name, sdk(broker, "sns") as sns, closing(Clients(broker.account)) as clients:
         sns.subscribe(TopicArn=arn, Protocol="sqs", Endpoint=clients.arn("sqs", name.removeprefix("queue:")))
         publish(broker, [Outgoing(place.topic, b"k", inner, ENVELOPE)])
-        sent = sns.publish(TopicArn=arn, Message="{}", MessageAttributes=text(type="a"), MessageGroupId="k",
-                           MessageDeduplicationId="1")
+        sent = sns.publish(
+            TopicArn=arn, Message="{}", MessageAttributes=text(type="a"), MessageGroupId="k", MessageDeduplicationId="1"
+        )
         with closing(Taker(broker, "g", name)) as wrapped, closing(Taker(broker, *place)) as raw:
             own, other = wrapped.drain(2)
             assert raw.drain(2)[0].value == inner
@@ -235,9 +268,15 @@ def test_a_notification_of_sns_is_unwrapped_unless_it_is_an_events_body(broker: 
 def test_a_queue_is_made_with_its_policy_raw_delivery_and_the_longest_retention(broker: Any, place: Place, wire: Wire) -> None:
     (topic,), (queue,), (subscription,) = wire.of("CreateTopic"), wire.of("CreateQueue"), wire.of("Subscribe")
     assert subscription["Endpoint"].endswith(f":{queue['QueueName']}")
-    assert json.loads(queue["Attributes"]["Policy"])["Statement"] == [{
-        "Effect": "Allow", "Principal": {"Service": "sns.amazonaws.com"}, "Action": "sqs:SendMessage",
-        "Resource": subscription["Endpoint"], "Condition": {"ArnEquals": {"aws:SourceArn": subscription["TopicArn"]}}}]
+    assert json.loads(queue["Attributes"]["Policy"])["Statement"] == [
+        {
+            "Effect": "Allow",
+            "Principal": {"Service": "sns.amazonaws.com"},
+            "Action": "sqs:SendMessage",
+            "Resource": subscription["Endpoint"],
+            "Condition": {"ArnEquals": {"aws:SourceArn": subscription["TopicArn"]}},
+        }
+    ]
     assert (topic["Attributes"]["FifoTopic"], subscription["Attributes"]) == ("true", {"RawMessageDelivery": "true"})
     assert (queue["Attributes"]["FifoQueue"], queue["Attributes"]["MessageRetentionPeriod"]) == ("true", "1209600")
     described = {one.kind: one.settings for one in broker.queues.resources(place.topic, [place.group])}
@@ -245,8 +284,12 @@ def test_a_queue_is_made_with_its_policy_raw_delivery_and_the_longest_retention(
 
 
 def test_the_listed_rights_cover_the_requests_of_a_relay_and_a_worker(broker: Any, place: Place, wire: Wire) -> None:
-    rights = {action.partition(":")[2] for one in broker.queues.resources(place.topic, [place.group]) if one.kind == "rights"
-              for action in one.settings}
+    rights = {
+        action.partition(":")[2]
+        for one in broker.queues.resources(place.topic, [place.group])
+        if one.kind == "rights"
+        for action in one.settings
+    }
     wire.requests.clear()
     owner = DatabaseId("1", "sqlite:///caf\u00e9 ~+%?.db")
     assert broker.topic(place.topic).state == "ok"
@@ -263,7 +306,8 @@ def test_what_keeps_events_from_a_queue_stops_its_worker_and_is_repaired(broker:
         (found,) = sns.list_subscriptions_by_topic(TopicArn=topic_arn(broker, place.topic))["Subscriptions"]
         for said, harm in {
             "no raw delivery": lambda: sns.set_subscription_attributes(
-                SubscriptionArn=found["SubscriptionArn"], AttributeName="RawMessageDelivery", AttributeValue="false"),
+                SubscriptionArn=found["SubscriptionArn"], AttributeName="RawMessageDelivery", AttributeValue="false"
+            ),
             "not subscribed": lambda: sns.unsubscribe(SubscriptionArn=found["SubscriptionArn"]),
             "no policy": lambda: set_attributes(broker, place, Policy=""),
         }.items():
@@ -300,7 +344,8 @@ def test_a_subscription_is_found_on_a_later_page(broker: Any, place: Place, wire
     (made,) = wire.of("Subscribe")
     wire.answers["ListSubscriptionsByTopic"] += [
         {"Subscriptions": [], "NextToken": "2"},
-        {"Subscriptions": [{"Endpoint": made["Endpoint"], "SubscriptionArn": "arn:1"}]}]
+        {"Subscriptions": [{"Endpoint": made["Endpoint"], "SubscriptionArn": "arn:1"}]},
+    ]
     wire.answers["GetSubscriptionAttributes"].append({"Attributes": {"RawMessageDelivery": "true"}})
     assert broker.queues.state(*place).broken == ""
     assert wire.of("ListSubscriptionsByTopic")[-1]["NextToken"] == "2"
@@ -309,8 +354,13 @@ def test_a_subscription_is_found_on_a_later_page(broker: Any, place: Place, wire
 def test_the_age_of_the_backlog_is_the_newest_value_of_cloudwatch(broker: Any, place: Place, wire: Wire) -> None:
     publish(broker, events(place.topic, 0, 1))
     now = datetime.now(UTC)
-    wire.answers["GetMetricStatistics"].append({"Datapoints": [
-        {"Timestamp": now - timedelta(minutes=ago), "Maximum": age} for ago, age in ((2, 900.0), (1, 60.0), (3, 840.0))]})
+    wire.answers["GetMetricStatistics"].append(
+        {
+            "Datapoints": [
+                {"Timestamp": now - timedelta(minutes=ago), "Maximum": age} for ago, age in ((2, 900.0), (1, 60.0), (3, 840.0))
+            ]
+        }
+    )
     wire.refuse("GetMetricStatistics", "AccessDenied")
     known, unknown = broker.queues.state(*place), broker.queues.state(*place)
     assert (known.oldest_s, known.risks, unknown.oldest_s, unknown.risks[0].rule) == (60.0, (), None, "sqs-oldest-age")
@@ -321,18 +371,27 @@ def test_the_age_of_the_backlog_is_the_newest_value_of_cloudwatch(broker: Any, p
 
 def test_a_batch_with_refusals_inside_confirms_only_its_successes(prepared: Any, wire: Wire) -> None:
     wire.answers["PublishBatch"] += [
-        {"Successful": [{"Id": str(n)} for n in range(7)], "Failed": [
-            {"Id": "7", "Code": "Throttled", "SenderFault": True},
-            {"Id": "9", "Code": "InvalidParameter", "SenderFault": True}]},
-        {"Successful": [{"Id": "0"}, {"Id": "1"}]}]
+        {
+            "Successful": [{"Id": str(n)} for n in range(7)],
+            "Failed": [
+                {"Id": "7", "Code": "Throttled", "SenderFault": True},
+                {"Id": "9", "Code": "InvalidParameter", "SenderFault": True},
+            ],
+        },
+        {"Successful": [{"Id": "0"}, {"Id": "1"}]},
+    ]
     publisher = prepared.publisher("test")
     publisher.send(0, [*events("t", 0, 10, keys=10), *events("t", 19, 20, keys=10)])
     failures = reports_of(publisher, 1)[0]
     publisher.abandon()
     assert {index: (one.blame, one.reason) for index, one in failures.items()} == {
-        9: (Blame.MESSAGE, "invalid"), 10: (Blame.MESSAGE, "not_sent")}
+        9: (Blame.MESSAGE, "invalid"),
+        10: (Blame.MESSAGE, "not_sent"),
+    }
     assert [[entry["Message"] for entry in one["PublishBatchRequestEntries"]] for one in wire.of("PublishBatch")] == [
-        list("0123456789"), ["7", "8"]]
+        list("0123456789"),
+        ["7", "8"],
+    ]
 
 
 def test_a_request_that_is_refused_for_one_entry_blames_no_other(prepared: Any, wire: Wire) -> None:
@@ -346,8 +405,10 @@ def test_a_request_that_is_refused_for_one_entry_blames_no_other(prepared: Any, 
 
 
 def test_failed_entries_of_deletions_and_renewals_are_told_apart(prepared: Any, wire: Wire) -> None:
-    mixed = {"Successful": [{"Id": "0"}], "Failed": [
-        {"Id": "1", "Code": "ReceiptHandleIsInvalid"}, {"Id": "2", "Code": "InternalError"}]}
+    mixed = {
+        "Successful": [{"Id": "0"}],
+        "Failed": [{"Id": "1", "Code": "ReceiptHandleIsInvalid"}, {"Id": "2", "Code": "InternalError"}],
+    }
     wire.answers["DeleteMessageBatch"].append(mixed)
     wire.answers["ChangeMessageVisibilityBatch"] += [mixed, {"Successful": []}]
     with closing(SqsQueue(Clients(prepared.account), "q", Partition("t", 0))) as queue:
@@ -356,14 +417,20 @@ def test_failed_entries_of_deletions_and_renewals_are_told_apart(prepared: Any, 
             queue.extend("a")
 
 
-@pytest.mark.parametrize(("code", "message", "blame", "reason"), [
-    ("RequestThrottled", "", Blame.BROKER, "throttled"), ("KMSThrottling", "", Blame.BROKER, "throttled"),
-    ("InvalidClientTokenId", "", Blame.BROKER, "denied"), ("SomethingNew", "", Blame.BROKER, "unavailable"),
-    ("AuthorizationError", "", Blame.TOPIC, "denied"), ("KMSAccessDenied", "", Blame.TOPIC, "denied"),
-    ("AWS.SimpleQueueService.NonExistentQueue", "", Blame.TOPIC, "unknown_topic"),
-    ("InvalidParameter", "Invalid parameter: TopicArn", Blame.TOPIC, "denied"),
-    ("InvalidParameter", "Invalid parameter: Message too long", Blame.MESSAGE, "too_large"),
-])
+@pytest.mark.parametrize(
+    ("code", "message", "blame", "reason"),
+    [
+        ("RequestThrottled", "", Blame.BROKER, "throttled"),
+        ("KMSThrottling", "", Blame.BROKER, "throttled"),
+        ("InvalidClientTokenId", "", Blame.BROKER, "denied"),
+        ("SomethingNew", "", Blame.BROKER, "unavailable"),
+        ("AuthorizationError", "", Blame.TOPIC, "denied"),
+        ("KMSAccessDenied", "", Blame.TOPIC, "denied"),
+        ("AWS.SimpleQueueService.NonExistentQueue", "", Blame.TOPIC, "unknown_topic"),
+        ("InvalidParameter", "Invalid parameter: TopicArn", Blame.TOPIC, "denied"),
+        ("InvalidParameter", "Invalid parameter: Message too long", Blame.MESSAGE, "too_large"),
+    ],
+)
 def test_only_a_fault_of_the_event_costs_it_an_attempt(code: str, message: str, blame: Blame, reason: str) -> None:
     error = error_of("topic 't'", code, message)
     assert (error.blame, error.reason) == (blame, reason)

@@ -37,8 +37,12 @@ class TestSqs(QueueConformance):
     def write(self, broker: Broker, topic: str, bodies: Sequence[bytes]) -> None:
         with sdk(broker, "sns") as sns:
             for body in bodies:
-                sns.publish(TopicArn=topic_arn(broker, topic), Message=body.decode(), MessageGroupId="g",
-                            MessageDeduplicationId=body.decode())
+                sns.publish(
+                    TopicArn=topic_arn(broker, topic),
+                    Message=body.decode(),
+                    MessageGroupId="g",
+                    MessageDeduplicationId=body.decode(),
+                )
 
     def foreign_queue(self, broker: Broker, bodies: Sequence[bytes]) -> AbstractContextManager[str]:
         return plain_queue(broker, [{"MessageBody": body.decode()} for body in bodies])
@@ -50,11 +54,13 @@ class TestSqs(QueueConformance):
         queues.create(group, f"{topic}.dead")
         broker.delete_topic(f"{topic}.dead")
         with sdk(broker, "sqs") as sqs:
-            url, dead = (sqs.get_queue_url(QueueName=queue_name(Place(group, name)))["QueueUrl"]
-                         for name in (topic, f"{topic}.dead"))
+            url, dead = (
+                sqs.get_queue_url(QueueName=queue_name(Place(group, name)))["QueueUrl"] for name in (topic, f"{topic}.dead")
+            )
             arn = sqs.get_queue_attributes(QueueUrl=dead, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
             sqs.set_queue_attributes(
-                QueueUrl=url, Attributes={"RedrivePolicy": json.dumps({"deadLetterTargetArn": arn, "maxReceiveCount": most})})
+                QueueUrl=url, Attributes={"RedrivePolicy": json.dumps({"deadLetterTargetArn": arn, "maxReceiveCount": most})}
+            )
 
     def test_a_queue_that_is_made_anew_gets_another_id(self, broker: Broker, topic: str, group: str) -> None:
         """The id is the second of creation. SQS refuses the name of a deleted queue for a minute; the emulator does not."""

@@ -12,8 +12,11 @@ from tests.docs.running import Reader
 
 def test_the_guide_is_true(sqs_url: str, tmp_path: Path) -> None:
     prefix = f"doc{uuid.uuid4().hex[:10]}-"
-    replace = {"127.0.0.1:29600": parts_of(sqs_url)[1], "shop.events": f"{prefix}shop.events",
-               "shop_events": f"{prefix}shop_events"}
+    replace = {
+        "127.0.0.1:29600": parts_of(sqs_url)[1],
+        "shop.events": f"{prefix}shop.events",
+        "shop_events": f"{prefix}shop_events",
+    }
     environment = {"BOTHENDS_GROUP_PREFIX": prefix, "AWS_EC2_METADATA_DISABLED": "true"}
     with closing(open_broker(sqs_url)) as broker, Reader(tmp_path, replace=replace, environment=environment) as reader:
         try:

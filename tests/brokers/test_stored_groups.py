@@ -85,11 +85,14 @@ def replacement(broker: Broker, store: Store, topic: str) -> Reader:
     """Ends the lease of the other member, and returns a member that has its partitions."""
     reader = Reader(broker, topic, topic)
     with closing(store.connect_groups()) as connection:
+
         def lease_ends() -> None:
             """Again and again, since a last heartbeat may still be on its way to the database."""
-            connection.execute(store.groups._sql(
-                "update {s}.group_members set seen = {seconds} - :age_s where name = 'other'", age_s=LONG_S + 1
-            )._replace(rows=False))
+            connection.execute(
+                store.groups._sql(
+                    "update {s}.group_members set seen = {seconds} - :age_s where name = 'other'", age_s=LONG_S + 1
+                )._replace(rows=False)
+            )
             reader.poll()
 
         until(lambda: len(reader.held) == 2, meanwhile=lease_ends)
@@ -126,6 +129,7 @@ def test_a_member_that_thaws_moves_nothing(broker: Broker, store: Store, topic: 
 
 def test_a_member_that_was_replaced_during_its_poll_stores_no_position(broker: Any, store: Store, topic: str) -> None:
     """With ``at_most_once`` a poll delivers the records whose position is stored, and the successor would deliver them too."""
+
     def open_groups() -> StoredGroups:
         return StoredGroups(broker.open_records(), store)
 
@@ -151,8 +155,14 @@ def test_polls_do_not_wait_for_a_database_that_does_not_answer(
     holder = store.connect_groups()
     holder.begin()
     table = store.admin.table
-    holder.execute(Sql(f"update {table('group_members')} set seen = seen" if store.dialect.name == "sqlite" else
-                       f"lock table {table('group_members')}, {table('group_positions')}", rows=False))
+    holder.execute(
+        Sql(
+            f"update {table('group_members')} set seen = seen"
+            if store.dialect.name == "sqlite"
+            else f"lock table {table('group_members')}, {table('group_positions')}",
+            rows=False,
+        )
+    )
     publish(broker, [Outgoing(topic, b"k", b"late", [])])
     reader.read(41)  # the last answer still counts
     monkeypatch.setattr("bothends.brokers.log.groups.time", SimpleNamespace(monotonic=lambda: time.monotonic() + LONG_S))
@@ -171,7 +181,9 @@ def test_polls_do_not_wait_for_a_database_that_does_not_answer(
 
 
 def test_members_are_alive_while_a_handler_holds_the_database(
-    redis_url: str, sqlite_url: str, topic_prefix: str,  # noqa: F811
+    redis_url: str,
+    sqlite_url: str,  # noqa: F811
+    topic_prefix: str,
 ) -> None:
     """SQLite has one write lock for the whole file; groups have a file of their own."""
     store = open_store(sqlite_url)
@@ -205,11 +217,19 @@ def test_members_lock_positions_in_one_order(pg15_url: str) -> None:  # noqa: F8
     operator.begin()
     operator.execute(Sql(f"select from {positions} where group_name = 'g' and number = 0 for update"))
     storing = threading.Thread(
-        target=run, args=(store.groups.store("g", [LogPosition("log", number, 0, 1) for number in range(count)]), member))
+        target=run, args=(store.groups.store("g", [LogPosition("log", number, 0, 1) for number in range(count)]), member)
+    )
     storing.start()
-    until(lambda: bool(outsider.execute(Sql(
-        "select from pg_stat_activity where application_name = 'member' and wait_event_type = 'Lock' "
-        "and datname = current_database()")).rows))
+    until(
+        lambda: bool(
+            outsider.execute(
+                Sql(
+                    "select from pg_stat_activity where application_name = 'member' and wait_event_type = 'Lock' "
+                    "and datname = current_database()"
+                )
+            ).rows
+        )
+    )
     free = outsider.execute(Sql(f"select number from {positions} where group_name = 'g' for update skip locked")).rows
     operator.rollback()
     storing.join(HANG_S)

@@ -101,6 +101,7 @@ def test_a_connection_that_is_lost_in_a_poll_is_not_waited_for_twice(
     clock: Clock, topic_prefix: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first partition waits until the loss is noticed, and finds nothing. Each of the others would open a new one."""
+
     class Lost(MemoryLog):
         def __init__(self) -> None:
             super().__init__()
@@ -144,7 +145,8 @@ def test_queues_are_opened_in_several_polls(clock: Clock, monkeypatch: pytest.Mo
     opened: list[Partition] = []
     nodes: Any = SimpleNamespace(connect=lambda: SlowConnection(None))
     reader: Any = queues.RabbitQueues("amqp://h", nodes).subscribe(
-        "g", [f"queue:{n}" for n in range(20)], ordered=False, database=None, assigned=opened.extend, revoked=lambda *_: None)
+        "g", [f"queue:{n}" for n in range(20)], ordered=False, database=None, assigned=opened.extend, revoked=lambda *_: None
+    )
     monkeypatch.setattr(reader._woken, "wait", clock.sleep)
     assert longest(clock, lambda: reader.poll(10, 0.1), lambda: len(opened) == 20) < SILENCE_S
 
@@ -167,6 +169,7 @@ def test_a_position_is_stored_within_a_second(clock: Clock, topic_prefix: str) -
 
 def test_a_kafka_member_finds_its_first_positions_within_the_limit(clock: Clock) -> None:
     """Another member has partition 0 and stores nothing; and the broker answers each request at the last moment."""
+
     def late(timeout: float) -> None:
         clock.now_s += timeout * 0.9
 
@@ -224,6 +227,7 @@ def test_the_wait_for_an_empty_kafka_group_begins_when_its_coordinator_answers(c
 
 def test_a_kafka_commit_does_not_wait_for_a_broker_that_is_silent(clock: Clock) -> None:
     """The client's own commit would take minutes."""
+
     class Client:
         def committed(self, asked: object, timeout: float) -> None:
             clock.now_s += timeout
@@ -256,9 +260,13 @@ def test_a_request_takes_no_longer_than_its_poll(
     """Alone the request would hang."""
     monkeypatch.setattr(time_limit, "POLL_S", 0.1)
     holder = LogFile(f"{tmp_path}/events.log")
-    broker: Any = open_broker({
-        "amqp": f"amqp://{silent}/?stack_timeout={LONG_S}", "redis": f"redis://{silent}",
-        "embedded": f"embedded:///{tmp_path}/events.log"}[scheme])
+    broker: Any = open_broker(
+        {
+            "amqp": f"amqp://{silent}/?stack_timeout={LONG_S}",
+            "redis": f"redis://{silent}",
+            "embedded": f"embedded:///{tmp_path}/events.log",
+        }[scheme]
+    )
     records = broker.open_records()
 
     def request() -> None:

@@ -15,7 +15,7 @@ from tests.admin.shelf import Shelf
 from tests.ports import reserved_port
 from tests.waiting import HANG_S
 
-SHOP = '''
+SHOP = """
 import sqlite3
 from dataclasses import dataclass
 from bothends import Context, Retry, Service, event
@@ -32,7 +32,7 @@ stock = inventory.consumer("stock", owner="team-stock", retry=Retry(attempts=2, 
 @stock.handle(OrderCreated)
 def deduct(order: OrderCreated, ctx: Context[sqlite3.Connection]) -> None:
     ctx.connection.execute("insert into seen values (?)", (order.order_id,))
-'''
+"""
 
 
 class Cli:
@@ -61,7 +61,8 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """The folder: ``shop.py`` and its settings. Modules imported from it are forgotten afterwards."""
     (tmp_path / "shop.py").write_text(SHOP)
     (tmp_path / "bothends.toml").write_text(
-        'app = "shop"\ndatabase_url = "sqlite:///shop.db"\nbroker_url = "embedded:///events.db"\npartitions = 2\n')
+        'app = "shop"\ndatabase_url = "sqlite:///shop.db"\nbroker_url = "embedded:///events.db"\npartitions = 2\n'
+    )
     monkeypatch.chdir(tmp_path)
     for name in ("BOTHENDS_APP", "BOTHENDS_DATABASE_URL", "BOTHENDS_BROKER_URL", "BOTHENDS_GROUP_PREFIX"):
         monkeypatch.delenv(name, raising=False)

@@ -22,7 +22,7 @@ from tests.waiting import HANG_S, until
 __all__ = ["run_every_command"]
 
 NO_SERVER = {"config", "init", "plan", "contracts write", "contracts check", "schema sql", "topics resources"}
-APP = '''
+APP = """
 import os
 from dataclasses import dataclass
 from datetime import timedelta
@@ -84,14 +84,23 @@ def an_order(db):
 
 if os.environ.get("WITH_OLD_CONSUMER"):
     service.consumer("old", owner="team").handle(Placed)(lambda placed: None)
-'''
+"""
 
 
 def run_every_command(
-    bothends: Cli, database_url: str, broker_url: str, *, admin_database_url: str | None = None,
-    admin_broker_url: str | None = None, adding_database_url: str | None = None, name: str = "shop",
-    for_admin: tuple[str, ...] = ("schema apply", "check", "demo"), migrated: Callable[[], object] = lambda: None,
-    accepted_risks: tuple[str, ...] = ("fsync",), broker_urls: dict[str, str] | None = None, keep: bool = False,
+    bothends: Cli,
+    database_url: str,
+    broker_url: str,
+    *,
+    admin_database_url: str | None = None,
+    admin_broker_url: str | None = None,
+    adding_database_url: str | None = None,
+    name: str = "shop",
+    for_admin: tuple[str, ...] = ("schema apply", "check", "demo"),
+    migrated: Callable[[], object] = lambda: None,
+    accepted_risks: tuple[str, ...] = ("fsync",),
+    broker_urls: dict[str, str] | None = None,
+    keep: bool = False,
 ) -> None:
     """Asserts the result of each command, and fails if the command line has one that is neither run nor in ``NO_SERVER``.
 
@@ -126,8 +135,15 @@ def run_every_command(
 class _Tour:
     """Runs commands with the URLs that are meant for them, and notes which have run."""
 
-    def __init__(self, cli: Cli, patch: pytest.MonkeyPatch, name: str, urls: tuple[str, str],
-                 special: dict[str, tuple[str, str]], keep: bool) -> None:
+    def __init__(
+        self,
+        cli: Cli,
+        patch: pytest.MonkeyPatch,
+        name: str,
+        urls: tuple[str, str],
+        special: dict[str, tuple[str, str]],
+        keep: bool,
+    ) -> None:
         self.cli, self.name, self.keep, self.ran = cli, name, keep, set()
         self.topics = [f"{name}.{topic}" for topic in ("commands", "events", "replies")]
         self.topics += [f"{topic}.bothends-manifests" for topic in self.topics[:2] if keep]
@@ -189,8 +205,13 @@ def _prepare(tour: _Tour) -> None:
 def _fill(tour: _Tour, url: str) -> None:
     """Leaves one handled event, four dead letters, two keys that wait for a retry, and one that waits for a version."""
     service, placed = tour.declared["service"], tour.declared["Placed"]
-    events = [placed("good", "a"), *(placed(key, "bad") for key in ("redrive", "edit", "discard", "retry")),
-              placed("skip", "late"), placed("replace", "late"), tour.declared["Changed"]("gap", 2)]
+    events = [
+        placed("good", "a"),
+        *(placed(key, "bad") for key in ("redrive", "edit", "discard", "retry")),
+        placed("skip", "late"),
+        placed("replace", "late"),
+        tour.declared["Changed"]("gap", 2),
+    ]
     sqlite = url.startswith("sqlite:///")
     with closing(sqlite3.connect(url.removeprefix("sqlite:///"), timeout=HANG_S) if sqlite else psycopg.connect(url)) as db:
         if sqlite:
@@ -236,8 +257,15 @@ def _resend(tour: _Tour) -> None:
         assert "has kept no published events" in " ".join(tour.cli.err.split())
         return
     assert "1 event" in tour.cli.out
-    tour.until(lambda: [source for one in tour("status")["consumers"] if one["consumer"] == stock
-                        for source in one["verified"] if source["until"]])
+    tour.until(
+        lambda: [
+            source
+            for one in tour("status")["consumers"]
+            if one["consumer"] == stock
+            for source in one["verified"]
+            if source["until"]
+        ]
+    )
 
 
 def _mend_dead_letters(tour: _Tour) -> None:
@@ -306,7 +334,13 @@ def _try_out(tour: _Tour) -> None:
     assert tour("check", "--budget", 3)["ok"]
     database, broker = tour.urls("demo").values()
     servers = ([] if database.startswith("sqlite") else ["--database", database]) + (
-        [] if broker.startswith("embedded") else ["--broker", broker])
-    done = subprocess.run([Path(sys.executable).parent / "bothends", "demo", "--events", "5", "--faults", "none", *servers],
-                          capture_output=True, text=True, timeout=3 * HANG_S, check=False)
+        [] if broker.startswith("embedded") else ["--broker", broker]
+    )
+    done = subprocess.run(
+        [Path(sys.executable).parent / "bothends", "demo", "--events", "5", "--faults", "none", *servers],
+        capture_output=True,
+        text=True,
+        timeout=3 * HANG_S,
+        check=False,
+    )
     assert done.returncode == 0, done.stdout + done.stderr

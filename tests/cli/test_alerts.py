@@ -49,8 +49,12 @@ class Handler(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def receiver(project: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Receiver]:
-    (project / "shop.py").write_text("import re" + SHOP.replace("owner=", 'runbook="https://wiki/stock", owner=').replace(
-        'Service("inventory"', 'Service("inventory", redact=[re.compile("DE[0-9]+")]'))
+    (project / "shop.py").write_text(
+        "import re"
+        + SHOP.replace("owner=", 'runbook="https://wiki/stock", owner=').replace(
+            'Service("inventory"', 'Service("inventory", redact=[re.compile("DE[0-9]+")]'
+        )
+    )
     with Receiver() as server:
         monkeypatch.setenv("BOTHENDS_INVENTORY_ALERT_WEBHOOK_URL", server.url)
         monkeypatch.setenv("no_proxy", "127.0.0.1")
@@ -104,7 +108,10 @@ def test_a_cause_is_told_once_then_when_it_is_old_and_not_on_hold(watch: Watch, 
 
 @pytest.mark.parametrize("kind", ["unreachable", "tables"])
 def test_a_short_problem_is_not_told_and_a_database_that_cannot_be_read_ends_none(
-    watch: Watch, shelf: Shelf, monkeypatch: pytest.MonkeyPatch, kind: str,
+    watch: Watch,
+    shelf: Shelf,
+    monkeypatch: pytest.MonkeyPatch,
+    kind: str,
 ) -> None:
     assert watch.after(0, {"waiting": 1}) + watch.after(59, {"waiting": 1}) + watch.after(1) == []
     shelf.outbox()
@@ -159,7 +166,9 @@ def test_the_address_is_a_secret(receiver: Receiver, bothends: Cli) -> None:
 
 
 def test_the_process_sends_without_a_scrape_and_without_a_relay(
-    watch: Watch, shelf: Shelf, monkeypatch: pytest.MonkeyPatch,
+    watch: Watch,
+    shelf: Shelf,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     shelf.outbox()
     monkeypatch.setenv("BOTHENDS_ALERT_AFTER_S", "0")
@@ -175,15 +184,29 @@ def test_the_process_sends_without_a_scrape_and_without_a_relay(
 
 def test_missing_events_are_told_at_once_for_each_source_and_an_id_mentions_nobody(watch: Watch) -> None:
     def source(name: str, **more: Any) -> dict[str, Any]:
-        return {"topic": "t", "source": name, "missing": 1, "overdue": False, "missing_since": "2026-01-01T00:00:00Z",
-                "missing_age_s": 5, "age_s": 5, "repair": "bothends outbox resend --id a1", "manifests_missing": 0,
-                "ended": True} | more
+        return {
+            "topic": "t",
+            "source": name,
+            "missing": 1,
+            "overdue": False,
+            "missing_since": "2026-01-01T00:00:00Z",
+            "missing_age_s": 5,
+            "age_s": 5,
+            "repair": "bothends outbox resend --id a1",
+            "manifests_missing": 0,
+            "ended": True,
+        } | more
 
-    sources = [source("a"), source("b", repair="bothends outbox resend --id '<!channel>'"),
-               source("c", missing=0, manifests_missing=1, repair="bothends outbox resend --manifests 3")]
+    sources = [
+        source("a"),
+        source("b", repair="bothends outbox resend --id '<!channel>'"),
+        source("c", missing=0, manifests_missing=1, repair="bothends outbox resend --manifests 3"),
+    ]
     assert watch.after(0, verified=sources) == [f"firing inventory.stock/events_missing/t/{name}" for name in "ab"]
     first, second = watch.receiver.got
     assert ("`bothends outbox resend --id a1`" in first["text"], first["owner"]) == (True, "team-stock")
     assert ("<" in second["text"], "`bothends missing list --consumer inventory.stock`" in second["text"]) == (False, True)
     assert watch.after(60, verified=sources[1:]) == [
-        "firing inventory.stock/manifests_missing/t/c", "resolved inventory.stock/events_missing/t/a"]
+        "firing inventory.stock/manifests_missing/t/c",
+        "resolved inventory.stock/events_missing/t/a",
+    ]

@@ -27,7 +27,8 @@ def test_hold_and_release(bothends: Cli, shelf: Shelf) -> None:
 def test_a_job_is_left_to_workers_and_cancelled(bothends: Cli, shelf: Shelf) -> None:
     shelf.many_letters(3)
     assert "3 left\nworkers continue it as redrive job 1" in bothends(
-        "dead", "redrive", "--consumer", "stock", "--detach", "--yes")
+        "dead", "redrive", "--consumer", "stock", "--detach", "--yes"
+    )
     shelf.sql("update {s}.redrive_jobs set next_at = 0")
     assert "start `bothends work`" in bothends("dead", "jobs")
     assert bothends("dead", "cancel", "1") == "job 1 is cancelled: 0 of 3 were redriven\n"

@@ -48,7 +48,9 @@ def test_the_demo_has_no_finding_on_the_postgresql_that_it_is_configured_with(
 ) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "bothends", "check", "bothends.demo", "--json", "--case", "an_order_without_a_price"],
-        env=os.environ | {"BOTHENDS_DATABASE_URL": postgresql_url}, capture_output=True, text=True,
+        env=os.environ | {"BOTHENDS_DATABASE_URL": postgresql_url},
+        capture_output=True,
+        text=True,
     )
     assert (done.returncode, done.stderr) == (0, "")
     (case,) = json.loads(done.stdout)["cases"]
@@ -93,8 +95,7 @@ def test_only_one_case_and_a_small_budget(capsys: pytest.CaptureFixture[str]) ->
 
 
 def test_no_case_is_wrong_use(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    (tmp_path / "caseless_app.py").write_text(
-        "from bothends import Service\nshop = Service('caseless')\n", "utf-8")
+    (tmp_path / "caseless_app.py").write_text("from bothends import Service\nshop = Service('caseless')\n", "utf-8")
     monkeypatch.syspath_prepend(str(tmp_path))
     assert run(["check", "caseless_app"]) == 2
     assert "no case to check" in capsys.readouterr().err
@@ -108,7 +109,8 @@ def test_a_case_that_is_not_there_is_wrong_use(capsys: pytest.CaptureFixture[str
 def test_what_handlers_print_stays_out_of_the_report(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    (tmp_path / "chatty_app.py").write_text('''
+    (tmp_path / "chatty_app.py").write_text(
+        """
 from dataclasses import dataclass
 from bothends import Service, event
 from bothends.explorer import case
@@ -127,7 +129,9 @@ def note(noted: Noted) -> None:
 @case
 def one(db: object) -> list[Noted]:
     return [Noted("a")]
-''', "utf-8")
+""",
+        "utf-8",
+    )
     monkeypatch.syspath_prepend(str(tmp_path))
     assert run(["check", "chatty_app", "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["ok"]

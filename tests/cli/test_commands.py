@@ -101,8 +101,14 @@ def test_consumers_forget_removes_what_the_code_no_longer_declares(
         shelf.inbox("m1", "p", consumer=name)
         broker.set_position(name, RecordPosition("orders.events", 0, 0))
     assert bothends.json("consumers", "forget", "inventory.old", "--dry-run") == {
-        "consumer": "inventory.old", "group": "inventory.old", "inbox": 1, "effects": 0, "parked": 0, "dead": 0,
-        "dry_run": True}
+        "consumer": "inventory.old",
+        "group": "inventory.old",
+        "inbox": 1,
+        "effects": 0,
+        "parked": 0,
+        "dead": 0,
+        "dry_run": True,
+    }
     bothends("consumers", "forget", "inventory.old", status=2)
     assert "--yes" in bothends.err
     bothends("consumers", "forget", "inventory.stock", "--yes", status=2)
@@ -138,7 +144,8 @@ def test_a_consumer_goes_on_where_an_operator_says(bothends: Cli, shelf: Shelf) 
     would = bothends.json("consumers", "reset", "stock", "--to", "earliest", "--dry-run")
     assert (would["again"], would["dropped"], would["skipped"], would["whole"]) == (2, 4, 0, True)
     assert "2 messages will be handled (not in the inbox), 4 dropped as copies" in bothends(
-        "consumers", "reset", "stock", "--to", "2000-01-01T00:00:00Z", "--dry-run")
+        "consumers", "reset", "stock", "--to", "2000-01-01T00:00:00Z", "--dry-run"
+    )
     assert position() == 6
     bothends("consumers", "reset", "stock", "--to", "earliest", *CHANGE)
     assert position() == 0
@@ -175,7 +182,10 @@ def test_status_shows_what_waits_without_anybody_at_work(bothends: Cli, shelf: S
 
 
 def test_status_without_its_broker_still_shows_the_rest(
-    bothends: Cli, shelf: Shelf, monkeypatch: pytest.MonkeyPatch, nobody: str,
+    bothends: Cli,
+    shelf: Shelf,
+    monkeypatch: pytest.MonkeyPatch,
+    nobody: str,
 ) -> None:
     shelf.outbox(1)
     shelf.consumer()
@@ -203,7 +213,9 @@ def test_config_shows_values_sources_and_slips(bothends: Cli, monkeypatch: pytes
     monkeypatch.setenv("BOTHENDS_PARTITONS", "3")
     shown = bothends.json("config")
     assert shown["services"]["inventory"]["database_url"] == {
-        "value": "postgresql://u:***@h/d", "from": "BOTHENDS_INVENTORY_DATABASE_URL"}
+        "value": "postgresql://u:***@h/d",
+        "from": "BOTHENDS_INVENTORY_DATABASE_URL",
+    }
     assert shown["unknown_variables"] == ["BOTHENDS_PARTITONS"]
     assert "secret" not in bothends("config")
 
@@ -225,8 +237,9 @@ def test_a_letter_after_redrives_says_what_is_counted_and_what_ended_it(bothends
     number = shelf.letter("m1")
     assert "since redrive" not in bothends("dead", "show", str(number))
     runs = [{"at": f"t{n}", "attempt": 1 + n % 3, "error": "ValueError: no"} for n in range(9)]
-    shelf.sql("update {s}.dead_letters set state = 'done', attempts = 3, redrives = 3, history = :history",
-              history=json.dumps(runs))
+    shelf.sql(
+        "update {s}.dead_letters set state = 'done', attempts = 3, redrives = 3, history = :history", history=json.dumps(runs)
+    )
     said = bothends("dead", "show", str(number))
     first, ended, died = said.splitlines()[:3]
     assert first.startswith(f"Dead letter {number} was handled: ")
@@ -255,8 +268,9 @@ def test_a_dead_letter_is_shown_whichever_database_has_it(
     assert bothends.json("dead", "show", str(only))["message_id"] == "o2"
     assert bothends.json("dead", "show", str(both), "--service", "orders")["message_id"] == "o1"
     bothends("dead", "show", str(both), status=2)
-    assert bothends.err == (
-        f"error: 2 databases have a dead letter {both}\n  do: add --service (inventory, orders)\n"), bothends.err
+    assert bothends.err == (f"error: 2 databases have a dead letter {both}\n  do: add --service (inventory, orders)\n"), (
+        bothends.err
+    )
     bothends("dead", "show", "99", status=2)
     assert "there is no dead letter 99" in bothends.err
     bothends("dead", "discard", str(only), *CHANGE, status=2)  # a change is never a guess
@@ -312,10 +326,13 @@ def test_redrive_stops_when_too_many_fail_again(bothends: Cli, shelf: Shelf) -> 
     for n in range(5):
         shelf.letter(f"m{n}", f"k{n}".encode())
     # What a worker does meanwhile, as a trigger: each redrive is dead again at once.
-    shelf.sql("create trigger dies_again after update of state on {s}.dead_letters when new.state = 'redriven' "
-              "begin update {s}.dead_letters set state = 'open' where id = new.id; end")
-    done = bothends.json("dead", "redrive", "--consumer", "stock", "--stop-after-failures", "2", "--rate", "4", "--wait",
-                         *CHANGE, status=1)
+    shelf.sql(
+        "create trigger dies_again after update of state on {s}.dead_letters when new.state = 'redriven' "
+        "begin update {s}.dead_letters set state = 'open' where id = new.id; end"
+    )
+    done = bothends.json(
+        "dead", "redrive", "--consumer", "stock", "--stop-after-failures", "2", "--rate", "4", "--wait", *CHANGE, status=1
+    )
     assert done["stopped"] is True
     assert 2 <= done["failed_again"] < 5
     assert "after a fix, restart it" in bothends("dead", "redrive", "--consumer", "stock", "--wait", *CHANGE, status=1)
@@ -336,7 +353,7 @@ def test_edit_shows_the_difference(bothends: Cli, shelf: Shelf, project: Path) -
 
 def test_edit_opens_the_editor(bothends: Cli, shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
     number = shelf.letter("m1", body=b'{"sku":"a"}')
-    monkeypatch.setenv("EDITOR", "sed -i s/a\\\"/b\\\"/")
+    monkeypatch.setenv("EDITOR", 'sed -i s/a\\"/b\\"/')
     monkeypatch.delenv("VISUAL", raising=False)
     assert bothends.json("dead", "edit", str(number), *CHANGE)["changed"] is True
     assert bytes(shelf.one("select body from {s}.dead_letters")) == b'{"sku":"b"}'
@@ -422,12 +439,20 @@ def test_init_makes_a_project_whose_test_passes(tmp_path: Path, capsys: pytest.C
     assert (tmp_path / "old" / "pyproject.toml").read_text().count("[project]") == 1
 
 
-@pytest.mark.parametrize(("arguments", "says"), [
-    (["nonsense"], "nonsense"), (["dead"], "Usage"), (["relay", "nosuch"], "no module 'nosuch'"),
-    (["relay", "shop:nothing"], "no Service named 'nothing'"), (["work", "--consumers", "nope"], "no consumer 'nope'"),
-    (["work", "--service", "nope"], "no service 'nope'"), (["work", "--processes", "0"], "--processes"),
-    (["status", "--app", "not a module"], "not a module's name"), (["relay", "--database", "mysql://x"], "postgresql://"),
-])
+@pytest.mark.parametrize(
+    ("arguments", "says"),
+    [
+        (["nonsense"], "nonsense"),
+        (["dead"], "Usage"),
+        (["relay", "nosuch"], "no module 'nosuch'"),
+        (["relay", "shop:nothing"], "no Service named 'nothing'"),
+        (["work", "--consumers", "nope"], "no consumer 'nope'"),
+        (["work", "--service", "nope"], "no service 'nope'"),
+        (["work", "--processes", "0"], "--processes"),
+        (["status", "--app", "not a module"], "not a module's name"),
+        (["relay", "--database", "mysql://x"], "postgresql://"),
+    ],
+)
 def test_wrong_use_is_2_and_says_why(bothends: Cli, arguments: list[str], says: str) -> None:
     bothends(*arguments, status=2)
     assert says in bothends.err
@@ -464,7 +489,6 @@ def test_status_promises_no_end_where_no_worker_is_alive(bothends: Cli, shelf: S
     assert "not draining" in bothends("status")
     assert "no worker is alive: inventory.stock\n" in bothends("status")
     assert "start `bothends work`" in bothends("health", status=1)
-
 
 
 def test_a_declared_consumer_that_never_started_is_shown_and_missed(bothends: Cli, shelf: Shelf) -> None:

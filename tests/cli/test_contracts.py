@@ -44,24 +44,39 @@ def schema(field: tuple[Any, ...], kind: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "pydantic"])
-@pytest.mark.parametrize(("old", "new", "backward", "forward"), [
-    ((), (int, 0), None, None),
-    ((Tree,), (Tree,), None, None),
-    ((), (int,), "added `x` without a default, which version 1 messages lack", None),
-    ((int,), (), None, "removed `x`, which version 1 consumers need"),
-    ((int, 0), (), None, "removed `x`, which version 1 consumers would replace with its default"),
-    ((int, 0), (int,), "changed `x` from optional to required", None),
-    ((int,), (float,), None, "changed `x` from integer to number"),
-    ((str,), (str | None,), None, "changed `x` from string to string or null"),
-    ((str,), (date,), "changed the format of `x` from none to date", None),
-    ((str,), (Literal["A"],), "changed `x` from any string to a list of values", None),
-    ((dict[str, int],), (dict[str, str],), *["changed `x[]` from integer to string"] * 2),
-    ((list[Tree],), (list[make_dataclass("Leaf", [("title", str)])],), None,
-     "removed `x[].children`, which version 1 consumers need"),
-    ((Literal["CARD"],), (Literal["CARD", "BIZUM"],), None, 'added the value "BIZUM" to `x`, which version 1 consumers reject'),
-    (*[(Annotated[int, msgspec.Meta(le=n), pydantic.Field(le=n)],) for n in (9, 5)], "changed the maximum of `x` from 9 to 5",
-     None),
-])
+@pytest.mark.parametrize(
+    ("old", "new", "backward", "forward"),
+    [
+        ((), (int, 0), None, None),
+        ((Tree,), (Tree,), None, None),
+        ((), (int,), "added `x` without a default, which version 1 messages lack", None),
+        ((int,), (), None, "removed `x`, which version 1 consumers need"),
+        ((int, 0), (), None, "removed `x`, which version 1 consumers would replace with its default"),
+        ((int, 0), (int,), "changed `x` from optional to required", None),
+        ((int,), (float,), None, "changed `x` from integer to number"),
+        ((str,), (str | None,), None, "changed `x` from string to string or null"),
+        ((str,), (date,), "changed the format of `x` from none to date", None),
+        ((str,), (Literal["A"],), "changed `x` from any string to a list of values", None),
+        ((dict[str, int],), (dict[str, str],), *["changed `x[]` from integer to string"] * 2),
+        (
+            (list[Tree],),
+            (list[make_dataclass("Leaf", [("title", str)])],),
+            None,
+            "removed `x[].children`, which version 1 consumers need",
+        ),
+        (
+            (Literal["CARD"],),
+            (Literal["CARD", "BIZUM"],),
+            None,
+            'added the value "BIZUM" to `x`, which version 1 consumers reject',
+        ),
+        (
+            *[(Annotated[int, msgspec.Meta(le=n), pydantic.Field(le=n)],) for n in (9, 5)],
+            "changed the maximum of `x` from 9 to 5",
+            None,
+        ),
+    ],
+)
 def test_a_break_is_named(kind: str, old: Any, new: Any, backward: str | None, forward: str | None) -> None:
     for compat, expected in zip(Compat, ({backward}, {forward}, {backward, forward}), strict=True):
         assert set(breaks(schema(old, kind), schema(new, kind), compat, 1)) == expected - {None}
@@ -75,7 +90,8 @@ def test_a_break_fails_both_commands_until_it_is_a_new_version(bothends: Cli) ->
     for verb in ("write", "check"):
         assert "removed `sku`" in bothends("contracts", verb, status=1)
     assert bothends.json("contracts", "check", "--compat", "backward", status=1) == [
-        {"file": "contracts/order.placed.v1.json", "state": "changed", "breaks": []}]
+        {"file": "contracts/order.placed.v1.json", "state": "changed", "breaks": []}
+    ]
     second = declared("id: int", "'order.placed', version=2")
     release(bothends, second)
     assert "no class declares this version" in bothends("contracts", "write", status=1)
@@ -94,7 +110,9 @@ def test_two_classes_of_one_name_get_their_own_files_in_any_order_of_imports(bot
         runs.append({path.name: path.read_text() for path in (bothends.folder / imports).iterdir()})
     assert runs[0] == runs[1]
     assert {name: msgspec.json.decode(text)["required"] for name, text in runs[0].items()} == {
-        "a%2Fb.%7Bx%7D.v1.json": ["id"], "user.created.v1.json": ["email"]}
+        "a%2Fb.%7Bx%7D.v1.json": ["id"],
+        "user.created.v1.json": ["email"],
+    }
     assert "hunter2" not in str(runs)
 
 

@@ -16,21 +16,39 @@ from tests.cli.conftest import Cli
 ORDER = "366df32b-0788-46fe-9e8b-8bf1a6e9e2dd"
 TRACEBACK = (
     "Traceback (most recent call last):\n"
-    '  File "/srv/shop/stock.py", line 23, in reserve\n    raise ValueError("no brie")\nValueError: no brie\n')
+    '  File "/srv/shop/stock.py", line 23, in reserve\n    raise ValueError("no brie")\nValueError: no brie\n'
+)
 
 
 def letter(id: int, error: str, **more: Any) -> dict[str, Any]:
     return {
-        "id": id, "consumer": "shop.stock-reservations", "owner": "team-warehouse@example.com", "reason": "handler_error",
-        "fingerprint": error[:4], "error": error, "type": "order.placed", "key": str(uuid.UUID(int=id)), "age_s": 7.3, **more}
+        "id": id,
+        "consumer": "shop.stock-reservations",
+        "owner": "team-warehouse@example.com",
+        "reason": "handler_error",
+        "fingerprint": error[:4],
+        "error": error,
+        "type": "order.placed",
+        "key": str(uuid.UUID(int=id)),
+        "age_s": 7.3,
+        **more,
+    }
 
 
 def test_letters_stand_below_their_cause_with_whole_keys(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("COLUMNS", "80")
-    print_letters([letter(1, "ValueError: not enough " * 9), letter(2, "KeyError: 'gouda'"), letter(3, "KeyError: 'gouda'"),
-                   letter(400, "KeyError: 'gouda'", key="k" * 500, type="t" * 100), letter(5, "KeyError: 'gouda'", key=None)])
+    print_letters(
+        [
+            letter(1, "ValueError: not enough " * 9),
+            letter(2, "KeyError: 'gouda'"),
+            letter(3, "KeyError: 'gouda'"),
+            letter(400, "KeyError: 'gouda'", key="k" * 500, type="t" * 100),
+            letter(5, "KeyError: 'gouda'", key=None),
+        ]
+    )
     lines = capsys.readouterr().out.splitlines()
     assert max(map(len, lines)) <= 80
     assert lines[0] == "shop.stock-reservations (owner: team-warehouse@example.com)"
@@ -42,9 +60,19 @@ def test_letters_stand_below_their_cause_with_whole_keys(
 
 def test_causes_name_what_to_type_next(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
-    print_groups([{**letter(1, "a", reason="no_shelf"), "count": 12, "example": 7, "hold": None,
-                   "fingerprint": "74d2157193c8397b",
-                   "oldest": "2026-12-17T08:33:29.074Z", "newest": "2026-12-17T09:33:29.074Z"}])
+    print_groups(
+        [
+            {
+                **letter(1, "a", reason="no_shelf"),
+                "count": 12,
+                "example": 7,
+                "hold": None,
+                "fingerprint": "74d2157193c8397b",
+                "oldest": "2026-12-17T08:33:29.074Z",
+                "newest": "2026-12-17T09:33:29.074Z",
+            }
+        ]
+    )
     said = capsys.readouterr().out
     assert "12 × no_shelf: a" in said
     assert "bothends dead show 7" in said
@@ -53,20 +81,47 @@ def test_causes_name_what_to_type_next(capsys: pytest.CaptureFixture[str], monke
 
 
 def test_one_letter_says_where_with_which_data_and_what_to_do(capsys: pytest.CaptureFixture[str]) -> None:
-    history = [{"at": "2026-12-17T08:33:29.074Z", "attempt": 1, "error": "OSError"},
-               {"at": "2026-12-17T08:33:30.074Z", "attempt": 2, "error": "ValueError", "traceback": TRACEBACK}]
-    print_letter({
-        **letter(1, "ValueError: no brie"), "state": "open", "ended": None, "attempts": 2, "crashes": 0, "redrives": 1,
-        "at": "2026-12-17T08:33:30.074Z", "message_id": "m-1", "source": "shop", "topic": "orders", "partition": 3, "offset": 4,
-        "edited_hash": None, "history": history, "body": '{"order":"1","price":1.10,"big":616581622363398142}',
-        "headers": [["ce_id", "m-1"], ["own", "[red]x[/]"]], "effects": [], "audit": [],
-    }, "https://example.com/stock")
+    history = [
+        {"at": "2026-12-17T08:33:29.074Z", "attempt": 1, "error": "OSError"},
+        {"at": "2026-12-17T08:33:30.074Z", "attempt": 2, "error": "ValueError", "traceback": TRACEBACK},
+    ]
+    print_letter(
+        {
+            **letter(1, "ValueError: no brie"),
+            "state": "open",
+            "ended": None,
+            "attempts": 2,
+            "crashes": 0,
+            "redrives": 1,
+            "at": "2026-12-17T08:33:30.074Z",
+            "message_id": "m-1",
+            "source": "shop",
+            "topic": "orders",
+            "partition": 3,
+            "offset": 4,
+            "edited_hash": None,
+            "history": history,
+            "body": '{"order":"1","price":1.10,"big":616581622363398142}',
+            "headers": [["ce_id", "m-1"], ["own", "[red]x[/]"]],
+            "effects": [],
+            "audit": [],
+        },
+        "https://example.com/stock",
+    )
     said = capsys.readouterr().out
-    for expected in ("Dead letter 1 is open: order.placed", "ValueError: no brie", "https://example.com/stock",
-                     "stock.py:23, in reserve",
-                     "2026-12-17 08:33:30 UTC, after 2 attempts since redrive 1", "stock.py",
-                     '"price": 1.10', "616581622363398142", "own: [red]x[/]",
-                     "bothends dead redrive 1", "attempt 1: OSError"):
+    for expected in (
+        "Dead letter 1 is open: order.placed",
+        "ValueError: no brie",
+        "https://example.com/stock",
+        "stock.py:23, in reserve",
+        "2026-12-17 08:33:30 UTC, after 2 attempts since redrive 1",
+        "stock.py",
+        '"price": 1.10',
+        "616581622363398142",
+        "own: [red]x[/]",
+        "bothends dead redrive 1",
+        "attempt 1: OSError",
+    ):
         assert expected in said
     assert "ce_id" not in said  # the letter says it above
 
@@ -119,12 +174,19 @@ def test_the_map_says_who_adds_and_who_handles(bothends: Cli, shelf: Shelf) -> N
 
     bothends("topics", "create")
     assert bothends.json("topics", "map") == [
-        {"event": "order.created", "topic": "orders.events", "added_by": [], "handled_by": ["inventory.stock"]}]
+        {"event": "order.created", "topic": "orders.events", "added_by": [], "handled_by": ["inventory.stock"]}
+    ]
     broker = open_broker("embedded:///events.db")
     publisher = broker.publisher("test")
     headers = [("ce_specversion", b"1.0"), ("ce_id", b"1"), ("ce_source", b"orders"), ("ce_type", b"order.created")]
-    publisher.send(0, [Outgoing("orders.events", b"k", b"{}", headers), Outgoing("orders.events", b"k", b"{}", []),
-                       Outgoing("orders.events", b"k", b"{}", [*headers[:2], ("ce_source", b"orders"), ("ce_type", b"x")])])
+    publisher.send(
+        0,
+        [
+            Outgoing("orders.events", b"k", b"{}", headers),
+            Outgoing("orders.events", b"k", b"{}", []),
+            Outgoing("orders.events", b"k", b"{}", [*headers[:2], ("ce_source", b"orders"), ("ce_type", b"x")]),
+        ],
+    )
     assert not any(report.failures for report in publisher.close(5))
     broker.close()
     assert bothends.json("topics", "map")[0]["added_by"] == ["orders"]
@@ -137,8 +199,11 @@ def test_the_map_says_who_adds_and_who_handles(bothends: Cli, shelf: Shelf) -> N
 
 def test_an_unknown_outcome_is_shown_with_the_commands_that_settle_it(bothends: Cli, shelf: Shelf) -> None:
     number = shelf.letter("m1", reason="outcome_unknown")
-    shelf.sql("insert into {s}.effects (consumer, source, message_id, name, state, key) "
-              "values (:consumer, 'orders', 'm1', 'mail', 'unknown', 'mail-1')", consumer=shelf.consumer())
+    shelf.sql(
+        "insert into {s}.effects (consumer, source, message_id, name, state, key) "
+        "values (:consumer, 'orders', 'm1', 'mail', 'unknown', 'mail-1')",
+        consumer=shelf.consumer(),
+    )
     assert f"bothends dead redrive {number} --effect mail=done:JSON" in bothends("dead", "show", str(number))
     bothends("dead", "redrive", str(number), "--yes", status=1)  # refused: a script must notice
     bothends("dead", "redrive", str(number), "--effect", "mail=done:null", "--yes")

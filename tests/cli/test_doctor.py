@@ -50,8 +50,13 @@ def postgresql(bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch)
 def test_a_sound_application_shows_what_was_examined(bothends: Cli) -> None:
     set_up(bothends)
     assert bothends("doctor", "--strict").splitlines() == [
-        "settings: ok", "database sqlite:///shop.db: ok", "broker embedded:///events.db: ok", "topic orders.events: ok",
-        "consumer inventory.stock: ok", "0 errors, 0 warnings"]
+        "settings: ok",
+        "database sqlite:///shop.db: ok",
+        "broker embedded:///events.db: ok",
+        "topic orders.events: ok",
+        "consumer inventory.stock: ok",
+        "0 errors, 0 warnings",
+    ]
 
 
 def test_missing_tables_hide_no_other_risk(bothends: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -60,7 +65,9 @@ def test_missing_tables_hide_no_other_risk(bothends: Cli, monkeypatch: pytest.Mo
 
 
 def test_servers_that_do_not_answer_are_errors_without_secrets(
-    bothends: Cli, monkeypatch: pytest.MonkeyPatch, nobody: str,
+    bothends: Cli,
+    monkeypatch: pytest.MonkeyPatch,
+    nobody: str,
 ) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://shop:hunter%402@{nobody}/shop")
     monkeypatch.setenv("BOTHENDS_BROKER_URL", f"redis://:hunter%402@{nobody}")
@@ -75,7 +82,10 @@ def test_what_the_application_prints_stays_out_of_the_json(bothends: Cli, projec
 
 
 def test_a_question_that_the_database_denies_is_a_finding(
-    bothends: Cli, postgresql: psycopg.Connection, pg_database: str, monkeypatch: pytest.MonkeyPatch,
+    bothends: Cli,
+    postgresql: psycopg.Connection,
+    pg_database: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     role = f"poor_{uuid.uuid4().hex[:12]}"
     postgresql.execute(f"create role {role} login")
@@ -90,7 +100,8 @@ def test_a_question_that_the_database_denies_is_a_finding(
 
 def test_warnings_fail_only_a_strict_run_and_can_be_accepted(bothends: Cli, project: Path) -> None:
     (project / "shop.py").write_text(
-        SHOP.replace('owner="team-stock", retry=Retry(attempts=2, first_s=0.01, then="hold")', "at_most_once=True"))
+        SHOP.replace('owner="team-stock", retry=Retry(attempts=2, first_s=0.01, then="hold")', "at_most_once=True")
+    )
     set_up(bothends)
     assert rules(bothends) == rules(bothends, "--strict", status=1) == ["at-most-once", "owner"]
     assert bothends("doctor", "--strict", "--ignore", "owner", "--ignore", "at-most-once").endswith("2 ignored\n")
@@ -118,11 +129,18 @@ def test_old_tables_are_no_drift(bothends: Cli) -> None:
     assert rules(bothends, status=1) == ["schema-version"]
 
 
-@pytest.mark.parametrize("database", [
-    "", pytest.param("pg_database", marks=pytest.mark.needs("postgresql")),
-    pytest.param("pg18_database", marks=pytest.mark.needs("postgresql18"))])
+@pytest.mark.parametrize(
+    "database",
+    [
+        "",
+        pytest.param("pg_database", marks=pytest.mark.needs("postgresql")),
+        pytest.param("pg18_database", marks=pytest.mark.needs("postgresql18")),
+    ],
+)
 def test_the_shipped_list_is_that_of_the_migrations(database: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
-    store = open_store(request.getfixturevalue(database), "Our Events") if database else open_store(f"sqlite:///{tmp_path}/a.db")
+    store = (
+        open_store(request.getfixturevalue(database), "Our Events") if database else open_store(f"sqlite:///{tmp_path}/a.db")
+    )
     assert columns_file(store.dialect.name).read_text() == columns_of(store), "run `python -m tests.stores.objects`"
     assert drift.expected_file(store.admin).read_text() == text_of(store), "run `python -m tests.stores.objects`"
 
@@ -133,8 +151,10 @@ def test_drift_on_sqlite(bothends: Cli) -> None:
         db.executescript("""drop index bothends_outbox_id; create index bothends_outbox_id on bothends_outbox (id, source);
             drop trigger bothends_held_deleted; drop table bothends_effects; create index mine on bothends_audit (verb)""")
     assert [risk["what"] for risk in bothends.json("doctor", status=1)["risks"]] == [
-        "bothends_effects is missing", "bothends_held was changed: expected trigger bothends_held_deleted",
-        "bothends_outbox was changed: expected unique index (id, source)"]
+        "bothends_effects is missing",
+        "bothends_held was changed: expected trigger bothends_held_deleted",
+        "bothends_outbox was changed: expected unique index (id, source)",
+    ]
 
 
 def test_drift_on_postgresql(bothends: Cli, postgresql: psycopg.Connection) -> None:
@@ -144,9 +164,12 @@ def test_drift_on_postgresql(bothends: Cli, postgresql: psycopg.Connection) -> N
         alter table outbox_1 set unlogged; alter sequence outbox_seq cache 50;
         alter table given_ids drop constraint given_ids_pkey; alter table audit alter verb type varchar(5)""")
     assert [risk["what"] for risk in bothends.json("doctor", status=1)["risks"]] == [
-        "audit was changed: expected column verb text", "given_ids was changed: expected unique index (id, source)",
-        "inbox was changed: expected trigger inbox_commit", "outbox_1 was changed: expected a logged table",
-        "outbox_seq was changed: expected cache 1"]
+        "audit was changed: expected column verb text",
+        "given_ids was changed: expected unique index (id, source)",
+        "inbox was changed: expected trigger inbox_commit",
+        "outbox_1 was changed: expected a logged table",
+        "outbox_seq was changed: expected cache 1",
+    ]
 
 
 def test_settings_of_a_database(bothends: Cli, postgresql: psycopg.Connection) -> None:
@@ -184,18 +207,33 @@ def test_pgbouncer_is_noticed(
     assert rules(bothends) == ["pooler"]
 
 
-@pytest.mark.parametrize(("settings", "found"), [
-    ({"retention.ms": "3600000", "retention.bytes": "100000"},
-     ["inbox-retention", "producer-clock", "replicas", "retention", "retention-bytes"]),
-    ({"cleanup.policy": "compact", "unclean.leader.election.enable": "true"}, ["compaction", "replicas", "unclean-election"]),
-])
+@pytest.mark.parametrize(
+    ("settings", "found"),
+    [
+        (
+            {"retention.ms": "3600000", "retention.bytes": "100000"},
+            ["inbox-retention", "producer-clock", "replicas", "retention", "retention-bytes"],
+        ),
+        (
+            {"cleanup.policy": "compact", "unclean.leader.election.enable": "true"},
+            ["compaction", "replicas", "unclean-election"],
+        ),
+    ],
+)
 def test_settings_of_a_kafka_topic(
-    bothends: Cli, project: Path, kafka_url: str, topic_prefix: str, monkeypatch: pytest.MonkeyPatch,
-    settings: dict[str, str], found: list[str],
+    bothends: Cli,
+    project: Path,
+    kafka_url: str,
+    topic_prefix: str,
+    monkeypatch: pytest.MonkeyPatch,
+    settings: dict[str, str],
+    found: list[str],
 ) -> None:
     topic = f"{topic_prefix}orders"
-    (project / "shop.py").write_text("from datetime import timedelta" + SHOP.replace("orders.events", topic).replace(
-        "owner=", "inbox_keep=timedelta(hours=1), owner="))
+    (project / "shop.py").write_text(
+        "from datetime import timedelta"
+        + SHOP.replace("orders.events", topic).replace("owner=", "inbox_keep=timedelta(hours=1), owner=")
+    )
     monkeypatch.setenv("BOTHENDS_BROKER_URL", kafka_url)
     admin = AdminClient({"bootstrap.servers": kafka_url.removeprefix("kafka://")})
     admin.create_topics([NewTopic(topic, 1, 1, config=settings)])[topic].result(HANG_S)
@@ -236,15 +274,26 @@ def test_rabbitmq_replicas_are_unknown(bothends: Cli, amqp_url: str, monkeypatch
 
 def test_an_hour_at_100_drains_in_half_an_hour_at_300(bothends: Cli) -> None:
     assert bothends.json("plan", "--rate", "100", "--outage", "1h", "--capacity", "300", "--within", "30m") == {
-        "ok": True, "backlog": 360_000, "bytes": 360_000_000, "drain_s": 1_800, "needed_per_s": 300}
+        "ok": True,
+        "backlog": 360_000,
+        "bytes": 360_000_000,
+        "drain_s": 1_800,
+        "needed_per_s": 300,
+    }
 
 
-@pytest.mark.parametrize(("options", "status", "said"), [
-    ("--capacity 100 --waiting 1", 1, "never drains"), ("--capacity 99", 1, "never drains"),
-    ("--capacity 300 --outage 1h --within 10m", 1, "you need 700 events/s"),
-    ("--capacity nan", 2, "events per second"), ("--capacity -1", 2, "events per second"),
-    ("--outage 60", 2, "its unit"), ("--within 0s", 2, "more than 0"),
-])
+@pytest.mark.parametrize(
+    ("options", "status", "said"),
+    [
+        ("--capacity 100 --waiting 1", 1, "never drains"),
+        ("--capacity 99", 1, "never drains"),
+        ("--capacity 300 --outage 1h --within 10m", 1, "you need 700 events/s"),
+        ("--capacity nan", 2, "events per second"),
+        ("--capacity -1", 2, "events per second"),
+        ("--outage 60", 2, "its unit"),
+        ("--within 0s", 2, "more than 0"),
+    ],
+)
 def test_plans_that_fail(bothends: Cli, options: str, status: int, said: str) -> None:
     assert said in bothends("plan", "--rate", "100", *options.split(), status=status) + bothends.err
 
@@ -260,7 +309,10 @@ def test_counts_of_dead_letters_that_a_restore_has_falsified(bothends: Cli, shel
 
 
 def test_a_consumer_of_avro_without_its_registry(
-    bothends: Cli, project: Path, monkeypatch: pytest.MonkeyPatch, nobody: str,
+    bothends: Cli,
+    project: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    nobody: str,
 ) -> None:
     (project / "shop.py").write_text(SHOP.replace('key="order_id"', 'key="order_id", codec="avro"'))
     monkeypatch.delenv("BOTHENDS_REGISTRY_URL", raising=False)

@@ -49,8 +49,10 @@ def test_true_for_replies() -> None:
         Service("bikes", replies=True)  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize(("options", "advice"), [
-    ({"every": 60}, "timedelta"), ({"cron": "0 3 * * *", "timezone": ZoneInfo("Asia/Tokyo")}, "give a name")])
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [({"every": 60}, "timedelta"), ({"cron": "0 3 * * *", "timezone": ZoneInfo("Asia/Tokyo")}, "give a name")],
+)
 def test_a_schedule_of_the_wrong_type(options: dict[str, Any], advice: str) -> None:
     with pytest.raises(ConfigError, match=advice):
         Service("bikes").job("night", **options)

@@ -25,7 +25,11 @@ def an_app(folder: Path, monkeypatch: pytest.MonkeyPatch, name: str, service: st
 
 
 def test_commands_take_a_url_with_several_hosts(
-    postgresql_url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], nobody: str,
+    postgresql_url: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    nobody: str,
 ) -> None:
     """They show it without its password."""
     with fresh_database(postgresql_url) as url:
@@ -42,10 +46,15 @@ def test_commands_take_a_url_with_several_hosts(
 
 
 @pytest.mark.usefixtures("process_logging")
-@pytest.mark.parametrize(("command", "status"), [
-    ("schema apply", 2), ("dead list --app", 2), ("relay", 2), ("work", 2), ("health", 1)])
+@pytest.mark.parametrize(
+    ("command", "status"), [("schema apply", 2), ("dead list --app", 2), ("relay", 2), ("work", 2), ("health", 1)]
+)
 def test_a_url_for_a_replication_connection_is_refused(
-    project: Path, postgresql_url: str, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], command: str,
+    project: Path,
+    postgresql_url: str,
+    monkeypatch: pytest.MonkeyPatch,
+    capfd: pytest.CaptureFixture[str],
+    command: str,
     status: int,
 ) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"{postgresql_url}?replication=database")

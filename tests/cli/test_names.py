@@ -62,10 +62,18 @@ def test_a_consumer_that_the_code_lost_is_known_by_its_rows(
 
 
 @pytest.mark.parametrize("name", ["store.mial", "inventory.nope", "nope"])
-@pytest.mark.parametrize("command", [
-    ["dead", "list"], ["dead", "list", "--group", "fingerprint"], ["keys", "list"], ["keys", "show", "k1"],
-    ["dead", "redrive", *CHANGE], ["dead", "redrive", "--dry-run"], ["keys", "retry", "k1", *CHANGE],
-])
+@pytest.mark.parametrize(
+    "command",
+    [
+        ["dead", "list"],
+        ["dead", "list", "--group", "fingerprint"],
+        ["keys", "list"],
+        ["keys", "show", "k1"],
+        ["dead", "redrive", *CHANGE],
+        ["dead", "redrive", "--dry-run"],
+        ["keys", "retry", "k1", *CHANGE],
+    ],
+)
 def test_a_mistyped_consumer_is_refused(bothends: Cli, shelf: Shelf, command: list[str], name: str) -> None:
     shelf.letter("m1")
     bothends(*command, "--consumer", name, status=2)
@@ -111,8 +119,11 @@ def test_a_number_that_another_application_may_own_is_refused_until_its_consumer
     assert f"do: if you mean it, add --consumer {owner}" in bothends.err
     assert (shelf.letter_state(mine), shelf.letter_state(other), shelf.audits()) == ("open", "open", [])
     said = bothends("dead", *command, str(other), "--consumer", owner, *CHANGE)
-    assert (f"dead letter {other} of {owner} has this body now; `bothends dead redrive {other} --consumer {owner}`"
-            if command[0] == "edit" else f"1 dead letter of {owner}") in said
+    assert (
+        f"dead letter {other} of {owner} has this body now; `bothends dead redrive {other} --consumer {owner}`"
+        if command[0] == "edit"
+        else f"1 dead letter of {owner}"
+    ) in said
     assert len(shelf.audits()) == ("--dry-run" not in command) + (command == ["redrive"])  # one more for its job
 
 

@@ -11,13 +11,13 @@ from tests.cli.conftest import SHOP
 from tests.waiting import until
 
 DAY_S = 86_400.0
-JOBS = '''
+JOBS = """
 from datetime import timedelta
 from bothends import JobRun, Service
 
 nightly, runs = Service("nightly"), []
 nightly.job("count", every=timedelta(seconds=1), owner="team")(lambda run: runs.append(run))
-'''
+"""
 
 
 def history(shelf, service):
@@ -29,8 +29,14 @@ def history(shelf, service):
 
 
 def kept(shelf):
-    return [sorted(name for (name,) in shelf.sql(f"select {rows}")) for rows in (
-        "message_id from {s}.dead_letters", "source from {s}.given_ids", "target from {s}.audit where verb = 'old'")]
+    return [
+        sorted(name for (name,) in shelf.sql(f"select {rows}"))
+        for rows in (
+            "message_id from {s}.dead_letters",
+            "source from {s}.given_ids",
+            "target from {s}.audit where verb = 'old'",
+        )
+    ]
 
 
 def test_purge_keeps_what_a_neighbour_wants_for_longer(bothends, project, shelf, monkeypatch):

@@ -37,8 +37,9 @@ def assert_inert(text):
 
 
 @pytest.mark.parametrize("terminal", [False, True])
-@pytest.mark.parametrize("line", ["dead list", "dead list --group fingerprint", "dead show 1", "trace m1",
-                                  "dead edit 1 --body new.json --yes"])
+@pytest.mark.parametrize(
+    "line", ["dead list", "dead list --group fingerprint", "dead show 1", "trace m1", "dead edit 1 --body new.json --yes"]
+)
 def test_a_message_does_not_steer_the_terminal(bothends, shelf, project, monkeypatch, terminal, line):
     shelf.letter(body=STEERING.encode())
     shelf.sql("update {s}.dead_letters set error = :error", error=STEERING)

@@ -14,7 +14,7 @@ from tests.waiting import HANG_S, until
 
 SCRIPT = Path(__file__).parents[1] / "programs" / "operator.sh"
 BIN = Path(sys.executable).parent
-APP = '''
+APP = """
 import os
 from dataclasses import dataclass
 from pathlib import Path
@@ -45,7 +45,7 @@ if __name__ == "__main__":
         for key in ("k0", "k1", "k2", "7f3c-order"):
             inventory.outbox.add(connection, OrderCreated(key, "bad"))
         inventory.outbox.add(connection, OrderCreated("7f3c-order", "good"))
-'''
+"""
 
 
 class Shop:
@@ -59,13 +59,21 @@ class Shop:
         self.folder, self.database = folder, database
         keep = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")}
         self.environ = {
-            **keep, "PATH": f"{BIN}:{os.environ['PATH']}", "BOTHENDS_DATABASE_URL": database, "BOTHENDS_BROKER_URL": broker,
-            "BOTHENDS_GROUP_PREFIX": prefix[-20:], "SHOP_TOPIC": f"{prefix}orders", "BOTHENDS_APP": "shop.app",
-            "PYTHONPATH": str(folder), "BOTHENDS_RUNTIME_DIR": str(folder / "run")}
+            **keep,
+            "PATH": f"{BIN}:{os.environ['PATH']}",
+            "BOTHENDS_DATABASE_URL": database,
+            "BOTHENDS_BROKER_URL": broker,
+            "BOTHENDS_GROUP_PREFIX": prefix[-20:],
+            "SHOP_TOPIC": f"{prefix}orders",
+            "BOTHENDS_APP": "shop.app",
+            "PYTHONPATH": str(folder),
+            "BOTHENDS_RUNTIME_DIR": str(folder / "run"),
+        }
 
     def run(self, *command: str, status: int = 0, hang_s: float = HANG_S) -> str:
         done = subprocess.run(
-            command, cwd=self.folder, env=self.environ, capture_output=True, text=True, timeout=hang_s, check=False)
+            command, cwd=self.folder, env=self.environ, capture_output=True, text=True, timeout=hang_s, check=False
+        )
         assert done.returncode == status, (command, done.stdout[-4000:], done.stderr[-4000:])
         return done.stdout
 
@@ -106,8 +114,10 @@ def test_the_script_runs_line_by_line(shop: Shop) -> None:
     with subprocess.Popen(command, cwd=shop.folder, env=shop.environ, stderr=subprocess.DEVNULL) as week_before:
         try:
             dead = "select count(*) from bothends.dead_letters where state = 'open'"
-            until(lambda: shop.rows(dead) == [(4,)] and shop.rows("select count(*) from bothends.parked") == [(1,)],
-                  said=lambda: shop.run("bothends", "status", "--json"))
+            until(
+                lambda: shop.rows(dead) == [(4,)] and shop.rows("select count(*) from bothends.parked") == [(1,)],
+                said=lambda: shop.run("bothends", "status", "--json"),
+            )
         finally:
             week_before.terminate()
             week_before.wait(HANG_S)
@@ -124,7 +134,11 @@ def test_the_script_runs_line_by_line(shop: Shop) -> None:
     assert "grant" in (shop.folder / "0004.sql").read_text()
     handled = shop.rows("select key, sku, count(*) from handled group by 1, 2 order by 1, 2")
     assert [row for row in handled if row[:2] != ("7f3c-order", "bad")] == [
-        ("7f3c-order", "good", 1), ("k0", "bad", 1), ("k1", "bad", 1), ("k2", "bad", 1)]
+        ("7f3c-order", "good", 1),
+        ("k0", "bad", 1),
+        ("k1", "bad", 1),
+        ("k2", "bad", 1),
+    ]
     acts = shop.rows("select verb, by, reason from bothends.audit order by id")
     assert acts[0] == ("keys skip", "anna", "test order")
     assert {(verb, reason) for verb, _, reason in acts[1:-2]} == {("dead redrive", "fixed in 4.2")}

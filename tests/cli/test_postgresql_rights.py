@@ -22,7 +22,13 @@ def test_the_commands_need_only_the_documented_rights(bothends: Cli, pg_database
         owner.execute("create publication theirs for all tables")
         try:
             run_every_command(
-                bothends, pg_database.replace("postgres@", f"{relay}@"), "embedded:///events.db", migrated=grant, keep=keep,
-                admin_database_url=pg_database, adding_database_url=pg_database.replace("postgres@", f"{app}@"))
+                bothends,
+                pg_database.replace("postgres@", f"{relay}@"),
+                "embedded:///events.db",
+                migrated=grant,
+                keep=keep,
+                admin_database_url=pg_database,
+                adding_database_url=pg_database.replace("postgres@", f"{app}@"),
+            )
         finally:
             owner.execute(f"drop owned by {app}, {relay}; drop role {app}, {relay}".encode())

@@ -17,7 +17,7 @@ from tests.runtime.test_supervisor import exists
 from tests.waiting import HANG_S, until
 
 BIN = Path(sys.executable).parent
-APP = '''
+APP = """
 import os, signal, sqlite3, threading
 from dataclasses import dataclass
 from pathlib import Path
@@ -39,7 +39,7 @@ def reserve(order: OrderPlaced, ctx: Context[sqlite3.Connection]) -> None:
         Path("freeze").write_text(str(os.getpid()))
         os.rename("freeze", "frozen")
         signal.pthread_kill(threading.get_ident(), 19)  # SIGSTOP to this thread: not one statement more
-'''
+"""
 TOML = """\
 app = "shop"
 database_url = "sqlite:///shop.db"
@@ -66,9 +66,18 @@ class Running:
         command = [str(BIN / "bothends")] if watchdog else [sys.executable, "-P", "-c", UNWATCHED]
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
-                [*command, *arguments], cwd=folder, stderr=log, stdin=subprocess.DEVNULL,
-                env={**keep, "BOTHENDS_RUNTIME_DIR": str(folder / "run"), "BOTHENDS_LOG_COUNTS_S": "0.5",
-                     "BOTHENDS_STOP_TIMEOUT_S": str(HANG_S), **variables})
+                [*command, *arguments],
+                cwd=folder,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+                env={
+                    **keep,
+                    "BOTHENDS_RUNTIME_DIR": str(folder / "run"),
+                    "BOTHENDS_LOG_COUNTS_S": "0.5",
+                    "BOTHENDS_STOP_TIMEOUT_S": str(HANG_S),
+                    **variables,
+                },
+            )
 
     def lines(self, event: str) -> list[dict[str, Any]]:
         found = []
@@ -99,8 +108,15 @@ class Project:
 
     def call(self, *arguments: str) -> str:
         keep = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")}
-        return subprocess.run([str(BIN / "bothends"), *arguments], cwd=self.folder, env=keep, check=True, text=True,
-                              capture_output=True, timeout=HANG_S).stdout
+        return subprocess.run(
+            [str(BIN / "bothends"), *arguments],
+            cwd=self.folder,
+            env=keep,
+            check=True,
+            text=True,
+            capture_output=True,
+            timeout=HANG_S,
+        ).stdout
 
     def start(self, *arguments: str, **variables: Any) -> Running:
         self.started.append(Running(self.folder, *arguments, **variables))
@@ -123,9 +139,11 @@ class Project:
             "for n in range(begin, begin + count):\n"
             "    c.execute('begin immediate')\n"
             "    shop.shop.outbox.add(c, shop.OrderPlaced(f'k{n % keys}', n))\n"
-            "    c.commit()\n")
+            "    c.commit()\n"
+        )
         subprocess.run(
-            [sys.executable, "-c", code, str(begin), str(count), str(keys)], cwd=self.folder, check=True, timeout=HANG_S)
+            [sys.executable, "-c", code, str(begin), str(count), str(keys)], cwd=self.folder, check=True, timeout=HANG_S
+        )
 
     def handled(self) -> int:
         return int(self.sql("select count(*) from handled")[0][0])
@@ -157,8 +175,12 @@ def test_killed_children_come_back_and_nothing_is_lost_or_doubled(project: Proje
         running.until(lambda: any(line.get("processed") for line in running.lines("counts")))
         before = len(running.lines("ready"))
         role = ("relay", "work")[round_ % 2]
-        os.kill(running.lines("ready")[-1]["pid"] if running.lines("ready")[-1]["role"] == role else next(
-            line["pid"] for line in reversed(running.lines("ready")) if line["role"] == role), signal.SIGKILL)
+        os.kill(
+            running.lines("ready")[-1]["pid"]
+            if running.lines("ready")[-1]["role"] == role
+            else next(line["pid"] for line in reversed(running.lines("ready")) if line["role"] == role),
+            signal.SIGKILL,
+        )
         running.ready(before + 1)
     running.until(lambda: project.handled() >= 400)
     # A worker that was killed had stored no position for the last half second: the next one has to see that these are done.

@@ -41,9 +41,18 @@ def broker(bothends, project, monkeypatch):
 
 
 def send(broker, *numbers):
-    publish(broker, [Outgoing(TOPIC, b"k", b'{"order_id": "%d"}' % n, [
-        ("ce_specversion", b"1.0"), ("ce_id", b"m%d" % n), ("ce_source", b"orders"), ("ce_type", b"order.created")])
-        for n in numbers])
+    publish(
+        broker,
+        [
+            Outgoing(
+                TOPIC,
+                b"k",
+                b'{"order_id": "%d"}' % n,
+                [("ce_specversion", b"1.0"), ("ce_id", b"m%d" % n), ("ce_source", b"orders"), ("ce_type", b"order.created")],
+            )
+            for n in numbers
+        ],
+    )
 
 
 def seen():
@@ -165,10 +174,14 @@ def test_commands_that_need_positions_say_that_there_are_none(bothends, broker):
     assert "inventory.stock" in bothends("trace", "m1")
 
 
-@pytest.mark.parametrize(("settings", "said"), [
-    ({"ordered": False}, "keep no order"), ({"deliveries_max": 10}, "after 10 deliveries"),
-    ({"broken": "it is not subscribed; subscribe it"}, "not subscribed"),
-])
+@pytest.mark.parametrize(
+    ("settings", "said"),
+    [
+        ({"ordered": False}, "keep no order"),
+        ({"deliveries_max": 10}, "after 10 deliveries"),
+        ({"broken": "it is not subscribed; subscribe it"}, "not subscribed"),
+    ],
+)
 def test_a_queue_that_can_break_a_promise_is_refused_by_worker_and_doctor(bothends, broker, settings, said):
     bothends("topics", "create")
     broker.server.declare(PLACE, **settings)
@@ -177,10 +190,16 @@ def test_a_queue_that_can_break_a_promise_is_refused_by_worker_and_doctor(bothen
         worker_of(broker).run(threading.Event(), threading.Event())
 
 
-@pytest.mark.parametrize(("options", "said"), [
-    ({"start": "latest"}, "remove start="), ({"start": datetime.now(UTC)}, "remove start="),
-    ({"at_most_once": True}, "at_most_once="), ({"format": ForeignJson(type="t", id=ForeignJson.POSITION)}, "BODY_HASH"),
-], ids=["latest", "a date", "at most once", "position"])
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        ({"start": "latest"}, "remove start="),
+        ({"start": datetime.now(UTC)}, "remove start="),
+        ({"at_most_once": True}, "at_most_once="),
+        ({"format": ForeignJson(type="t", id=ForeignJson.POSITION)}, "BODY_HASH"),
+    ],
+    ids=["latest", "a date", "at most once", "position"],
+)
 def test_what_needs_positions_is_refused(options, said):
     with pytest.raises(ConfigError, match=said):
         check_consumer(Service("shop").consumer("stock", topic=TOPIC, **options), open_broker("memqueue://any"))

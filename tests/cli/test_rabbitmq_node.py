@@ -79,8 +79,10 @@ def test_a_denied_topic_is_blamed_and_not_its_neighbour(node: RabbitMQNode) -> N
     broker.create_topic("orders.events", 1)
     mine = Outgoing("orders.events", None, b"", [])
     with closing(broker), closing(broker.open_records()) as records:  # type: ignore[attr-defined]
-        for other, name in [(Outgoing(TO_QUEUES, None, b"", [(REPLY_QUEUE, b"caller")]), "amq.default"),
-                            (Outgoing("others", None, b"", []), "others.")]:
+        for other, name in [
+            (Outgoing(TO_QUEUES, None, b"", [(REPLY_QUEUE, b"caller")]), "amq.default"),
+            (Outgoing("others", None, b"", []), "others."),
+        ]:
             failures = records.append([mine, other], HANG_S)
             assert [failures[0].reason, failures[1].reason] == ["not_sent", "denied"]
             assert name in str(failures[1])

@@ -12,7 +12,7 @@ from bothends.testing import Harness
 from tests.cli.conftest import Cli
 
 SECRET = "lovelace@example.org"
-SHOP = '''
+SHOP = """
 import logging
 from dataclasses import dataclass
 from bothends import Retry, Service, event
@@ -48,28 +48,44 @@ def effect(paid, ctx):
 @mail.consumer("batch", retry=once).handle(Paid, batch=True)
 async def batch(events):
     send(events[-1])
-'''
+"""
 
 
 def test_nothing_shows_it_and_an_edit_keeps_it(
-    bothends: Cli, project: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch,
+    bothends: Cli,
+    project: Path,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     (project / "shop.py").write_text(SHOP)
     (project / "editor.py").write_text(
         "import sys, pathlib\nfile = pathlib.Path(sys.argv[1])\nassert 'lovelace' not in file.read_text()\n"
-        "file.write_text(file.read_text().replace('-1', '1'))")
+        "file.write_text(file.read_text().replace('-1', '1'))"
+    )
     monkeypatch.setenv("VISUAL", f"{sys.executable} editor.py")
     monkeypatch.setattr(caplog.handler, "filters", [logs.MessageFields()])
     monkeypatch.setattr(logging.root, "handlers", [caplog.handler])
     payments, mail = load("shop").services
     with Harness(payments, mail, database=f"sqlite:///{project}/shop.db") as h:
         with h.session() as session, session.begin():
-            ids = [payments.outbox.add(
-                session, {"order": order, "email": SECRET, "cents": cents}, type="paid", topic="payments", key=order,
-                headers=[("Authorization", b"Basic lovelace")]) for order, cents in (("a", 0), ("b", 0), ("c", -1))]
+            ids = [
+                payments.outbox.add(
+                    session,
+                    {"order": order, "email": SECRET, "cents": cents},
+                    type="paid",
+                    topic="payments",
+                    key=order,
+                    headers=[("Authorization", b"Basic lovelace")],
+                )
+                for order, cents in (("a", 0), ("b", 0), ("c", -1))
+            ]
         assert len(h.settle().dead) == 6
-        commands = [("dead", "list"), ("dead", "list", "--group", "fingerprint"), *(("trace", id) for id in ids),
-                    *(("dead", "show", str(number)) for number in range(1, 7))]
+        commands = [
+            ("dead", "list"),
+            ("dead", "list", "--group", "fingerprint"),
+            *(("trace", id) for id in ids),
+            *(("dead", "show", str(number)) for number in range(1, 7)),
+        ]
         shown = [bothends(*command) + bothends(*command, "--json") for command in commands]
         shown += [caplog.text, "".join(map(logs.JsonFormatter().format, caplog.records))]
         number = next(row["id"] for row in bothends.json("dead", "list") if row["key"] == "c")

@@ -14,7 +14,11 @@ from tests.waiting import HANG_S
 @pytest.mark.needs("redis")
 @pytest.mark.parametrize("keep", [False, True])
 def test_the_commands_need_only_the_documented_rights(
-    server: Server, bothends: Cli, project: Path, monkeypatch: pytest.MonkeyPatch, keep: bool  # noqa: F811
+    server: Server,  # noqa: F811
+    bothends: Cli,
+    project: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    keep: bool,
 ) -> None:
     monkeypatch.setattr("bothends.brokers.redis.client.ANSWER_S", HANG_S)
     manifests = [f"~shop.{topic}.bothends-manifests:*" for topic in ("events", "commands") if keep]

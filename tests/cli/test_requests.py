@@ -11,7 +11,7 @@ from bothends.stores.common.requests import add_request, record_reply
 from bothends.stores.steps import run
 from tests.cli.conftest import Cli
 
-SHOP = '''
+SHOP = """
 from bothends import Service, command
 
 @command("stock.reserve", receiver={receiver!r})
@@ -20,7 +20,7 @@ class Reserve(bytes): ...
 shop = Service("shop", replies="shop.replies")
 for name in {consumers!r}:
     shop.consumer(name).handle(Reserve)(lambda request: None)
-'''
+"""
 
 
 def deploy(bothends: Cli, receiver: str | None, consumers: str) -> None:
@@ -50,7 +50,10 @@ def test_requests_are_shown_with_late_and_duplicate_replies(bothends: Cli, proje
         for _ in range(2):
             run(record_reply(store.admin, "shop", "late", Reply("stock.reserved", 1, b'{"left":3}')), connection)
     assert [(row["state"], row["late"], row["duplicates"]) for row in bothends.json("requests", "list")] == [
-        ("waiting", False, 0), ("answered", True, 1), ("unanswered", False, 0)]
+        ("waiting", False, 0),
+        ("answered", True, 1),
+        ("unanswered", False, 0),
+    ]
     assert "unanswered" in bothends("requests", "list")
     assert '{"left":3}' in bothends("requests", "show", "late")
     bothends("requests", "show", "other", status=2)

@@ -21,7 +21,11 @@ two = Service("two", database="sqlite:///two.db")
 
 
 def test_each_service_has_its_own_positions(
-    bothends: Cli, project: Path, redis_url: str, topic_prefix: str, monkeypatch: pytest.MonkeyPatch,
+    bothends: Cli,
+    project: Path,
+    redis_url: str,
+    topic_prefix: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Redis keeps records, and each consumer's database its positions."""
     (project / "two.py").write_text(TWO)
@@ -46,12 +50,25 @@ def test_each_service_has_its_own_positions(
         broker.close()
 
 
-@pytest.mark.parametrize(("ignored", "misspelt"), [
-    ("OrderCreated", True), ("orders.created", True), ("order.craeted", True), ("order.creted", True), ("order.kreated", True),
-    ("order.updated", False), ("order.recreated", False), ("order.created2", False), ("order.created", False),
-])
+@pytest.mark.parametrize(
+    ("ignored", "misspelt"),
+    [
+        ("OrderCreated", True),
+        ("orders.created", True),
+        ("order.craeted", True),
+        ("order.creted", True),
+        ("order.kreated", True),
+        ("order.updated", False),
+        ("order.recreated", False),
+        ("order.created2", False),
+        ("order.created", False),
+    ],
+)
 def test_an_ignored_type_is_shown_and_a_misspelt_one_is_a_finding(
-    bothends: Cli, shelf: Shelf, ignored: str, misspelt: bool,
+    bothends: Cli,
+    shelf: Shelf,
+    ignored: str,
+    misspelt: bool,
 ) -> None:
     bothends("topics", "create")
     number = shelf.consumer("inventory.stock")

@@ -22,8 +22,17 @@ def drawn(columns: tuple[str, ...], row: list[str], width: int = 80) -> str:
 @pytest.mark.parametrize("consumer", ["store.booking", "ncpsy.warehouse.restocking-of-the-shelves"])
 @pytest.mark.parametrize("width", [40, 80, 200])
 def test_names_fingerprints_and_numbers_are_whole(consumer: str, width: int) -> None:
-    row = ["123456", consumer, "handler_error", FINGERPRINT, "customer-17", "order.created", "5", "2 h",
-           "ValueError: the product is not known to this shop and never was"]
+    row = [
+        "123456",
+        consumer,
+        "handler_error",
+        FINGERPRINT,
+        "customer-17",
+        "order.created",
+        "5",
+        "2 h",
+        "ValueError: the product is not known to this shop and never was",
+    ]
     shown = drawn(LIST, row, width)
     for whole in ("123456", consumer, FINGERPRINT, "fingerprint", "consumer"):
         assert whole in shown

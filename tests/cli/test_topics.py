@@ -10,14 +10,14 @@ from bothends.admin.console import _PING_S
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
-TWO = '''
+TWO = """
 from dataclasses import dataclass
 from bothends import Service, event
 
 orders = Service("orders")
 billing = Service("billing")
-'''
-OWN = '''
+"""
+OWN = """
 from dataclasses import dataclass
 from bothends import Service, event
 
@@ -27,7 +27,7 @@ class NoteAdded:
     n: str
 
 notes = Service("notes")
-'''
+"""
 
 
 def states(bothends: Cli, *arguments: str, status: int) -> dict[str, tuple[str, bool]]:
@@ -59,10 +59,11 @@ def test_topics_that_only_events_name(bothends: Cli, shelf: Shelf) -> None:
     shelf.outbox(1, topic="named.at.add")
     shelf.held(1, "unavailable", topic="held.back")
     shelf.held(2, "dead", key=b"k2", topic="given.up")
-    shelf.sql("insert into {s}.delayed (seq, lane, id, source, type, topic, time, version, deliver_at) "
-              "values (9, 0, 'd', 'inventory', 't', 'for.later', 't', 1, {now})")
-    assert set(states(bothends, status=1)) == {
-        "orders.events", "named.at.add", "held.back", "for.later", "inventory.events"}
+    shelf.sql(
+        "insert into {s}.delayed (seq, lane, id, source, type, topic, time, version, deliver_at) "
+        "values (9, 0, 'd', 'inventory', 't', 'for.later', 't', 1, {now})"
+    )
+    assert set(states(bothends, status=1)) == {"orders.events", "named.at.add", "held.back", "for.later", "inventory.events"}
     assert bothends.json("topics", "create")["created"] == ["orders.events", "for.later", "held.back", "named.at.add"]
 
 
@@ -78,14 +79,20 @@ def test_services_that_share_an_outbox_have_each_its_own(bothends: Cli, shelf: S
     shelf.outbox(1, topic="free")
     rows = bothends.json("topics", "check", "two", status=1)
     assert [(r["topic"], r["service"], r["needed"]) for r in rows] == [
-        ("free", "orders", True), ("orders.events", "orders", False), ("billing.events", "billing", True)]
+        ("free", "orders", True),
+        ("orders.events", "orders", False),
+        ("billing.events", "billing", True),
+    ]
     assert bothends.json("topics", "create", "two")["created"] == ["free", "billing.events"]
     assert set(states(bothends, "two", "--service", "billing", status=0)) == {"free", "billing.events"}
 
 
 @pytest.mark.parametrize("url", ["postgresql://u:secret@{nobody}/none", "sqlite:///no-tables.db"])
 def test_without_a_database_what_is_declared_is_made(
-    bothends: Cli, monkeypatch: pytest.MonkeyPatch, url: str, nobody: str,
+    bothends: Cli,
+    monkeypatch: pytest.MonkeyPatch,
+    url: str,
+    nobody: str,
 ) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", url.format(nobody=nobody))
     assert bothends.json("topics", "create") == {"created": ["orders.events"], "there": []}
@@ -95,7 +102,10 @@ def test_without_a_database_what_is_declared_is_made(
 
 @pytest.mark.parametrize("command", ["check", "create"])
 def test_a_kafka_that_is_away_is_two_lines_within_three_seconds(
-    bothends: Cli, monkeypatch: pytest.MonkeyPatch, command: str, nobody: str,
+    bothends: Cli,
+    monkeypatch: pytest.MonkeyPatch,
+    command: str,
+    nobody: str,
 ) -> None:
     monkeypatch.setenv("BOTHENDS_BROKER_URL", f"kafka://{nobody}")
     monkeypatch.setattr("bothends.admin.console._PING_S", _PING_S)
@@ -115,7 +125,10 @@ def test_a_kafka_that_is_away_is_two_lines_within_three_seconds(
 
 @pytest.mark.parametrize("package", ["", "app."])
 def test_topics_of_events_that_only_another_module_imports(
-    bothends: Cli, project: Path, monkeypatch: pytest.MonkeyPatch, package: str,
+    bothends: Cli,
+    project: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    package: str,
 ) -> None:
     folder = project / package.strip(".")
     folder.mkdir(exist_ok=True)
@@ -125,10 +138,12 @@ def test_topics_of_events_that_only_another_module_imports(
         "from dataclasses import dataclass\nimport bothends\nfrom bothends import event\n\n"
         '@event("sale.made", topic="sales")\n@dataclass\nclass SaleMade:\n    n: int\n\n'
         '@bothends.event("till.opened")\n@dataclass\nclass TillOpened:\n    n: int\n\n'
-        '@event("never.imported", topic="strangers")\n@dataclass\nclass NeverImported:\n    n: int\n')
+        '@event("never.imported", topic="strangers")\n@dataclass\nclass NeverImported:\n    n: int\n'
+    )
     dot = "." if package else ""
     (folder / "web.py").write_text(
-        f"from {dot}till import till\nfrom {dot}facts import SaleMade, TillOpened\nraise SystemExit('never run')\n")
+        f"from {dot}till import till\nfrom {dot}facts import SaleMade, TillOpened\nraise SystemExit('never run')\n"
+    )
     (folder / "other.py").write_text(f"from {dot}facts import NeverImported\n")
     monkeypatch.setenv("BOTHENDS_APP", f"{package}till")
     assert sorted(bothends.json("topics", "create")["created"]) == ["sales", "till.events"]

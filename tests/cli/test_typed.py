@@ -35,10 +35,19 @@ def test_the_file_of_a_variable_may_begin_with_a_byte_order_mark(project, monkey
 
 
 @pytest.mark.parametrize("form", ["{} ", "{}\r\n", " {}"])
-@pytest.mark.parametrize(("name", "value"), [
-    ("database_url", "sqlite:///shop.db"), ("database_url", "postgresql://db/shop"), ("broker_url", "embedded:///events.db"),
-    ("broker_url", "kafka://a:9092"), ("registry_url", "http://a:8081"), ("alert_webhook_url", "http://a/hook"),
-    ("metrics_host", "localhost"), ("relay_source", "poll")])
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("database_url", "sqlite:///shop.db"),
+        ("database_url", "postgresql://db/shop"),
+        ("broker_url", "embedded:///events.db"),
+        ("broker_url", "kafka://a:9092"),
+        ("registry_url", "http://a:8081"),
+        ("alert_webhook_url", "http://a/hook"),
+        ("metrics_host", "localhost"),
+        ("relay_source", "poll"),
+    ],
+)
 def test_white_space_around_a_value_is_dropped(project, monkeypatch, form, name, value):
     monkeypatch.setenv(f"BOTHENDS_{name.upper()}", form.format(value))
     assert getattr(settings(), name) == value
@@ -115,18 +124,24 @@ def test_a_number_alone_keeps_the_unit_of_its_place(bothends, shelf, monkeypatch
         assert settings().history_keep_days == 30
 
 
-@pytest.mark.parametrize(("name", "text"), [
-    ("lease_s", "2m"), ("lease_s", "1M"), ("history_keep_days", "36h"), ("spares", "1s")])
+@pytest.mark.parametrize(
+    ("name", "text"), [("lease_s", "2m"), ("lease_s", "1M"), ("history_keep_days", "36h"), ("spares", "1s")]
+)
 def test_a_duration_that_does_not_fit_its_setting_is_refused(project, monkeypatch, name, text):
     monkeypatch.setenv(f"BOTHENDS_{name.upper()}", text)
     with pytest.raises(ConfigError, match=f"{name} must be"):
         settings()
 
 
-@pytest.mark.parametrize(("line", "said"), [
-    ("dead list --older-than soon", "is not a duration"), ("dead list --older-than nan", "not in the range"),
-    ("dead redrive 1 --wait-timeout 2d", "from 1 to 86400 seconds"),
-    ("dead hold aa --until 999999999d --reason x", "cannot end at")])
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("dead list --older-than soon", "is not a duration"),
+        ("dead list --older-than nan", "not in the range"),
+        ("dead redrive 1 --wait-timeout 2d", "from 1 to 86400 seconds"),
+        ("dead hold aa --until 999999999d --reason x", "cannot end at"),
+    ],
+)
 def test_a_duration_that_does_not_fit_its_option_is_refused(bothends, line, said):
     bothends(*line.split(), status=2)
     assert said in bothends.err

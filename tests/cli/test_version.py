@@ -14,8 +14,9 @@ _FORMATS = f"tables {len(migrations('sqlite'))}, embedded log {FORMAT}"
 _FROM_GIT = json.dumps({"url": "https://example.com/bothends", "vcs_info": {"vcs": "git", "commit_id": "0123456789ab" * 3}})
 
 
-@pytest.mark.parametrize(("note", "commit"), [
-    (_FROM_GIT, "commit 0123456789ab, "), ('{"dir_info": {}}', ""), ("{", ""), ("[]", ""), (None, "")])
+@pytest.mark.parametrize(
+    ("note", "commit"), [(_FROM_GIT, "commit 0123456789ab, "), ('{"dir_info": {}}', ""), ("{", ""), ("[]", ""), (None, "")]
+)
 def test_the_commit_is_the_one_that_the_installer_noted(note, commit, tmp_path, monkeypatch, capsys):
     installed = tmp_path / "bothends-0.dist-info"
     installed.mkdir()

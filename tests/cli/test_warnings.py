@@ -59,14 +59,24 @@ def test_a_database_at_a_new_address_is_a_warning(bothends: Cli, shelf: Shelf, p
     os.symlink(project, project / "again")
     with closing(open_broker("memory://addresses")) as broker:
         for folder, kinds in ((project, []), (project, []), (project / "again", ["group_used_from_another_address"])):
-            register(consumer, open_store(f"sqlite:///{folder}/shop.db"), broker, prefix="", adopt=False, services=None,
-                     go_on=lambda: True)
+            register(
+                consumer,
+                open_store(f"sqlite:///{folder}/shop.db"),
+                broker,
+                prefix="",
+                adopt=False,
+                services=None,
+                go_on=lambda: True,
+            )
             assert [kind for _, kind in _warned(bothends)] == kinds
 
 
 @pytest.mark.parametrize(("place", "lasts_s"), [("inventory", -1), ("another-application", 3_600)])
 def test_a_warning_that_has_ended_or_is_another_applications_is_left_out(
-    bothends: Cli, shelf: Shelf, place: str, lasts_s: float,
+    bothends: Cli,
+    shelf: Shelf,
+    place: str,
+    lasts_s: float,
 ) -> None:
     shelf.run(warnings.note(shelf.admin, place, Trouble("some", "what", "fix"), lasts_s))
     assert _warned(bothends) == []

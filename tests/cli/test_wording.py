@@ -35,9 +35,7 @@ def test_what_relays_read_is_said_where_it_is_not_simply_the_table(bothends: Cli
     assert outbox["slots"] == []
 
 
-def test_slots_are_said_with_what_they_hold_back(
-    bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_slots_are_said_with_what_they_hold_back(bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", pg_database)
     bothends("schema", "apply")
     with psycopg.connect(pg_database, autocommit=True) as db:
@@ -119,9 +117,16 @@ def test_a_database_that_nobody_created_is_to_be_created(
     assert fix == f"  do: create it (`createdb {quoted}`), or set the right URL (`bothends config` shows it)"
 
 
-@pytest.mark.parametrize("command", [
-    ["dead", "list"], ["keys", "list"], ["consumers", "list"], ["dead", "show", "1"], ["consumers", "pause", "stock"],
-])
+@pytest.mark.parametrize(
+    "command",
+    [
+        ["dead", "list"],
+        ["keys", "list"],
+        ["consumers", "list"],
+        ["dead", "show", "1"],
+        ["consumers", "pause", "stock"],
+    ],
+)
 def test_an_application_in_the_wrong_place_is_shown_the_right_one(bothends: Cli, command: list[str]) -> None:
     bothends(*command, "shop", status=2)
     assert "Got unexpected extra argument" in bothends.err

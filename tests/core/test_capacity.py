@@ -16,9 +16,17 @@ def test_the_worked_case() -> None:
     assert drain_s(100 * 3600, 100, 300) == 1800
 
 
-@pytest.mark.parametrize(("waiting", "coming", "going", "left"), [
-    (0, 100, 0, 0.0), (-1, 0, 0, 0.0), (10, 5, 5, None), (10, 6, 5, None), (10, 0, 0, None), (10, 0, 5, 2.0),
-])
+@pytest.mark.parametrize(
+    ("waiting", "coming", "going", "left"),
+    [
+        (0, 100, 0, 0.0),
+        (-1, 0, 0, 0.0),
+        (10, 5, 5, None),
+        (10, 6, 5, None),
+        (10, 0, 0, None),
+        (10, 0, 5, 2.0),
+    ],
+)
 def test_edges_of_draining(waiting: int, coming: float, going: float, left: float | None) -> None:
     assert drain_s(waiting, coming, going) == left
 
@@ -50,6 +58,7 @@ def test_a_declared_retention_that_is_too_short_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    "retry", [Retry(attempts=None), Retry(attempts=10_000_000), Retry(attempts=2000, factor=5, cap_s=3600)])
+    "retry", [Retry(attempts=None), Retry(attempts=10_000_000), Retry(attempts=2000, factor=5, cap_s=3600)]
+)
 def test_the_retry_horizon_is_bounded(retry: Retry) -> None:
     assert 0 < retry_horizon_s(retry) <= DELAY_MAX_S

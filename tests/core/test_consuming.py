@@ -37,25 +37,28 @@ class Overloaded(CityNotServed):
     pass
 
 
-@pytest.mark.parametrize(("error", "fate", "reason"), [
-    (ValueError("x"), "retry", "handler_error"),
-    (Permanent("no"), "dead", "permanent"),
-    (Permanent("no", reason="out_of_stock"), "dead", "out_of_stock"),
-    (Transient("wait"), "retry", "transient"),
-    (RetryAfter(7), "retry", "transient"),
-    (HandlerEndedTransaction("commit"), "dead", "transaction_ended"),
-    (Undecodable("bytes", reason="schema"), "dead", "schema"),
-    (HandlerTimeout("slow"), "retry", "handler_timeout"),
-    (SwallowedError("went on"), "retry", "swallowed_error"),
-    (OutcomeUnknown("who knows"), "dead", "outcome_unknown"),
-    (TimeoutError(), "retry", "handler_error"),
-    (RecursionError(), "retry", "handler_error"),
-    (MemoryError(), "retry", "handler_error"),
-    (SystemExit(1), "retry", "handler_error"),
-    (KeyboardInterrupt(), "retry", "handler_error"),
-    (CityNotServed("Berga"), "dead", "permanent"),
-    (Overloaded("Berga"), "retry", "handler_error"),
-])
+@pytest.mark.parametrize(
+    ("error", "fate", "reason"),
+    [
+        (ValueError("x"), "retry", "handler_error"),
+        (Permanent("no"), "dead", "permanent"),
+        (Permanent("no", reason="out_of_stock"), "dead", "out_of_stock"),
+        (Transient("wait"), "retry", "transient"),
+        (RetryAfter(7), "retry", "transient"),
+        (HandlerEndedTransaction("commit"), "dead", "transaction_ended"),
+        (Undecodable("bytes", reason="schema"), "dead", "schema"),
+        (HandlerTimeout("slow"), "retry", "handler_timeout"),
+        (SwallowedError("went on"), "retry", "swallowed_error"),
+        (OutcomeUnknown("who knows"), "dead", "outcome_unknown"),
+        (TimeoutError(), "retry", "handler_error"),
+        (RecursionError(), "retry", "handler_error"),
+        (MemoryError(), "retry", "handler_error"),
+        (SystemExit(1), "retry", "handler_error"),
+        (KeyboardInterrupt(), "retry", "handler_error"),
+        (CityNotServed("Berga"), "dead", "permanent"),
+        (Overloaded("Berga"), "retry", "handler_error"),
+    ],
+)
 def test_what_an_exception_means(error: BaseException, fate: str, reason: str) -> None:
     retry = Retry(permanent=[CityNotServed], transient=[Overloaded])
     failure = judge(retry, error, attempts=0)

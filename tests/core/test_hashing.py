@@ -77,10 +77,25 @@ def test_content_does_matter(one: bytes | None, other: bytes | None) -> None:
 @pytest.mark.parametrize(
     "body",
     [
-        b'{"a":1,"a":2}', b'{"a":1, "a":1}', b'{"x":{"a":1,"a":1}}', b'{"a":1,"\\u0061":2}', b"<xml/>", b"\xff\xfe",
+        b'{"a":1,"a":2}',
+        b'{"a":1, "a":1}',
+        b'{"x":{"a":1,"a":1}}',
+        b'{"a":1,"\\u0061":2}',
+        b"<xml/>",
+        b"\xff\xfe",
         b"",
-        b"[NaN]", b"[Infinity]", b"[01]", b"[1,]", b'{"a":1}}', b'["\x01"]', b'["\xc3\x28"]', b"\xef\xbb\xbf{}",
-        b'{"a":1}\x00', b"[" * 100_000, b"[" * 300 + b"]" * 300, "[1]".encode("utf-16"),
+        b"[NaN]",
+        b"[Infinity]",
+        b"[01]",
+        b"[1,]",
+        b'{"a":1}}',
+        b'["\x01"]',
+        b'["\xc3\x28"]',
+        b"\xef\xbb\xbf{}",
+        b'{"a":1}\x00',
+        b"[" * 100_000,
+        b"[" * 300 + b"]" * 300,
+        "[1]".encode("utf-16"),
     ],
 )
 def test_what_has_no_canonical_form_is_hashed_as_it_stands(body: bytes) -> None:
@@ -98,7 +113,7 @@ def test_deep_json_gives_one_verdict_at_any_depth_of_the_stack() -> None:
     assert deeper(300) == canonical(spaced)
     flat = b"[" + b",".join([b"[ ]"] * 5_000) + b"]"  # many, not deep; brackets in text count for nothing
     assert canonical(flat) == flat.replace(b" ", b"")
-    text = b'[ "' + b"[\\\"" * 1_000 + b'"]'
+    text = b'[ "' + b'[\\"' * 1_000 + b'"]'
     assert canonical(text) == text.replace(b"[ ", b"[")
 
 

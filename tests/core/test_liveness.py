@@ -7,12 +7,15 @@ from bothends.core.liveness import Heartbeat, SessionWatch
 STILL = Heartbeat("a", 7, 4.0)
 
 
-@pytest.mark.parametrize(("lease_s", "times", "first"), [
-    pytest.param(4, [100, 101, 102, 103, 104, 105], 104, id="steady"),
-    pytest.param(4, [0, 1, 2, 3, 13, 14, 15, 16, 17], 17, id="the database stalls"),
-    pytest.param(1, [n / 4 for n in range(20)], 4, id="a shorter lease of the watcher"),
-    pytest.param(60, [0, 20, 35], 35, id="one long gap is not enough"),
-])
+@pytest.mark.parametrize(
+    ("lease_s", "times", "first"),
+    [
+        pytest.param(4, [100, 101, 102, 103, 104, 105], 104, id="steady"),
+        pytest.param(4, [0, 1, 2, 3, 13, 14, 15, 16, 17], 17, id="the database stalls"),
+        pytest.param(1, [n / 4 for n in range(20)], 4, id="a shorter lease of the watcher"),
+        pytest.param(60, [0, 20, 35], 35, id="one long gap is not enough"),
+    ],
+)
 def test_it_takes_a_whole_lease_without_a_gap(lease_s, times, first):
     watch = SessionWatch(lease_s)
     assert next(now_s for now_s in times if watch.expired([STILL], now_s) == [STILL]) == first

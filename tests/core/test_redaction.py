@@ -15,7 +15,9 @@ from bothends.core.redaction import BODY_MAX, HIDDEN, NO_RULES, Redactor
 EMAIL = Redactor(["email"])
 documents = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text('a"\\:,{]é \n'),
-    lambda inner: st.lists(inner) | st.dictionaries(st.sampled_from(["email", "emails", ":", '"']), inner), max_leaves=12)
+    lambda inner: st.lists(inner) | st.dictionaries(st.sampled_from(["email", "emails", ":", '"']), inner),
+    max_leaves=12,
+)
 
 
 def expected(value: Any, hidden: bool = False) -> Any:
@@ -37,9 +39,12 @@ def test_layout_and_numbers_stay_and_spellings_of_a_name_do_not_matter() -> None
     redactor = Redactor(["card_number", "to.name", re.compile(r"DE\d+")])
     body = b'{"n": 1.10,\n "c\\u0061rdNumber":4242, "name":"pay DE12", "to":{"name":"Ada"}}'
     assert redactor.body(body) == (
-        b'{"n": 1.10,\n "c\\u0061rdNumber":"[redacted]", "name":"pay [redacted]", "to":{"name":"[redacted]"}}')
+        b'{"n": 1.10,\n "c\\u0061rdNumber":"[redacted]", "name":"pay [redacted]", "to":{"name":"[redacted]"}}'
+    )
     assert redactor.headers([("Card-Number", b"1"), ("x", b"\xffDE1")]) == [
-        ["Card-Number", b"[redacted]"], ["x", b"\xff[redacted]"]]
+        ["Card-Number", b"[redacted]"],
+        ["x", b"\xff[redacted]"],
+    ]
 
 
 @pytest.mark.parametrize("body", [b'{"email": "ada', b"\xff", b"[" * 100_000, b'"%s"' % (b"a" * BODY_MAX)], ids=len)
@@ -51,7 +56,9 @@ def test_what_cannot_be_searched_is_hidden_whole(body: bytes) -> None:
 def test_a_function_decides_and_hides_all_if_it_fails() -> None:
     redactor = Redactor([lambda path, text: {"a.card": text[-2:]}[path]])
     assert json.loads(redactor.body(b'{"a": {"card": 1234}, "b": "x"}')) == {
-        "a": {"card": "34"}, "b": "[redacted: a function of redact= raised KeyError]"}
+        "a": {"card": "34"},
+        "b": "[redacted: a function of redact= raised KeyError]",
+    }
 
 
 def test_an_edit_may_drop_an_item_without_giving_its_value_to_the_next() -> None:

@@ -26,8 +26,7 @@ def rows(*seqs: int) -> list[tuple[int, int]]:
 
 
 def step(stream: Stream, late: list[tuple[int, int]], new: list[tuple[int, int]], last: int = 100) -> tuple[Stream, bool]:
-    return advance(
-        stream, late, new, late_full=len(late) >= 3, new_full=len(new) >= 3, now="20:20:", last=last, seq=1)
+    return advance(stream, late, new, late_full=len(late) >= 3, new_full=len(new) >= 3, now="20:20:", last=last, seq=1)
 
 
 def test_a_page_that_is_not_full_moves_on_to_the_last_value_of_the_sequence() -> None:
@@ -46,8 +45,7 @@ def test_the_cursor_never_goes_back() -> None:
 def test_a_page_full_of_late_rows_freezes_the_target_and_leaves_the_new_rows() -> None:
     stream, with_new = step(Stream(1, 50, "10:10:"), rows(2, 3, 7), rows(51))
     assert (stream, with_new) == (Stream(1, 50, "10:10:", "20:20:", 7), False)
-    again, with_new = advance(
-        stream, rows(8), rows(51), late_full=False, new_full=False, now="30:30:", last=100, seq=1)
+    again, with_new = advance(stream, rows(8), rows(51), late_full=False, new_full=False, now="30:30:", last=100, seq=1)
     assert with_new
     assert again == Stream(1, 51, "20:20:"), "the rows after the frozen target are not seen yet"
 

@@ -32,8 +32,11 @@ def test_backoff_arithmetic_overflows() -> None:
 
 
 @given(
-    first=st.floats(0, 1e300), factor=st.floats(1, 1e300), cap=st.floats(0, DELAY_MAX_S),
-    failures=st.integers(1, 10**6), jitter=st.floats(0, 1, exclude_max=True),
+    first=st.floats(0, 1e300),
+    factor=st.floats(1, 1e300),
+    cap=st.floats(0, DELAY_MAX_S),
+    failures=st.integers(1, 10**6),
+    jitter=st.floats(0, 1, exclude_max=True),
 )
 def test_no_delay_leaves_its_range(first: float, factor: float, cap: float, failures: int, jitter: float) -> None:
     assert 0 <= Retry(first_s=first, factor=factor, cap_s=cap).delay_s(failures, jitter) <= cap
@@ -55,9 +58,18 @@ def test_attempts_count_runs_in_all() -> None:
 @pytest.mark.parametrize(
     "wrong",
     [
-        {"attempts": 0}, {"attempts": -1}, {"attempts": True}, {"crashes": 0}, {"first_s": -1}, {"factor": 0.5},
-        {"cap_s": -1}, {"cap_s": DELAY_MAX_S + 1}, {"then": "wait"},
-        {"first_s": float("nan")}, {"factor": float("nan")}, {"cap_s": float("nan")},
+        {"attempts": 0},
+        {"attempts": -1},
+        {"attempts": True},
+        {"crashes": 0},
+        {"first_s": -1},
+        {"factor": 0.5},
+        {"cap_s": -1},
+        {"cap_s": DELAY_MAX_S + 1},
+        {"then": "wait"},
+        {"first_s": float("nan")},
+        {"factor": float("nan")},
+        {"cap_s": float("nan")},
     ],
 )
 def test_a_policy_that_means_nothing_is_refused(wrong: dict[str, object]) -> None:

@@ -20,11 +20,14 @@ def snapshots(draw: st.DrawFn) -> Snapshot:
     return Snapshot(min(running, default=xmax), xmax, running)
 
 
-@pytest.mark.parametrize(("text", "seen"), [
-    ("5:5:", {1, 2, 3, 4}),
-    ("3:8:3,5", {1, 2, 4, 6, 7}),
-    ("1:1:", set()),
-])
+@pytest.mark.parametrize(
+    ("text", "seen"),
+    [
+        ("5:5:", {1, 2, 3, 4}),
+        ("3:8:3,5", {1, 2, 4, 6, 7}),
+        ("1:1:", set()),
+    ],
+)
 def test_what_a_snapshot_sees(text: str, seen: set[int]) -> None:
     snapshot = Snapshot.parse(text)
     assert {xid for xid in XIDS if snapshot.sees(xid)} == seen

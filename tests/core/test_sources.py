@@ -7,16 +7,31 @@ import pytest
 from bothends.core.sources import AGAIN, Facts, Slot, over_budget, plan
 
 GOOD = Facts(
-    version=150_000, logical=True, recovering=False, may_replicate=True, slots_free=3, senders_free=3, pollers=0, slot=None,
-    position=None)
+    version=150_000,
+    logical=True,
+    recovering=False,
+    may_replicate=True,
+    slots_free=3,
+    senders_free=3,
+    pollers=0,
+    slot=None,
+    position=None,
+)
 SLOT = Slot(here=True, confirmed=100, retained=10, lost=False)
 
 
-@pytest.mark.parametrize(("change", "word"), [
-    ({"version": 130_010}, "14"), ({"logical": False}, "wal_level"), ({"recovering": True}, "stand-by"),
-    ({"may_replicate": False}, "REPLICATION"), ({"slots_free": 0}, "max_replication_slots"),
-    ({"senders_free": 0}, "max_wal_senders"), ({"pollers": 1}, "told to read elsewhere"),
-])
+@pytest.mark.parametrize(
+    ("change", "word"),
+    [
+        ({"version": 130_010}, "14"),
+        ({"logical": False}, "wal_level"),
+        ({"recovering": True}, "stand-by"),
+        ({"may_replicate": False}, "REPLICATION"),
+        ({"slots_free": 0}, "max_replication_slots"),
+        ({"senders_free": 0}, "max_wal_senders"),
+        ({"pollers": 1}, "told to read elsewhere"),
+    ],
+)
 @pytest.mark.parametrize("messages", [True, False])
 @pytest.mark.parametrize("keeps", [True, False])
 def test_what_is_missing_is_said(change: dict[str, int], word: str, keeps: bool, messages: bool) -> None:
@@ -43,8 +58,9 @@ def test_a_slot_whose_publication_was_changed_is_not_trusted() -> None:
     assert plan(before._replace(published=""), keeps=True, messages=False).action == "recreate"
 
 
-@pytest.mark.parametrize(("slot", "position"), [
-    (SLOT, 99), (SLOT, None), (SLOT._replace(lost=True), 100), (SLOT._replace(here=False), 100)])
+@pytest.mark.parametrize(
+    ("slot", "position"), [(SLOT, 99), (SLOT, None), (SLOT._replace(lost=True), 100), (SLOT._replace(here=False), 100)]
+)
 def test_a_slot_that_somebody_moved_is_not_trusted(slot: Slot, position: int | None) -> None:
     """A slot that was dropped and made again skips what lies between, without a word (debezium#3970)."""
     found = plan(GOOD._replace(slot=slot, position=position), keeps=True, messages=False)

@@ -161,8 +161,12 @@ def test_examples_are_bounded_and_counts_are_not(run: Run) -> None:
 
 def test_the_export_is_sorted_by_code_point_and_exact(tmp_path: Path) -> None:
     sums = {
-        "b": Sums(1, Decimal("5.625")), "B": Sums(-2, Decimal("-0.1")), "é": Sums(0, Decimal(0)),
-        'a,"x"': Sums(3, Decimal("1E+2")), "10": Sums(2**40, Decimal("0.30")), "9": Sums(1, Decimal("1.10")),
+        "b": Sums(1, Decimal("5.625")),
+        "B": Sums(-2, Decimal("-0.1")),
+        "é": Sums(0, Decimal(0)),
+        'a,"x"': Sums(3, Decimal("1E+2")),
+        "10": Sums(2**40, Decimal("0.30")),
+        "9": Sums(1, Decimal("1.10")),
     }
     path = tmp_path / "sums.csv"
     write_export(path, sums)

@@ -95,8 +95,10 @@ def test_nothing_stays_on_servers_and_others_are_left_alone(on_servers: Deployme
     on_servers.remove()
     with psycopg.connect(pg_database) as db:
         left = {row[0] for row in db.execute("select nspname from pg_namespace where nspname like 'demo%'").fetchall()}
-        kept = {row[0] for row in db.execute(
-            "select slot_name from pg_replication_slots where database = current_database()").fetchall()}
+        kept = {
+            row[0]
+            for row in db.execute("select slot_name from pg_replication_slots where database = current_database()").fetchall()
+        }
         published = {row[0] for row in db.execute("select pubname from pg_publication").fetchall()}
     assert left == {other.schema_of(service) for service in names.SERVICES}
     assert kept == theirs
@@ -109,8 +111,10 @@ def test_nothing_stays_on_servers_and_others_are_left_alone(on_servers: Deployme
 
 def slots(url: str) -> set[str]:
     with psycopg.connect(url) as db:
-        return {row[0] for row in db.execute(
-            "select slot_name from pg_replication_slots where database = current_database()").fetchall()}
+        return {
+            row[0]
+            for row in db.execute("select slot_name from pg_replication_slots where database = current_database()").fetchall()
+        }
 
 
 def end(deployment: Deployment) -> None:
@@ -119,7 +123,8 @@ def end(deployment: Deployment) -> None:
     with psycopg.connect(deployment.database) as db:
         ended = db.execute(
             "select pg_terminate_backend(pid, %s) from pg_stat_activity where application_name = %s",
-            [int(HANG_S * 1000), f"bothends {deployment.run}"])
+            [int(HANG_S * 1000), f"bothends {deployment.run}"],
+        )
         assert ended.fetchall() == [(True,)]
 
 

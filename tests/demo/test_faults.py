@@ -18,9 +18,14 @@ def test_nine_months_with_everything() -> None:
 
 @pytest.mark.parametrize(
     ("kind", "found"),
-    [("none", set()), ("loss", set()), ("crash", {"kill"}), ("acks", {"rewind", "forget"}),
-     ("outage", {"broker outage", "database outage"})],
-)  # fmt: skip
+    [
+        ("none", set()),
+        ("loss", set()),
+        ("crash", {"kill"}),
+        ("acks", {"rewind", "forget"}),
+        ("outage", {"broker outage", "database outage"}),
+    ],
+)
 def test_each_kind_is_only_itself(kind: Kind, found: set[str]) -> None:
     assert set(acts(kind)) == found
 

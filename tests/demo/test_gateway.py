@@ -130,8 +130,10 @@ def test_what_is_no_charge_is_refused(ledger: Path, path: str, key: str, body: b
 def test_it_is_a_process_that_ends_with_its_parent(ledger: Path) -> None:
     process = subprocess.Popen(
         [sys.executable, "-m", "bothends.demo.gateway", str(ledger)],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
-    )  # fmt: skip
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    )
     assert process.stdout is not None
     wallet = Wallet(process.stdout.readline().strip())
     wallet.charge("charge-1", Decimal("2.50"))

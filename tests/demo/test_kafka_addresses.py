@@ -102,9 +102,7 @@ def test_everything_else_passes_untouched() -> None:
 def test_pieces_of_any_size_give_the_same(asked: list[tuple[int, bytes]], data: st.DataObject) -> None:
     sent = b"".join(request(api, 8, n, b"\xff\xff" + rest) for n, (api, rest) in enumerate(asked))
     hosts = [("kafka-1", 9092)]
-    answers = b"".join(
-        answer(n, metadata(hosts) + rest if api == 3 else rest) for n, (api, rest) in enumerate(asked)
-    )
+    answers = b"".join(answer(n, metadata(hosts) + rest if api == 3 else rest) for n, (api, rest) in enumerate(asked))
     expected = b"".join(
         answer(n, metadata([moved(*hosts[0])]) + rest if api == 3 else rest) for n, (api, rest) in enumerate(asked)
     )

@@ -38,20 +38,28 @@ def test_a_line_that_is_being_written_is_not_read(tmp_path: Path) -> None:
     assert read_dropped(ledger) == Dropped({"a"}, {1: ["a"]})
 
 
-@pytest.mark.parametrize(("events", "manifests", "wrongly", "never"), [
-    ({"b", "c"}, {1}, [], []),
-    ({"a", "b", "c"}, {1}, [], []),
-    ({"b"}, set(), [], ["event c", "manifest 1"]),
-    ({"b", "c", "z"}, {1, 2}, ["event z", "manifest 2"], []),
-])
+@pytest.mark.parametrize(
+    ("events", "manifests", "wrongly", "never"),
+    [
+        ({"b", "c"}, {1}, [], []),
+        ({"a", "b", "c"}, {1}, [], []),
+        ({"b"}, set(), [], ["event c", "manifest 1"]),
+        ({"b", "c", "z"}, {1, 2}, ["event z", "manifest 2"], []),
+    ],
+)
 def test_exactly_what_was_dropped_must_be_named(
-    events: set[str], manifests: set[int], wrongly: list[str], never: list[str],
+    events: set[str],
+    manifests: set[int],
+    wrongly: list[str],
+    never: list[str],
 ) -> None:
     assert naming_errors(DROPPED, events, manifests) == (wrongly, never)
 
 
-@pytest.mark.parametrize(("loss", "ok"), [
-    (LossResult(dropped=3, late=2), True), (LossResult(named_wrongly=1), False), (LossResult(not_named=1), False)])
+@pytest.mark.parametrize(
+    ("loss", "ok"),
+    [(LossResult(dropped=3, late=2), True), (LossResult(named_wrongly=1), False), (LossResult(not_named=1), False)],
+)
 def test_late_events_are_ok_and_wrong_names_are_not(loss: LossResult, ok: bool, capsys: pytest.CaptureFixture[str]) -> None:
     result = DemoResult(loss=loss)
     result.judge(settled=True)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from bothends.demo import money
 
-AMOUNTS = st.decimals(min_value=-10**9, max_value=10**9, places=3, allow_nan=False, allow_infinity=False)
+AMOUNTS = st.decimals(min_value=-(10**9), max_value=10**9, places=3, allow_nan=False, allow_infinity=False)
 
 
 @pytest.mark.parametrize("text", ["0", "2.55", "-11062.06", "0.001", "18.", ".5", "+3", "007.10"])
@@ -28,9 +28,18 @@ def test_trailing_zeros_are_kept() -> None:
 
 @pytest.mark.parametrize(
     ("amount", "text"),
-    [("2.5", "2.50"), ("2.500", "2.50"), ("2.505", "2.505"), ("-0.00", "0.00"), ("3", "3.00"), ("-7", "-7.00"),
-     ("1E+3", "1000.00"), ("0.1200", "0.12"), ("-0.001", "-0.001")],
-)  # fmt: skip
+    [
+        ("2.5", "2.50"),
+        ("2.500", "2.50"),
+        ("2.505", "2.505"),
+        ("-0.00", "0.00"),
+        ("3", "3.00"),
+        ("-7", "-7.00"),
+        ("1E+3", "1000.00"),
+        ("0.1200", "0.12"),
+        ("-0.001", "-0.001"),
+    ],
+)
 def test_one_spelling_for_each_value(amount: str, text: str) -> None:
     assert money.plain(Decimal(amount)) == text
 

@@ -32,8 +32,10 @@ def test_one_order_per_invoice_at_the_place_of_its_first_line(tmp_path: Path) ->
     path = write(tmp_path / "a.csv", line("1", "A"), line("2", "B"), line("1", "C"), line("3"), line("2", "D"))
     orders = read_orders([path])
     assert [(o.position, o.invoice, [part.product for part in o.lines]) for o in orders] == [
-        (0, "1", ["A", "C"]), (1, "2", ["B", "D"]), (2, "3", ["P"]),
-    ]  # fmt: skip
+        (0, "1", ["A", "C"]),
+        (1, "2", ["B", "D"]),
+        (2, "3", ["P"]),
+    ]
 
 
 def test_an_invoice_goes_on_in_the_next_file(tmp_path: Path) -> None:
@@ -48,8 +50,11 @@ def test_gzip_is_known_by_its_bytes_and_columns_by_their_names(tmp_path: Path) -
     packed = tmp_path / "b.csv"
     packed.write_bytes(gzip.compress(plain.read_bytes()))
     other = tmp_path / "c.csv"
-    other.write_text("\ufeffCountry,More,CustomerID,UnitPrice,InvoiceDate,Quantity,Description,StockCode,InvoiceNo\n"
-                     "UK,x,7.0,2.55,2010-12-01 08:26:00,6,d,A,1\n", encoding="utf-8")  # fmt: skip
+    other.write_text(
+        "\ufeffCountry,More,CustomerID,UnitPrice,InvoiceDate,Quantity,Description,StockCode,InvoiceNo\n"
+        "UK,x,7.0,2.55,2010-12-01 08:26:00,6,d,A,1\n",
+        encoding="utf-8",
+    )
     for path in (plain, packed, other):
         (order,) = read_orders([path])
         assert order.lines == [InvoiceLine("A", 6, Decimal("2.55"))]
@@ -76,9 +81,7 @@ def test_the_key_is_the_customer_as_written_else_the_invoice(tmp_path: Path) -> 
         ("C536379", 1, "27.50", True, None),
     ],
 )
-def test_what_is_charged(
-    tmp_path: Path, invoice: str, quantity: int, price: str, cancelled: bool, charge: object
-) -> None:
+def test_what_is_charged(tmp_path: Path, invoice: str, quantity: int, price: str, cancelled: bool, charge: object) -> None:
     (order,) = read_orders([write(tmp_path / "a.csv", line(invoice, "P", quantity, price))])
     assert order.cancelled is cancelled
     assert order.charge == charge
@@ -158,9 +161,7 @@ ROW = st.tuples(st.integers(0, 5), st.sampled_from("aAbB"), st.integers(-99, 99)
 
 
 @given(st.lists(ROW, max_size=60))
-def test_grouping_loses_no_line(
-    tmp_path_factory: pytest.TempPathFactory, rows: list[tuple[int, str, int, int]]
-) -> None:
+def test_grouping_loses_no_line(tmp_path_factory: pytest.TempPathFactory, rows: list[tuple[int, str, int, int]]) -> None:
     path = tmp_path_factory.mktemp("orders") / "a.csv"
     write(path, *[line(str(i), p, q, Decimal(c).scaleb(-3)) for i, p, q, c in rows])
     orders = read_orders([path])

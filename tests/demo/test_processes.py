@@ -18,7 +18,7 @@ SUPERVISOR = (
     "import subprocess, sys, signal;"
     "child = subprocess.Popen([sys.executable, '-c', 'import signal; signal.pause()']);"
     "signal.signal(signal.SIGTERM, lambda *_: (child.kill(), sys.exit(0)));"
-    "print('{\"event\":\"ready\"}', flush=True);"
+    'print(\'{"event":"ready"}\', flush=True);'
     "child.wait(); signal.pause()"
 )
 
@@ -64,8 +64,8 @@ signal.pause()
 """
 TOLD = (
     "import signal, sys;"
-    "signal.signal(signal.SIGTERM, lambda *_: (print('{\"event\":\"told\"}', flush=True), sys.exit(0)));"
-    "print('{\"event\":\"ready\"}', flush=True);"
+    'signal.signal(signal.SIGTERM, lambda *_: (print(\'{"event":"told"}\', flush=True), sys.exit(0)));'
+    'print(\'{"event":"ready"}\', flush=True);'
     "signal.pause()"
 )
 
@@ -163,7 +163,7 @@ def test_who_does_not_stop_is_killed(fleet: Fleet, tmp_path: Path, monkeypatch: 
     monkeypatch.setattr("bothends.demo.processes.STOP_S", 0.05)
     program = (
         "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN);"
-        "print('{\"event\":\"ready\"}', flush=True); signal.pause(); signal.pause()"
+        'print(\'{"event":"ready"}\', flush=True); signal.pause(); signal.pause()'
     )
     process = started(fleet, tmp_path, program)
     until(lambda: ready(process))
@@ -174,7 +174,7 @@ def test_who_does_not_stop_is_killed(fleet: Fleet, tmp_path: Path, monkeypatch: 
 
 
 def test_log_lines_are_the_json_ones(fleet: Fleet, tmp_path: Path) -> None:
-    process = started(fleet, tmp_path, "print('{\"a\":1}\\nTraceback\\n{broken\\n{\"b\":2}')")
+    process = started(fleet, tmp_path, 'print(\'{"a":1}\\nTraceback\\n{broken\\n{"b":2}\')')
     assert process.running is not None
     process.running.wait(HANG_S)
     assert list(process.log_lines()) == [{"a": 1}, {"b": 2}]

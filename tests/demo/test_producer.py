@@ -114,11 +114,16 @@ def test_two_processes_place_what_one_would(deployment: Deployment) -> None:
     environ = deployment.environ({})
     processes = [
         subprocess.Popen(
-            [sys.executable, "-m", "bothends.demo.producer",
-             ProducerShare(Source([], 3, 60), n, 2, deployment.database_of("orders")).to_json()], env=environ,
+            [
+                sys.executable,
+                "-m",
+                "bothends.demo.producer",
+                ProducerShare(Source([], 3, 60), n, 2, deployment.database_of("orders")).to_json(),
+            ],
+            env=environ,
         )
         for n in range(2)
-    ]  # fmt: skip
+    ]
     assert [process.wait(HANG_S) for process in processes] == [0, 0]
     assert rows(deployment) == (60, 60)
 

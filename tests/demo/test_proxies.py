@@ -229,8 +229,10 @@ def test_silence_hides_that_the_other_side_has_ended(proxies: Proxies, echo: Ech
 
 def test_a_server_that_is_not_there_shows_as_a_closed_connection() -> None:
     with (
-        reserved_port() as nobody, closing(Proxies({"database": Address("127.0.0.1", nobody)})) as proxies,
-        suppress(ConnectionResetError), socket.create_connection(proxies.addresses["database"], HANG_S) as connection,
+        reserved_port() as nobody,
+        closing(Proxies({"database": Address("127.0.0.1", nobody)})) as proxies,
+        suppress(ConnectionResetError),
+        socket.create_connection(proxies.addresses["database"], HANG_S) as connection,
     ):
         assert connection.recv(1) == b""
 

@@ -7,8 +7,22 @@ from bothends.demo.report import Display
 from bothends.demo.result import DemoResult
 
 FIXED = [
-    "events", "published", "deliveries", "duplicates", "conflicts", "parked", "dead", "lost", "double_effects",
-    "order_violations", "kills", "acks_lost", "outages", "seconds", "events_per_second", "ok",
+    "events",
+    "published",
+    "deliveries",
+    "duplicates",
+    "conflicts",
+    "parked",
+    "dead",
+    "lost",
+    "double_effects",
+    "order_violations",
+    "kills",
+    "acks_lost",
+    "outages",
+    "seconds",
+    "events_per_second",
+    "ok",
 ]
 
 

@@ -29,8 +29,15 @@ from tests.waiting import HANG_S
 RUN_S = 5 * HANG_S
 """A whole run is many waits in a row, and itself says what hangs after two minutes without progress."""
 ZEROS = (
-    "lost", "double_effects", "order_violations", "conflicts", "parked", "dead", "unexpected", "wrong_sums",
-)  # fmt: skip
+    "lost",
+    "double_effects",
+    "order_violations",
+    "conflicts",
+    "parked",
+    "dead",
+    "unexpected",
+    "wrong_sums",
+)
 
 
 def demo(*arguments: str, folder: Path, status: int = 0) -> dict[str, Any]:
@@ -38,8 +45,12 @@ def demo(*arguments: str, folder: Path, status: int = 0) -> dict[str, Any]:
     environ = os.environ | {"TMPDIR": str(folder)}
     done = subprocess.run(
         [sys.executable, "-m", "bothends", "demo", "--json", *arguments],
-        capture_output=True, text=True, env=environ, cwd=folder, timeout=RUN_S,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        env=environ,
+        cwd=folder,
+        timeout=RUN_S,
+    )
     assert done.returncode == status, done.stdout[-3000:] + done.stderr[-3000:]
     result: dict[str, Any] = json.loads(done.stdout.splitlines()[-1])
     return result
@@ -60,10 +71,18 @@ def written(path: Path, orders: list[Order]) -> Path:
         writer.writerow(COLUMNS)
         for order in orders:
             for line in order.lines:
-                writer.writerow([
-                    order.invoice, line.product, "a, \"b\"", line.quantity, order.at, line.price,
-                    order.customer or "", order.country,
-                ])  # fmt: skip
+                writer.writerow(
+                    [
+                        order.invoice,
+                        line.product,
+                        'a, "b"',
+                        line.quantity,
+                        order.at,
+                        line.price,
+                        order.customer or "",
+                        order.country,
+                    ]
+                )
     return path
 
 
@@ -96,8 +115,11 @@ def test_outages_of_files(tmp_path: Path) -> None:
 @pytest.mark.parametrize("servers", [False, pytest.param(True, marks=pytest.mark.needs("postgresql", "kafka"))])
 def test_what_the_broker_loses_is_named_and_sent_again(request: pytest.FixtureRequest, tmp_path: Path, servers: bool) -> None:
     export = tmp_path / "sums.csv"
-    urls = ["--database", request.getfixturevalue("pg_database"), "--broker", request.getfixturevalue("kafka_url")
-            ] if servers else []
+    urls = (
+        ["--database", request.getfixturevalue("pg_database"), "--broker", request.getfixturevalue("kafka_url")]
+        if servers
+        else []
+    )
     result = demo("--events", "150", "--faults", "loss", "--export", str(export), *urls, folder=tmp_path)
     assert_good(result, 150)
     orders = make_orders(1, 150)
@@ -118,8 +140,7 @@ def test_the_log_is_read_while_relays_are_killed(tmp_path: Path, pg_database: st
     assert result["kills"] >= 5
     assert result["sources"][source] >= 1
     with psycopg.connect(pg_database) as db:
-        assert db.execute(
-            "select slot_name from pg_replication_slots where database = current_database()").fetchall() == []
+        assert db.execute("select slot_name from pg_replication_slots where database = current_database()").fetchall() == []
         assert db.execute("select pubname from pg_publication").fetchall() == []
 
 
@@ -127,9 +148,22 @@ def test_the_log_is_read_while_relays_are_killed(tmp_path: Path, pg_database: st
 def test_everything_on_servers(tmp_path: Path, pg_database: str, kafka_url: str, source: str) -> None:
     export = tmp_path / "sums.csv"
     result = demo(
-        "--events", "150", "--seed", "13", "--faults", "all", "--database", pg_database, "--broker", kafka_url,
-        "--source", source, "--export", str(export), folder=tmp_path,
-    )  # fmt: skip
+        "--events",
+        "150",
+        "--seed",
+        "13",
+        "--faults",
+        "all",
+        "--database",
+        pg_database,
+        "--broker",
+        kafka_url,
+        "--source",
+        source,
+        "--export",
+        str(export),
+        folder=tmp_path,
+    )
     assert_good(result, 150)
     assert result["kills"] >= 5
     assert result["acks_lost"] >= 3, result["problems"]
@@ -139,16 +173,28 @@ def test_everything_on_servers(tmp_path: Path, pg_database: str, kafka_url: str,
         assert db.execute("select nspname from pg_namespace where nspname like 'demo%'").fetchall() == []
 
 
-@pytest.mark.parametrize("broker", [
-    pytest.param(f"{name}_url", marks=pytest.mark.needs(name))
-    for name in ("amqp", "redis", "sqs", "pubsub", "servicebus", "mqtt")] + ["pg_database"])
-def test_everything_on_the_other_brokers(
-    request: pytest.FixtureRequest, tmp_path: Path, pg_database: str, broker: str
-) -> None:
+@pytest.mark.parametrize(
+    "broker",
+    [
+        pytest.param(f"{name}_url", marks=pytest.mark.needs(name))
+        for name in ("amqp", "redis", "sqs", "pubsub", "servicebus", "mqtt")
+    ]
+    + ["pg_database"],
+)
+def test_everything_on_the_other_brokers(request: pytest.FixtureRequest, tmp_path: Path, pg_database: str, broker: str) -> None:
     result = demo(
-        "--events", "150", "--seed", "13", "--faults", "all", "--database", pg_database,
-        "--broker", request.getfixturevalue(broker), folder=tmp_path,
-    )  # fmt: skip
+        "--events",
+        "150",
+        "--seed",
+        "13",
+        "--faults",
+        "all",
+        "--database",
+        pg_database,
+        "--broker",
+        request.getfixturevalue(broker),
+        folder=tmp_path,
+    )
     assert_good(result, 150)
     assert result["kills"] >= 5
     assert result["acks_lost"] >= 3, result["problems"]
@@ -159,8 +205,11 @@ def test_what_is_kept_is_named_and_there(tmp_path: Path) -> None:
     environ = os.environ | {"TMPDIR": str(tmp_path)}
     done = subprocess.run(
         [sys.executable, "-m", "bothends", "demo", "--events", "20", "--faults", "none", "--keep"],
-        capture_output=True, text=True, env=environ, timeout=RUN_S,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        env=environ,
+        timeout=RUN_S,
+    )
     assert done.returncode == 0, done.stdout + done.stderr
     (folder,) = tmp_path.iterdir()
     assert str(folder) in done.stdout.replace("\n", "").replace("  ", "")
@@ -184,8 +233,7 @@ def test_what_is_kept_on_a_server_keeps_no_slot_and_what_killed_runs_left_goes(
         assert result.ok
         assert f"dropped {slot}" in capsys.readouterr().err.replace("\n", "")
         assert db.execute("select nspname from pg_namespace where nspname like %s", [f"%{result.run[5:]}%"]).fetchall()
-        assert db.execute(
-            "select slot_name from pg_replication_slots where database = current_database()").fetchall() == []
+        assert db.execute("select slot_name from pg_replication_slots where database = current_database()").fetchall() == []
 
 
 class Crippled(_Run):
@@ -223,8 +271,10 @@ def test_a_worker_that_adds_twice_is_found_out(monkeypatch: pytest.MonkeyPatch) 
         def _audit(self, settled: bool) -> None:
             with self._deployment.connected("inventory") as db:
                 db.execute("update stock set units = units + 1 where product = (select min(product) from stock)")
-                db.execute("insert into effects_log (consumer, event_id, invoice, key)"
-                           " select consumer, event_id, invoice, key from effects_log where seq = 1")  # fmt: skip
+                db.execute(
+                    "insert into effects_log (consumer, event_id, invoice, key)"
+                    " select consumer, event_id, invoice, key from effects_log where seq = 1"
+                )
             super()._audit(settled)
 
     monkeypatch.setattr("bothends.demo.run._Run", Falsified)
@@ -240,9 +290,18 @@ def test_prices_of_three_decimals_are_in_the_made_orders() -> None:
 def test_a_small_run_on_postgresql_and_kafka(tmp_path: Path, pg_database: str, kafka_url: str) -> None:
     export = tmp_path / "sums.csv"
     result = demo(
-        "--events", "60", "--seed", "15", "--database", pg_database, "--broker", kafka_url, "--export", str(export),
+        "--events",
+        "60",
+        "--seed",
+        "15",
+        "--database",
+        pg_database,
+        "--broker",
+        kafka_url,
+        "--export",
+        str(export),
         folder=tmp_path,
-    )  # fmt: skip
+    )
     assert_good(result, 60)
     assert result["kills"] >= 5
     assert read_export(export) == plain_sums(make_orders(15, 60))

@@ -155,7 +155,8 @@ def test_a_message_waits_until_a_relay_is_done_with_its_place_in_the_log(
         with deployment.connected(service) as db:
             db.execute(
                 f'update "{deployment.schema_of(service)}".relay_log set position = %s where messages',  # type: ignore[arg-type]
-                [position])
+                [position],
+            )
 
     with deployment.connected("orders") as db:
         before = db.execute("select pg_current_wal_insert_lsn()::text").fetchone()[0]

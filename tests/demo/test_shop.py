@@ -29,7 +29,7 @@ def test_units_are_added_per_product_also_twice_in_one_order(deployment: Deploym
         assert deployment.shops["inventory"].count_effects(db) == 2
 
 
-@given(sums=st.lists(st.dictionaries(st.sampled_from("abcdef"), st.decimals(-10**6, 10**6, places=3), min_size=1)))
+@given(sums=st.lists(st.dictionaries(st.sampled_from("abcdef"), st.decimals(-(10**6), 10**6, places=3), min_size=1)))
 @settings(max_examples=10, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_revenue_is_exact(deployment: Deployment, sums: list[dict[str, Decimal]]) -> None:
     expected: dict[str, Decimal] = {}
@@ -72,7 +72,11 @@ def test_ten_thousand_times_a_tenth(deployment: Deployment) -> None:
     ],
 )
 def test_the_gateway_is_called_where_something_is_due(
-    deployment: Deployment, invoice: str, lines: list[tuple[str, int, str]], key: str | None, due: str,
+    deployment: Deployment,
+    invoice: str,
+    lines: list[tuple[str, int, str]],
+    key: str | None,
+    due: str,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     asked: list[tuple[str, Decimal]] = []

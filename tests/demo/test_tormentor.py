@@ -93,7 +93,8 @@ def test_nothing_is_done_before_its_time(torment: Callable[..., Tormentor], flee
 
 def test_several_may_be_due_at_once(torment: Callable[..., Tormentor]) -> None:
     tormentor = torment(
-        *[PlannedFault(0.1 * n, "kill", name) for n, name in enumerate(("relay-1", "relay-2", "work-payments"))])
+        *[PlannedFault(0.1 * n, "kill", name) for n, name in enumerate(("relay-1", "relay-2", "work-payments"))]
+    )
     tormentor.tick(0.9)
     assert tormentor.kills == 3
 
@@ -148,13 +149,11 @@ def test_nothing_handled_is_nothing_lost(torment: Callable[..., Tormentor]) -> N
     assert tormentor.not_done() == [f"not applied: {GROUP} had no acknowledgements to lose"]
 
 
-def test_one_outage_at_a_time_and_kills_meanwhile(
-    torment: Callable[..., Tormentor], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_one_outage_at_a_time_and_kills_meanwhile(torment: Callable[..., Tormentor], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.demo.outages.HOLD_S", 0.01)
     tormentor = torment(
         PlannedFault(0.1, "broker outage"), PlannedFault(0.2, "database outage"), PlannedFault(0.3, "kill", "relay-1")
-    )  # fmt: skip
+    )
     tormentor.tick(0.9)
     assert (tormentor.kills, tormentor.outages) == (1, 0)
 
@@ -166,14 +165,17 @@ def test_one_outage_at_a_time_and_kills_meanwhile(
     assert (tormentor.outages, tormentor.not_done()) == (2, [])
 
 
-def test_a_server_that_cannot_be_cut_off_is_said_and_not_counted(
-    fleet: Fleet, tmp_path: Path
-) -> None:
+def test_a_server_that_cannot_be_cut_off_is_said_and_not_counted(fleet: Fleet, tmp_path: Path) -> None:
     deployment = Deployment("demo-x", tmp_path, "postgresql:///x?host=/run/postgresql", "kafka://a:1,b:2")
     tormentor = Tormentor(
-        [PlannedFault(0.1, "broker outage"), PlannedFault(0.2, "database outage")], deployment, fleet, None, os.environ,
-        Display(as_json=True), random.Random(1),
-    )  # fmt: skip
+        [PlannedFault(0.1, "broker outage"), PlannedFault(0.2, "database outage")],
+        deployment,
+        fleet,
+        None,
+        os.environ,
+        Display(as_json=True),
+        random.Random(1),
+    )
     tormentor.tick(0.5)
     assert (tormentor.outages, tormentor.idle) == (0, True)
     assert [text.partition(":")[0] for text in tormentor.not_done()] == ["not applied"] * 2
@@ -183,8 +185,9 @@ def test_closing_ends_what_was_going_on(torment: Callable[..., Tormentor], monke
     monkeypatch.setattr("bothends.demo.outages.HOLD_S", 3600)
     tormentor = torment(PlannedFault(0.1, "database outage"))
     tormentor.tick(0.5)
-    holders = until(lambda: [
-        pid for pid in children_of(os.getpid()) if b"lockholder" in Path(f"/proc/{pid}/cmdline").read_bytes()])
+    holders = until(
+        lambda: [pid for pid in children_of(os.getpid()) if b"lockholder" in Path(f"/proc/{pid}/cmdline").read_bytes()]
+    )
     tormentor.close()
     assert not [pid for pid in holders if Path(f"/proc/{pid}").exists()]
 
@@ -198,8 +201,11 @@ def test_a_process_that_loses_acknowledgements_has_its_time_and_its_share_of_the
     with monkeypatch.context() as stopping:
         stopping.setattr(f"bothends.demo.{module}.PATIENCE_S", -1.0)
         stopping.setattr(slow, "has_stopped", lambda: False)
-        fault = (Forgetting("orders", [slow], environ, fresh_deployment.folder) if module == "forgetful"
-                 else Unsettling(fresh_deployment, GROUP, slow, environ))
+        fault = (
+            Forgetting("orders", [slow], environ, fresh_deployment.folder)
+            if module == "forgetful"
+            else Unsettling(fresh_deployment, GROUP, slow, environ)
+        )
         assert not fault.ended()
     until(slow.has_stopped)
     with closing(fault):

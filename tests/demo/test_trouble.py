@@ -22,8 +22,12 @@ from tests.waiting import HANG_S, until
 def demo(folder: Path, port: int) -> Iterator[Any]:
     environ = os.environ | {"TMPDIR": str(folder), "BOTHENDS_DATABASE_URL": f"sqlite:///{folder}/real.db"}
     with subprocess.Popen(
-        [sys.executable, "-m", "bothends", "demo", "--trouble", "--web", "--port", str(port)], env=environ, text=True,
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True,
+        [sys.executable, "-m", "bothends", "demo", "--trouble", "--web", "--port", str(port)],
+        env=environ,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        start_new_session=True,
     ) as process:
         try:
             yield process

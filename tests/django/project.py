@@ -56,17 +56,29 @@ from shop.models import *
 def database_of(url):
     """Django's settings for a URL of PostgreSQL."""
     parts = urlsplit(url)
-    return {"ENGINE": "django.db.backends.postgresql", "NAME": parts.path[1:], "USER": parts.username,
-            "PASSWORD": parts.password or "", "HOST": parts.hostname, "PORT": parts.port}
+    return {
+        "ENGINE": "django.db.backends.postgresql",
+        "NAME": parts.path[1:],
+        "USER": parts.username,
+        "PASSWORD": parts.password or "",
+        "HOST": parts.hostname,
+        "PORT": parts.port,
+    }
 
 
 class Project:
     def __init__(self, folder: Path, url: str | None = None):
         self.folder, self.url, self.started = folder, url, []
         self.vendor = "postgresql" if url else "sqlite"
-        database = database_of(url) if url else {
-            "ENGINE": "django.db.backends.sqlite3", "NAME": str(folder / "db.sqlite3"),
-            "OPTIONS": {"transaction_mode": "IMMEDIATE", "timeout": HANG_S}}
+        database = (
+            database_of(url)
+            if url
+            else {
+                "ENGINE": "django.db.backends.sqlite3",
+                "NAME": str(folder / "db.sqlite3"),
+                "OPTIONS": {"transaction_mode": "IMMEDIATE", "timeout": HANG_S},
+            }
+        )
         self.write("manage.py", MANAGE)
         self.write("settings.py", f"{SETTINGS}DATABASES = {{'default': {database!r}}}\n")
         self.write("shop/__init__.py", "")
@@ -84,13 +96,26 @@ class Project:
 
     def environment(self, **variables):
         kept = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")}
-        return {**kept, "DJANGO_SETTINGS_MODULE": "settings", "BOTHENDS_RUNTIME_DIR": str(self.folder / "run"),
-                "BOTHENDS_STOP_TIMEOUT_S": str(HANG_S), **variables}
+        return {
+            **kept,
+            "DJANGO_SETTINGS_MODULE": "settings",
+            "BOTHENDS_RUNTIME_DIR": str(self.folder / "run"),
+            "BOTHENDS_STOP_TIMEOUT_S": str(HANG_S),
+            **variables,
+        }
 
     def call(self, *arguments, status=0, **variables):
         """Runs Python in the folder, and returns all that it prints."""
-        done = subprocess.run([PYTHON, *arguments], cwd=self.folder, env=self.environment(**variables), text=True,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL, timeout=4 * HANG_S)
+        done = subprocess.run(
+            [PYTHON, *arguments],
+            cwd=self.folder,
+            env=self.environment(**variables),
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            stdin=subprocess.DEVNULL,
+            timeout=4 * HANG_S,
+        )
         assert done.returncode == status, done.stdout[-6000:]
         return done.stdout
 
@@ -108,9 +133,16 @@ class Project:
     def start(self, *arguments, **variables):
         """Starts ``manage.py`` with these arguments. What it prints is in ``log()``."""
         with (self.folder / "processes.log").open("a") as log:
-            self.started.append(subprocess.Popen(
-                [PYTHON, "manage.py", *arguments], cwd=self.folder, env=self.environment(**variables), stdout=log, stderr=log,
-                stdin=subprocess.DEVNULL))
+            self.started.append(
+                subprocess.Popen(
+                    [PYTHON, "manage.py", *arguments],
+                    cwd=self.folder,
+                    env=self.environment(**variables),
+                    stdout=log,
+                    stderr=log,
+                    stdin=subprocess.DEVNULL,
+                )
+            )
         return self.started[-1]
 
     def log(self):

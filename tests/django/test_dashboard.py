@@ -30,13 +30,16 @@ stock = service.consumer("stock", retry=Retry(attempts=1))
 def reserve(order: OrderPlaced, ctx):
     raise ValueError("out of stock")
 """
-USERS = MIGRATE + """
+USERS = (
+    MIGRATE
+    + """
 from django.contrib.auth.models import Permission, User
 for name, permission in [("anna", "operate_dashboard"), ("ben", "view_dashboard"), ("eve", "add_effect")]:
     User.objects.create_user(name, password="secret").user_permissions.add(Permission.objects.get(codename=permission))
 with transaction.atomic():
     outbox.add(OrderPlaced("1"))
 """
+)
 CHECKS = """
 import asyncio, gc, html, io, logging, os, re, threading
 from urllib.parse import urlencode

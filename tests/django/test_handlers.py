@@ -113,15 +113,40 @@ async def awaited(placed, ctx):
     await Effect.objects.acount()
 """
 SENT = {
-    "shop.events": ["retried", "nested", "swallowed", "committing", "elsewhere", "in_a_loop", "in_a_thread", "setting",
-                    "after_setting"],
-    "calls": ["too_early", "calls"], "batches": ["batch"], "awaited": ["awaited"],
+    "shop.events": [
+        "retried",
+        "nested",
+        "swallowed",
+        "committing",
+        "elsewhere",
+        "in_a_loop",
+        "in_a_thread",
+        "setting",
+        "after_setting",
+    ],
+    "calls": ["too_early", "calls"],
+    "batches": ["batch"],
+    "awaited": ["awaited"],
 }
-EFFECTS = ["after a failed callback", "after_setting", "batch", "calls", "caused: False", "caused: True",
-           "committed in attempt 3", "in_a_thread", "nested", "retried"]
+EFFECTS = [
+    "after a failed callback",
+    "after_setting",
+    "batch",
+    "calls",
+    "caused: False",
+    "caused: True",
+    "committed in attempt 3",
+    "in_a_thread",
+    "nested",
+    "retried",
+]
 DEAD = {
-    "swallowed": "atomic() of its own", "committing": "forbidden when an 'atomic' block", "elsewhere": "the database 'other'",
-    "in_a_loop": "from another thread", "too_early": "ctx.begin()", "awaited": "write it with `def`",
+    "swallowed": "atomic() of its own",
+    "committing": "forbidden when an 'atomic' block",
+    "elsewhere": "the database 'other'",
+    "in_a_loop": "from another thread",
+    "too_early": "ctx.begin()",
+    "awaited": "write it with `def`",
 }
 
 
@@ -155,7 +180,9 @@ def test_a_handler_runs_as_a_view_does_and_commits_with_its_inbox_row(project):
 def test_without_the_app_a_write_through_django_is_warned_of(tmp_path):
     with closing(Project(tmp_path)) as project:
         project.settings("INSTALLED_APPS = ['shop']")
-        project.write("own.py", """
+        project.write(
+            "own.py",
+            """
             import django
             django.setup()
             from django.core.management import call_command
@@ -178,7 +205,8 @@ def test_without_the_app_a_write_through_django_is_warned_of(tmp_path):
                 shop.outbox.add_many(h.connection(), [OrderPlaced("1"), OrderPlaced("2")])
                 h.connection().commit()
                 h.settle()
-        """)
+        """,
+        )
         said = project.call("own.py")
     assert said.count("RuntimeWarning") == 1, said
     assert "own.py:16: RuntimeWarning: a handler writes through Django's own connection" in said

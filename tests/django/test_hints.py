@@ -62,7 +62,8 @@ def test_each_command_is_reworded_once_and_other_words_stay():
         once = reworded(f"run: bothends {name}.")
         assert reworded(once) == once == f"run: python manage.py bothends {name}."
     assert for_manage_py("shop", "events", "`bothends schema apply --app bothends.django.app`") == (
-        "`python manage.py migrate --database events`")
+        "`python manage.py migrate --database events`"
+    )
     assert reworded("bothends schema apply --app other") == "python manage.py bothends schema apply --app other"
     words = "bothends needs a schema, bothends works, and the connection bothends web.stock is open"
     assert reworded(words) == words
@@ -106,9 +107,12 @@ def test_the_dashboard_names_the_rights_that_its_role_lacks_and_works_with_them(
         project.settings(f"DATABASES['default']['OPTIONS'] = {{'assume_role': {role!r}}}")
         project.sql(grants("bothends", role, "add"))
         assert "manage.py bothends schema sql --grants relay=ROLE" in project.python(
-            SIGN_IN + "print(client.get('/events/api/causes').json()['fix'])")
+            SIGN_IN + "print(client.get('/events/api/causes').json()['fix'])"
+        )
         project.sql(grants("bothends", role, "run"))
-        project.python(SIGN_IN.replace("anna", "ben") + "assert client.get('/events/api/causes').status_code == 200\n"
-                       "assert client.get('/events/api/health').json() == {'ok': True, 'findings': []}")
+        project.python(
+            SIGN_IN.replace("anna", "ben") + "assert client.get('/events/api/causes').status_code == 200\n"
+            "assert client.get('/events/api/health').json() == {'ok': True, 'findings': []}"
+        )
     finally:
         project.sql(f"drop owned by {role}; drop role {role}")

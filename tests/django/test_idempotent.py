@@ -63,7 +63,9 @@ urlpatterns = [
     path("open/<how>", idempotent(caller=lambda request: request.headers.get("client"), required=False)(pay)),
     path("class", Guarded.as_view()), path("async", Awaiting.as_view())]
 """
-HELP = MIGRATE + """
+HELP = (
+    MIGRATE
+    + """
 import asyncio, io, logging, sys, urls
 from contextlib import contextmanager
 from unittest import TestCase
@@ -94,6 +96,7 @@ def writes(effects, events=None):
     yield
     assert count() == (before[0] + effects, before[1] + (effects if events is None else events)), (before, count())
 """
+)
 ANSWERS = """
 for atomic in (False, True):
     connections.settings["default"]["ATOMIC_REQUESTS"] = atomic

@@ -166,8 +166,9 @@ def test_each_effect_happens_once_and_in_order(project):
     write_tasks(project, TASK)
     project.migrate()
     project.python(PRODUCER)
-    expected = Counter([*(("event", n) for n in range(EVENTS)), *(("task", n) for n in range(TASKS)),
-                        *(("child", n) for n in CHILDREN)])
+    expected = Counter(
+        [*(("event", n) for n in range(EVENTS)), *(("task", n) for n in range(TASKS)), *(("child", n) for n in CHILDREN)]
+    )
     for name in ("handling", "forked"):
         project.write(name, "")
     project.manage("bothends", "topics", "create")
@@ -199,5 +200,7 @@ def test_each_effect_happens_once_and_in_order(project):
     at_work = set(killer.killed) & {process for *_, process in rows}
     assert at_work
     [(seconds,)] = project.sql("select max(at) - min(at) from shop_effect")
-    print(f"{project.vendor}: {len(rows)} effects, {retried} after a failure, {len(killer.killed)} kills "
-          f"in {seconds:.0f} seconds, {len(at_work)} of them of a worker that had committed effects")
+    print(
+        f"{project.vendor}: {len(rows)} effects, {retried} after a failure, {len(killer.killed)} kills "
+        f"in {seconds:.0f} seconds, {len(at_work)} of them of a worker that had committed effects"
+    )

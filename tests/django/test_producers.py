@@ -113,13 +113,16 @@ def test_the_findings_of_doctor_are_system_checks(tmp_path):
     assert re.search(r"database sqlite:///\S+: \(bothends\.[a-z-]+\)", said), said
 
 
-@pytest.mark.parametrize("given", [
-    {"HOST": "db.example", "PORT": 6432, "USER": "a@b", "PASSWORD": "p/@:%? #", "NAME": "my shop"},
-    {"HOST": "/run/postgresql", "PORT": "5433", "USER": "a", "NAME": "shop"},
-    {"HOST": "::1", "NAME": "shop", "OPTIONS": {"sslmode": "require", "options": "-c search_path=a,b"}},
-    {"HOST": "a,b", "PORT": "1,2", "NAME": "shop"},
-    {"OPTIONS": {"service": "shop"}},
-])
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"HOST": "db.example", "PORT": 6432, "USER": "a@b", "PASSWORD": "p/@:%? #", "NAME": "my shop"},
+        {"HOST": "/run/postgresql", "PORT": "5433", "USER": "a", "NAME": "shop"},
+        {"HOST": "::1", "NAME": "shop", "OPTIONS": {"sslmode": "require", "options": "-c search_path=a,b"}},
+        {"HOST": "a,b", "PORT": "1,2", "NAME": "shop"},
+        {"OPTIONS": {"service": "shop"}},
+    ],
+)
 def test_the_url_says_what_djangos_settings_say(given):
     names = {"HOST": "host", "PORT": "port", "USER": "user", "PASSWORD": "password", "NAME": "dbname"}
     settings = dict.fromkeys(names, "") | given | {"OPTIONS": given.get("OPTIONS", {}) | {"pool": True}}

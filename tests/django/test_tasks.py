@@ -160,13 +160,17 @@ def decorated(): return hidden()
 
 def test_what_it_cannot_do_is_refused(on_sqlite):
     on_sqlite.settings(f"TASKS = {{'default': {{'BACKEND': {BACKEND!r}}}}}")
-    write_tasks(on_sqlite, """
+    write_tasks(
+        on_sqlite,
+        """
         @task
         def note(value): ...
         async def later(): ...
         def plain(): ...
-        renamed = task(plain)""")
-    said = json.loads(on_sqlite.python(f"""
+        renamed = task(plain)""",
+    )
+    said = json.loads(
+        on_sqlite.python(f"""
         import json
         from django.conf import settings
         from bothends.django.tasks import declare_queues
@@ -182,7 +186,8 @@ def test_what_it_cannot_do_is_refused(on_sqlite):
             except Exception as error:
                 return f"{{type(error).__name__}}: {{error}}"
 
-        print(json.dumps([refusal(code) for code in {list(REFUSED)!r}]))"""))
+        print(json.dumps([refusal(code) for code in {list(REFUSED)!r}]))""")
+    )
     for (code, expected), refusal in zip(REFUSED.items(), said, strict=True):
         assert expected in str(refusal), code
 
@@ -216,19 +221,25 @@ def test_the_module_loads_without_a_tasks_interface(on_sqlite):
 def test_the_code_of_bothends_is_not_searched_for_events(on_sqlite):
     """That would take seconds at each start of a worker."""
     on_sqlite.settings(f"TASKS = {{'default': {{'BACKEND': {BACKEND!r}}}}}")
-    assert on_sqlite.python("""
+    assert (
+        on_sqlite.python("""
         import bothends.django.app
         from bothends.admin.topics import declared, modules_of
         print(*(name for name in modules_of(service) if "bothends" in name), *declared(service))
-    """) == "shop.tasks.default shop.events\n"
+    """)
+        == "shop.tasks.default shop.events\n"
+    )
 
 
 def test_the_page_is_true(on_sqlite):
     first, tasks, queues = (block.text for block in blocks(PAGE))
-    on_sqlite.write("shop/models.py", """
+    on_sqlite.write(
+        "shop/models.py",
+        """
         from django.db import models
         class Account(models.Model):
-            points = models.IntegerField(default=0)""")
+            points = models.IntegerField(default=0)""",
+    )
     on_sqlite.write("shop/tasks.py", tasks.replace("from django.tasks import task", INTERFACE))
     on_sqlite.settings(first)
     on_sqlite.migrate()
@@ -239,15 +250,19 @@ def test_the_page_is_true(on_sqlite):
         for one in service.consumers.values():
             print(one.short_name, *one.topics, one.timeout_s, one.retry.attempts, one.concurrency, one.batch_max)
     """).splitlines() == [
-        "tasks.default shop.tasks.default 300.0 5 None 1", "tasks.mail shop.tasks.mail 300.0 5 None 1",
-        "tasks.reports shop.tasks.reports 3600.0 2 1 1"]
+        "tasks.default shop.tasks.default 300.0 5 None 1",
+        "tasks.mail shop.tasks.mail 300.0 5 None 1",
+        "tasks.reports shop.tasks.reports 3600.0 2 1 1",
+    ]
     on_sqlite.until(lambda: on_sqlite.sql("select points from shop_account") == [(100,)])
 
 
 def test_a_test_case_runs_tasks_in_its_transaction(on_sqlite):
     on_sqlite.settings(f"TASKS = {{'default': {{'BACKEND': {BACKEND!r}, 'QUEUES': ['default', 'mail', 'reports']}}}}")
     write_tasks(on_sqlite, TASKS)
-    on_sqlite.write("shop/tests.py", """
+    on_sqlite.write(
+        "shop/tests.py",
+        """
         from django.test import TestCase
         from bothends.django.testing import Harness
         from shop.tasks import Effect, note
@@ -258,5 +273,6 @@ def test_a_test_case_runs_tasks_in_its_transaction(on_sqlite):
                 self.assertFalse(Effect.objects.exists())
                 with Harness(deliver_twice=True) as harness:
                     harness.settle()
-                self.assertEqual(Effect.objects.get().name, "outside of atomic")""")
+                self.assertEqual(Effect.objects.get().name, "outside of atomic")""",
+    )
     assert "Ran 1 test" in on_sqlite.manage("test")

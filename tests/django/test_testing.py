@@ -71,8 +71,16 @@ def test_djangos_runner_passes_the_cases_and_the_guide(project):
 
 def test_pytest_django_has_the_tables_without_migrations(project):
     shop(project)
-    said = project.call("-m", "pytest", "-q", "--nomigrations", "shop/test_with_pytest.py", "shop/test_orders.py",
-                        PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", PYTEST_ADDOPTS="-p pytest_django.plugin")
+    said = project.call(
+        "-m",
+        "pytest",
+        "-q",
+        "--nomigrations",
+        "shop/test_with_pytest.py",
+        "shop/test_orders.py",
+        PYTEST_DISABLE_PLUGIN_AUTOLOAD="1",
+        PYTEST_ADDOPTS="-p pytest_django.plugin",
+    )
     assert "2 passed" in said
 
 
@@ -137,7 +145,9 @@ def test_in_a_project_with_views_tasks_a_replica_and_parallel_tests(project):
         DATABASES["default"]["ATOMIC_REQUESTS"] = True
         MIGRATION_MODULES = {"bothends": None}
     """)
-    project.write("shop/tasks.py", """
+    project.write(
+        "shop/tasks.py",
+        """
         from importlib import import_module
         from django.conf import settings
         from django.http import HttpResponse
@@ -152,8 +162,11 @@ def test_in_a_project_with_views_tasks_a_replica_and_parallel_tests(project):
             outbox.add(OrderPlaced(order))
 
         urlpatterns = [path("", lambda request: HttpResponse(place.enqueue("1").id))]
-    """)
-    project.write("shop/test_more.py", """
+    """,
+    )
+    project.write(
+        "shop/test_more.py",
+        """
         from unittest import mock
         from django.test import TestCase, TransactionTestCase
         from bothends.django import service
@@ -185,7 +198,8 @@ def test_in_a_project_with_views_tasks_a_replica_and_parallel_tests(project):
                 with Harness() as h, reading:
                     place.enqueue("1")
                     self.assertEqual((h.settle().dead, seen), ([], [1]))
-    """)
+    """,
+    )
     project.write("manage.py", MANAGE.replace("\nexecute", "\nif __name__ == '__main__': execute"))  # workers import it
     workers = 2 if project.url else 1  # without fork, Django's workers look for a copy of SQLite's mirror, and there is none
     assert "Ran 2 tests" in project.manage("test", "--noinput", f"--parallel={workers}", "shop.test_more")

@@ -186,7 +186,9 @@ def test_a_callback_has_the_context_of_its_handler_and_leaves_nothing_to_others(
     logged = [json.loads(line)["traceback"] for line in project.log().splitlines() if "on_commit_failed" in line]
     assert [one.splitlines()[-1].partition(";")[0] for one in logged] == [
         "django.db.transaction.TransactionManagementError: the callback has left autocommit off for 'default'",
-        "ValueError: invalid literal for int() with base 10: '[redacted]'", "SystemExit"]
+        "ValueError: invalid literal for int() with base 10: '[redacted]'",
+        "SystemExit",
+    ]
 
 
 def test_a_handler_may_check_constraints_and_still_cannot_commit(project):
@@ -196,7 +198,9 @@ def test_a_handler_may_check_constraints_and_still_cannot_commit(project):
     project.until(lambda: {*dead_letters(project), *effects(project)} >= set(orders))
     errors = dead_letters(project)
     assert {key: error.partition(":")[0].rpartition(".")[2] for key, error in errors.items() if key != "dangling"} == {
-        "checking": "IntegrityError", "checked_commit": "HandlerEndedTransaction"}, errors
+        "checking": "IntegrityError",
+        "checked_commit": "HandlerEndedTransaction",
+    }, errors
     project.until(lambda: "emitted" in effects(project))
     project.close()
     assert effects(project) == sorted([*with_callbacks(["loading", "emitted"]), "loaded"])

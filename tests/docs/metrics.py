@@ -5,7 +5,8 @@ from bothends.telemetry.metrics import OF_DATABASES, OF_PROCESSES, OTHER, TOPICS
 
 def _table(metrics: dict[str, Metric]) -> str:
     return "| Name | Type | Labels | Meaning |\n| --- | --- | --- | --- |\n" + "\n".join(
-        f"| `bothends_{name}` | {one.kind} | {', '.join(one.labels.split())} | {one.help} |" for name, one in metrics.items())
+        f"| `bothends_{name}` | {one.kind} | {', '.join(one.labels.split())} | {one.help} |" for name, one in metrics.items()
+    )
 
 
 def reference() -> str:

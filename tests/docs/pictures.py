@@ -100,7 +100,8 @@ def _take(page: Page, folder: Path | None, name: str) -> None:
             needed = page.evaluate("Math.ceil(document.getElementById('live').getBoundingClientRect().bottom + scrollY) + 32")
             page.set_viewport_size(size | {"height": max(480, min(needed, 1400 if folder else 850))})
             Image.open(io.BytesIO(page.screenshot())).save(
-                (folder or ROOT / "docs/pictures") / f"web-{name}{suffix}.webp", quality=70)
+                (folder or ROOT / "docs/pictures") / f"web-{name}{suffix}.webp", quality=70
+            )
 
 
 if __name__ == "__main__":

@@ -41,9 +41,12 @@ def _signature(found: object) -> str:
     if not (inspect.isfunction(found) or inspect.ismethod(found)):
         return ""
     shown = [
-        one.replace(annotation=one.empty,
-                    default=one.default if type(one.default) in _PLAIN or one.default is one.empty else ...)
-        for one in inspect.signature(found).parameters.values() if one.name not in ("self", "cls")]
+        one.replace(
+            annotation=one.empty, default=one.default if type(one.default) in _PLAIN or one.default is one.empty else ...
+        )
+        for one in inspect.signature(found).parameters.values()
+        if one.name not in ("self", "cls")
+    ]
     return str(inspect.Signature(shown)).replace("Ellipsis", "...")
 
 

@@ -30,12 +30,24 @@ from tests.waiting import HANG_S, until
 
 __all__ = ["PageError", "Reader"]
 
-READING = frozenset({
-    "bothends status", "bothends health", "bothends trace", "bothends config", "bothends dead list", "bothends dead show",
-    "bothends keys list", "bothends keys show", "bothends schema status", "bothends check", "python show.py",
-    "curl --silent",
-    "bothends dead jobs", "python manage.py shell -v 0",
-})
+READING = frozenset(
+    {
+        "bothends status",
+        "bothends health",
+        "bothends trace",
+        "bothends config",
+        "bothends dead list",
+        "bothends dead show",
+        "bothends keys list",
+        "bothends keys show",
+        "bothends schema status",
+        "bothends check",
+        "python show.py",
+        "curl --silent",
+        "bothends dead jobs",
+        "python manage.py shell -v 0",
+    }
+)
 _READY: dict[str, tuple[str, ...]] = {
     "bothends run": ('"ready","role":"relay"', '"ready","role":"work"'),
     "python manage.py bothends run": ('"ready","role":"relay"', '"ready","role":"work"'),
@@ -71,7 +83,12 @@ class _Running:
         self.block, self.command, self._log = block, command, log
         with log.open("wb") as out:
             self.process = subprocess.Popen(
-                shlex.split(command), cwd=directory, env=dict(environment), stdout=out, stderr=out, stdin=subprocess.DEVNULL,
+                shlex.split(command),
+                cwd=directory,
+                env=dict(environment),
+                stdout=out,
+                stderr=out,
+                stdin=subprocess.DEVNULL,
                 start_new_session=True,
             )
 
@@ -108,7 +125,11 @@ class Reader:
     what commands print, before it is compared."""
 
     def __init__(
-        self, directory: Path, *, replace: Mapping[str, str] | None = None, hide: Sequence[str] = (),
+        self,
+        directory: Path,
+        *,
+        replace: Mapping[str, str] | None = None,
+        hide: Sequence[str] = (),
         environment: Mapping[str, str] | None = None,
     ) -> None:
         self.directory = directory
@@ -120,8 +141,14 @@ class Reader:
         self._runtime = tempfile.TemporaryDirectory(prefix="bothends-")  # sockets lie there: pytest's paths are too long
         path = f"{Path(sys.executable).parent}:{own['PATH']}"
         self._environment = {
-            **own, "PATH": path, "PYTHONPATH": "", "PYTHONUNBUFFERED": "1", "COLUMNS": "200", "NO_COLOR": "1",
-            "BOTHENDS_RUNTIME_DIR": self._runtime.name, **(environment or {}),
+            **own,
+            "PATH": path,
+            "PYTHONPATH": "",
+            "PYTHONUNBUFFERED": "1",
+            "COLUMNS": "200",
+            "NO_COLOR": "1",
+            "BOTHENDS_RUNTIME_DIR": self._runtime.name,
+            **(environment or {}),
         }
         self._cwd = directory
         self._running: list[_Running] = []
@@ -208,8 +235,14 @@ class Reader:
         """Runs it; exports and the directory are kept. ``may_find``: findings (exit 1) are no failure."""
         after = self.directory / ".after"
         done = subprocess.run(
-            ["bash", "-eu", "-o", "pipefail", "-c", f"{script}\nenv -0 > {after}; pwd > {after}.pwd"], cwd=self._cwd,
-            env=self._environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=HANG_S, check=False,
+            ["bash", "-eu", "-o", "pipefail", "-c", f"{script}\nenv -0 > {after}; pwd > {after}.pwd"],
+            cwd=self._cwd,
+            env=self._environment,
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=HANG_S,
+            check=False,
             stdin=subprocess.DEVNULL,
         )
         if done.returncode == 1 and may_find:
@@ -228,8 +261,13 @@ class Reader:
             return self._pytest(block, text)
         if self._session is None:
             self._session = subprocess.Popen(
-                [sys.executable, "-c", _SESSION], cwd=self._cwd, env=self._environment, text=True, stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                [sys.executable, "-c", _SESSION],
+                cwd=self._cwd,
+                env=self._environment,
+                text=True,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
             )
         return self._exec(block, text)
 
@@ -255,8 +293,13 @@ class Reader:
         file.write_text(text, "utf-8")
         done = subprocess.run(
             [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-o", "asyncio_mode=auto", file.name],
-            cwd=self._cwd, env=self._environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-            timeout=HANG_S, check=False,
+            cwd=self._cwd,
+            env=self._environment,
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=HANG_S,
+            check=False,
         )
         if done.returncode:
             raise PageError(block, "its tests fail", done.stdout)
@@ -334,5 +377,9 @@ def _check_nothing(words: list[str]) -> str | None:
 
 
 _CHECKS: dict[str, Callable[[list[str]], str | None]] = {
-    "pip": _check_pip, "make": _check_make, "docker": _check_docker, "git": _check_nothing, "createdb": _check_nothing,
+    "pip": _check_pip,
+    "make": _check_make,
+    "docker": _check_docker,
+    "git": _check_nothing,
+    "createdb": _check_nothing,
 }

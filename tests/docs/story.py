@@ -25,8 +25,11 @@ def story() -> str:
             if block.file is not None:
                 (Path(directory) / block.file).write_text(block.text, "utf-8")
         done = subprocess.run(
-            [Path(sys.executable).with_name("bothends"), *COMMAND.split()[1:]], cwd=directory, text=True,
-            stdout=subprocess.PIPE, check=False,
+            [Path(sys.executable).with_name("bothends"), *COMMAND.split()[1:]],
+            cwd=directory,
+            text=True,
+            stdout=subprocess.PIPE,
+            check=False,
         )
     if done.returncode != 1:
         raise RuntimeError(f"the check found nothing: exit status {done.returncode}\n{done.stdout}")
@@ -43,5 +46,5 @@ def story() -> str:
 if __name__ == "__main__":
     page = README.read_text("utf-8")
     before, block, after = page.partition(f"{COMMAND}```\n\n```text\n")
-    rest = after[after.index("```\n"):]
+    rest = after[after.index("```\n") :]
     README.write_text(f"{before}{block}{story()}{rest}", "utf-8")

@@ -33,18 +33,25 @@ def imported(tmp_path):
     page["Session"].kw["bind"].dispose()
 
 
-@pytest.mark.parametrize("content", [
-    b"\xef\xbb\xbfOrder_ID;Cents\r\n1001;1450\r\n;\r\n", b"cents\tnote\torder_id\n 1450\tcaf\xe9\t1001\n"])
+@pytest.mark.parametrize(
+    "content", [b"\xef\xbb\xbfOrder_ID;Cents\r\n1001;1450\r\n;\r\n", b"cents\tnote\torder_id\n 1450\tcaf\xe9\t1001\n"]
+)
 def test_other_spellings_give_the_same_rows(imported, content):
     assert imported(content) == ("", [(1001, 1450)])
 
 
-@pytest.mark.parametrize(("content", "said"), [
-    (b'order_id,cents\n1001,"1,450"\n', "line 2: cents must be a whole number of up to 9 digits, not '1,450'"),
-    (b"order_id,cents\n1001,1,450\n", "line 2: 3 cells"), (b"order_id,cents\n1002,\n", "line 2: cents"),
-    (b"order_id,cents\n" + b"1,1\n" * 1001 + b"Total,1001\n", "line 1003: order_id"),
-    (b"March\norder_id,cents\n1,1\n", "line 1: it must name"), ("order_id,cents\n1,1\n".encode("utf-16"), "UTF-8"),
-], ids=["thousands", "unquoted", "empty", "total", "title", "UTF-16"])
+@pytest.mark.parametrize(
+    ("content", "said"),
+    [
+        (b'order_id,cents\n1001,"1,450"\n', "line 2: cents must be a whole number of up to 9 digits, not '1,450'"),
+        (b"order_id,cents\n1001,1,450\n", "line 2: 3 cells"),
+        (b"order_id,cents\n1002,\n", "line 2: cents"),
+        (b"order_id,cents\n" + b"1,1\n" * 1001 + b"Total,1001\n", "line 1003: order_id"),
+        (b"March\norder_id,cents\n1,1\n", "line 1: it must name"),
+        ("order_id,cents\n1,1\n".encode("utf-16"), "UTF-8"),
+    ],
+    ids=["thousands", "unquoted", "empty", "total", "title", "UTF-16"],
+)
 def test_a_bad_line_is_named_before_anything_is_written(imported, content, said):
     error, rows = imported(content)
     assert said in error

@@ -55,8 +55,11 @@ def test_links_lead_somewhere(page: Path) -> None:
 
 
 def test_no_link_leaves_the_repository(page: Path) -> None:
-    assert [link for link in links(page) if "://" not in link and
-            not (page.parent / link.partition("#")[0]).resolve().is_relative_to(ROOT)] == []
+    assert [
+        link
+        for link in links(page)
+        if "://" not in link and not (page.parent / link.partition("#")[0]).resolve().is_relative_to(ROOT)
+    ] == []
 
 
 def test_every_command_and_option_exists(page: Path) -> None:

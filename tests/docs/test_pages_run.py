@@ -22,8 +22,11 @@ ELSEWHERE = {
     "docs/how-to/service-bus.md": "tests/brokers/test_servicebus_pages.py",
     "docs/how-to/mqtt.md": "tests/brokers/test_mqtt_guide.py",
 }
-POSTGRESQL = ("postgresql://postgres@localhost/shop", "postgresql+psycopg://postgres@localhost/shop",
-              "postgresql+asyncpg://postgres@localhost/shop")
+POSTGRESQL = (
+    "postgresql://postgres@localhost/shop",
+    "postgresql+psycopg://postgres@localhost/shop",
+    "postgresql+asyncpg://postgres@localhost/shop",
+)
 KAFKA = "kafka://localhost:9092"
 AMQP = "amqp://guest:guest@localhost"
 REDIS = "redis://localhost:6379"
@@ -67,22 +70,40 @@ def group_prefix(kafka_url: str) -> Iterator[str]:
 
 @pytest.mark.parametrize("page", [p for p in WITH_CODE if needs_servers(p)], ids=_id)
 def test_the_page_is_true_on_servers(
-    page: Path, tmp_path: Path, pg_database: str, kafka_url: str, amqp_url: str, redis_url: str, registry_url: str,
-    topic_prefix: str, group_prefix: str,
+    page: Path,
+    tmp_path: Path,
+    pg_database: str,
+    kafka_url: str,
+    amqp_url: str,
+    redis_url: str,
+    registry_url: str,
+    topic_prefix: str,
+    group_prefix: str,
 ) -> None:
     follow_on_servers(
-        blocks(page), tmp_path, pg_database, kafka_url, amqp_url, redis_url, registry_url, topic_prefix, group_prefix)
+        blocks(page), tmp_path, pg_database, kafka_url, amqp_url, redis_url, registry_url, topic_prefix, group_prefix
+    )
 
 
 def follow_on_servers(
-    page: list[Block], tmp_path: Path, pg_database: str, kafka_url: str, amqp_url: str, redis_url: str, registry_url: str,
-    topic_prefix: str, group_prefix: str,
+    page: list[Block],
+    tmp_path: Path,
+    pg_database: str,
+    kafka_url: str,
+    amqp_url: str,
+    redis_url: str,
+    registry_url: str,
+    topic_prefix: str,
+    group_prefix: str,
 ) -> None:
     replace = {url: url.split("://")[0] + "://" + pg_database.split("://")[1] for url in POSTGRESQL}
     replace |= {KAFKA: kafka_url, AMQP: amqp_url, REDIS: redis_url, **{topic: topic_prefix + topic for topic in TOPICS}}
     replace[REGISTRY] = registry_url
     with Reader(
-        tmp_path, replace=replace, hide=[topic_prefix, group_prefix], environment={"BOTHENDS_GROUP_PREFIX": group_prefix},
+        tmp_path,
+        replace=replace,
+        hide=[topic_prefix, group_prefix],
+        environment={"BOTHENDS_GROUP_PREFIX": group_prefix},
     ) as reader:
         reader.read(page)
     if _wants(page, (AMQP, REDIS)):  # nothing finds these at the end of the run, as it does for Kafka
@@ -96,8 +117,10 @@ def test_the_example_of_the_readme_can_be_run_again(tmp_path: Path) -> None:
     """A newcomer does, and each run places an order of its own."""
     page = ROOT / "README.md"
     [example] = [block for block in blocks(page) if block.file == "shop.py"]
-    again = [Block(_id(page), 0, "sh", command, example.section) for command in (
-        "bothends schema apply shop", "python shop.py", "python shop.py")]
+    again = [
+        Block(_id(page), 0, "sh", command, example.section)
+        for command in ("bothends schema apply shop", "python shop.py", "python shop.py")
+    ]
     with Reader(tmp_path) as reader:
         reader.read([example, *again])
     with closing(sqlite3.connect(tmp_path / "shop.db")) as db:

@@ -16,9 +16,19 @@ from tests.docs.pages import ROOT
 from tests.docs.python_reference import with_tables
 
 MODULES = [
-    "bothends", "bothends.errors", "bothends.testing", "bothends.explorer", "bothends.integrations.alembic",
-    "bothends.integrations.sqlalchemy", "bothends.endpoints.http", "bothends.endpoints.grpc", "bothends.endpoints.webhooks",
-    "bothends.integrations.redis", "bothends.django", "bothends.django.testing", "bothends.django.views",
+    "bothends",
+    "bothends.errors",
+    "bothends.testing",
+    "bothends.explorer",
+    "bothends.integrations.alembic",
+    "bothends.integrations.sqlalchemy",
+    "bothends.endpoints.http",
+    "bothends.endpoints.grpc",
+    "bothends.endpoints.webhooks",
+    "bothends.integrations.redis",
+    "bothends.django",
+    "bothends.django.testing",
+    "bothends.django.views",
 ]
 PAGE = (ROOT / "docs/reference/python.md").read_text("utf-8")
 DIRECTIVES = re.findall(r"^\.\. auto(\w+):: (bothends[\w.]*)(?:::|\.)([\w.]+)(\(\))?$", PAGE, re.MULTILINE)

@@ -88,8 +88,15 @@ def test_reasons_are_those_that_the_code_gives() -> None:
 
 def test_the_headers_are_those_on_the_wire() -> None:
     written = to_headers(
-        "id", "source", "type", "2026-01-01T00:00:00Z", 1, b"key", "application/json",
-        pack_attributes(dict.fromkeys(ATTRIBUTES, "x")), None,
+        "id",
+        "source",
+        "type",
+        "2026-01-01T00:00:00Z",
+        1,
+        b"key",
+        "application/json",
+        pack_attributes(dict.fromkeys(ATTRIBUTES, "x")),
+        None,
     )
     assert named(rows("envelope.md", "Headers")) == {name for name, _ in written}
 
@@ -102,13 +109,38 @@ def test_the_limits_are_those_of_the_code() -> None:
     """Rows are in the order of these constants. None stands for a limit that has no constant."""
     found = [int(re.findall(r"[\d,]+", row[2])[0].replace(",", "")) for row in rows("limits.md")[1:]]
     constants = [
-        "handling.running.once.RESULT_MAX", "core.error_texts.ERROR_MAX", "inbox.RESULT_MAX", None,
-        "endpoints.http_calls.RESPONSE_MAX", None, None, "brokers.rabbitmq.messages._HEADERS_MAX",
-        "brokers.rabbitmq.messages._SHORT_MAX", "brokers.rabbitmq.seals._PUBLISHERS_MAX", None, *[None] * 5,
-        "core.redaction.BODY_MAX", "core.redaction.SEARCHED_MAX", "core.redaction._PATH_MAX", "config.resolving._FILE_MAX",
-        "cli.bodies.BODY_MAX", "cli.dead_screen._BODY_MAX", "admin.diffs._EXACT_MAX", "admin.redrive_jobs.JOB_MAX",
-        "web.inputs.REQUEST_MAX", "web.bodies.SHOWN_MAX", "admin.dead.LIST_MAX", "web.views._READ_MAX", None, None, None, None,
-        None, None, None, "django.testing_orm._CALLBACKS_MAX",
+        "handling.running.once.RESULT_MAX",
+        "core.error_texts.ERROR_MAX",
+        "inbox.RESULT_MAX",
+        None,
+        "endpoints.http_calls.RESPONSE_MAX",
+        None,
+        None,
+        "brokers.rabbitmq.messages._HEADERS_MAX",
+        "brokers.rabbitmq.messages._SHORT_MAX",
+        "brokers.rabbitmq.seals._PUBLISHERS_MAX",
+        None,
+        *[None] * 5,
+        "core.redaction.BODY_MAX",
+        "core.redaction.SEARCHED_MAX",
+        "core.redaction._PATH_MAX",
+        "config.resolving._FILE_MAX",
+        "cli.bodies.BODY_MAX",
+        "cli.dead_screen._BODY_MAX",
+        "admin.diffs._EXACT_MAX",
+        "admin.redrive_jobs.JOB_MAX",
+        "web.inputs.REQUEST_MAX",
+        "web.bodies.SHOWN_MAX",
+        "admin.dead.LIST_MAX",
+        "web.views._READ_MAX",
+        None,
+        None,
+        None,
+        None,
+        None,
+        None,
+        None,
+        "django.testing_orm._CALLBACKS_MAX",
     ]
     written = {name: number for name, number in zip(constants, found[9:], strict=True) if name}
     assert written == {name: pkgutil.resolve_name(f"bothends.{name}") for name in written}
@@ -116,6 +148,13 @@ def test_the_limits_are_those_of_the_code() -> None:
     assert found[20:25] == [sqs.bytes, service_bus.bytes, service_bus.head_bytes, pubsub.head_bytes, mqtt.head_bytes]
     assert found[-4:-2] == [pkgutil.resolve_name("bothends.brokers.database._KEEP_MAX_S") / 86_400, LIMITS.event_bytes]
     assert found[:9] == [
-        LIMITS.event_bytes, LIMITS.key_bytes, LIMITS.topic_chars, LIMITS.type_chars, LIMITS.id_chars,
-        LIMITS.header_name_chars, LIMITS.headers, LIMITS.attribute_bytes, LIMITS.delay.days,
+        LIMITS.event_bytes,
+        LIMITS.key_bytes,
+        LIMITS.topic_chars,
+        LIMITS.type_chars,
+        LIMITS.id_chars,
+        LIMITS.header_name_chars,
+        LIMITS.headers,
+        LIMITS.attribute_bytes,
+        LIMITS.delay.days,
     ]

@@ -49,9 +49,12 @@ def test_files_are_written_and_commands_see_them(tmp_path: Path) -> None:
 
 
 def test_variables_and_the_directory_last(tmp_path: Path) -> None:
-    follow(tmp_path, "'''sh\nmkdir in\ncd in\nexport WORD='two words'\n'''\n'''sh\necho $WORD; basename $PWD\n'''\n"
-                     "'''text\ntwo words\nin\n'''\n'''python\nimport os\nprint(os.environ['WORD'])\n'''\n"
-                     "'''text\ntwo words\n'''\n")
+    follow(
+        tmp_path,
+        "'''sh\nmkdir in\ncd in\nexport WORD='two words'\n'''\n'''sh\necho $WORD; basename $PWD\n'''\n"
+        "'''text\ntwo words\nin\n'''\n'''python\nimport os\nprint(os.environ['WORD'])\n'''\n"
+        "'''text\ntwo words\n'''\n",
+    )
 
 
 def test_python_goes_on_where_it_was(tmp_path: Path) -> None:
@@ -92,11 +95,14 @@ def test_tests_on_a_page_are_run(tmp_path: Path) -> None:
         follow(tmp_path, "'''python\ndef test_it():\n    assert 1 == 2\n'''\n")
 
 
-@pytest.mark.parametrize(("line", "wrong"), [
-    ("pip install 'bothends[postgresql,kavka]'", "no extra 'kavka'"),
-    ("make dema", "no such task: dema"),
-    ("docker run postgres", "only docker compose"),
-])
+@pytest.mark.parametrize(
+    ("line", "wrong"),
+    [
+        ("pip install 'bothends[postgresql,kavka]'", "no extra 'kavka'"),
+        ("make dema", "no such task: dema"),
+        ("docker run postgres", "only docker compose"),
+    ],
+)
 def test_what_is_not_run_is_checked(tmp_path: Path, line: str, wrong: str) -> None:
     with pytest.raises(PageError, match=re.escape(wrong)):
         follow(tmp_path, f"'''sh\n{line}\n'''\n")
@@ -108,9 +114,11 @@ def test_what_would_change_the_machine_is_not_run(tmp_path: Path) -> None:
 
 def test_urls_are_replaced_and_put_back(tmp_path: Path) -> None:
     follow(
-        tmp_path, "'''sh\necho kafka://localhost:9092 to shop.events, not to my.shop.events\n'''\n"
+        tmp_path,
+        "'''sh\necho kafka://localhost:9092 to shop.events, not to my.shop.events\n'''\n"
         "'''text\nkafka://localhost:9092 to shop.events, not to my.shop.events\n'''\n",
-        replace={"kafka://localhost:9092": "kafka://127.0.0.1:1", "shop.events": "p-shop.events"}, hide=["p-"],
+        replace={"kafka://localhost:9092": "kafka://127.0.0.1:1", "shop.events": "p-shop.events"},
+        hide=["p-"],
     )
 
 
@@ -121,8 +129,11 @@ def test_what_does_not_end_needs_a_block_of_its_own(tmp_path: Path) -> None:
 
 def test_what_does_not_end_is_stopped_with_its_section(tmp_path: Path) -> None:
     server = "import signal, sys\nsignal.signal(signal.SIGTERM, lambda *_: (open('ended', 'w').close(), sys.exit()))\n"
-    follow(tmp_path, f"## A\n'''python\n# gateway.py\n{server}print('listening', flush=True)\nsignal.pause()\n'''\n"
-                     "'''sh\npython gateway.py\n'''\n'''sh\ntest ! -e ended\n'''\n## B\n'''sh\ntest -e ended\n'''\n")
+    follow(
+        tmp_path,
+        f"## A\n'''python\n# gateway.py\n{server}print('listening', flush=True)\nsignal.pause()\n'''\n"
+        "'''sh\npython gateway.py\n'''\n'''sh\ntest ! -e ended\n'''\n## B\n'''sh\ntest -e ended\n'''\n",
+    )
 
 
 def test_what_should_not_end_and_does(tmp_path: Path) -> None:

@@ -48,9 +48,14 @@ async def _shop(made: Shop, caplog: pytest.LogCaptureFixture) -> AsyncIterator[S
 def serve() -> Iterator[Callable[..., str]]:
     """Starts a server of a shop, and returns its address. The server of the call before is killed."""
     with subprocess.Popen(
-        [sys.executable, "-m", "tests.endpoints.servers"], cwd=Path(__file__).parents[2], stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE, text=True, start_new_session=True,
+        [sys.executable, "-m", "tests.endpoints.servers"],
+        cwd=Path(__file__).parents[2],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
     ) as parent:
+
         def start(protocol: str, shop: Shop, dies_at: int = 0) -> str:
             line = json.dumps([protocol, dies_at, shop.service.name, shop.url, shop.asynchronous])
             print(line, file=parent.stdin, flush=True)

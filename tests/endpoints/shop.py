@@ -56,9 +56,12 @@ class Shop:
         """The committed orders. Each must have its event."""
         outbox, name = "bothends_outbox" if self.sqlite else "bothends.outbox", self.service.name
         with self.observer.connect() as connection:
-            rows = connection.execute(text(
-                f"select 'order', id from business where id like '{name}%' "
-                f"union all select 'event', id from {outbox} where source = '{name}'")).all()
+            rows = connection.execute(
+                text(
+                    f"select 'order', id from business where id like '{name}%' "
+                    f"union all select 'event', id from {outbox} where source = '{name}'"
+                )
+            ).all()
         orders = sorted(id for kind, id in rows if kind == "order")
         assert len(rows) == 2 * len(orders)
         return orders
@@ -106,6 +109,7 @@ class Shop:
     @asynccontextmanager
     async def grpc(self, **options: Any) -> AsyncIterator[int]:
         """Serves on the port that it yields."""
+
         def plain(request: Struct, context: Any) -> str:
             return self.order(current_transaction(), context)
 
@@ -116,12 +120,23 @@ class Shop:
             return id
 
         options = {
-            "begin": self.begin, "methods": [RESERVE, "/shop.Inventory/Other", "/shop.Inventory/Stream"],
-            "caller": lambda context: dict(context.invocation_metadata())["user"], **options}
+            "begin": self.begin,
+            "methods": [RESERVE, "/shop.Inventory/Other", "/shop.Inventory/Stream"],
+            "caller": lambda context: dict(context.invocation_metadata())["user"],
+            **options,
+        }
         method = grpc.unary_unary_rpc_method_handler(awaited if self.asynchronous else plain, Struct.FromString, str.encode)
-        handlers = [grpc.method_handlers_generic_handler("shop.Inventory", {
-            "ReserveStock": method, "Other": method, "Unlisted": method,
-            "Stream": grpc.unary_stream_rpc_method_handler(plain)})]
+        handlers = [
+            grpc.method_handlers_generic_handler(
+                "shop.Inventory",
+                {
+                    "ReserveStock": method,
+                    "Other": method,
+                    "Unlisted": method,
+                    "Stream": grpc.unary_stream_rpc_method_handler(plain),
+                },
+            )
+        ]
         threads = ThreadPoolExecutor(10)
         if self.asynchronous:
             server = grpc.aio.server(None, handlers, [AsyncIdempotencyInterceptor(self.service, **options)])

@@ -71,9 +71,14 @@ async def test_killed_at_every_boundary(shop: Shop, serve: Any) -> None:
     for boundary in itertools.count(1):
         status = body = None
         with suppress(httpx.TransportError):
-            async with client(serve("http", shop, boundary)) as http, http.stream(
-                "POST", "/orders", headers={"Idempotency-Key": f"k{boundary}"},
-            ) as first:
+            async with (
+                client(serve("http", shop, boundary)) as http,
+                http.stream(
+                    "POST",
+                    "/orders",
+                    headers={"Idempotency-Key": f"k{boundary}"},
+                ) as first,
+            ):
                 status = first.status_code
                 body = await first.aread()
         effects = len(shop.orders()) - len(orders)
@@ -144,7 +149,9 @@ async def test_a_failure_is_rolled_back_and_not_stored(shop: Shop) -> None:
     app.add_exception_handler(KeyError, lambda *_: RedirectResponse("/sorry"))
     for status, shop.then in [
         *((code, lambda _, response, code=code: setattr(response, "status_code", code)) for code in (503, 400, 429)),
-        (404, raising(HTTPException(404))), (500, raising(ValueError())), (307, raising(KeyError())),
+        (404, raising(HTTPException(404))),
+        (500, raising(ValueError())),
+        (307, raising(KeyError())),
         (500, lambda tx, _: tx.rollback()),
     ]:
         assert (kind(await post(app)), shop.orders()) == (status, [])

@@ -29,7 +29,8 @@ both = pytest.mark.parametrize("scheme", [StandardWebhooks, StripeWebhooks])
 def signed(*secrets: str, at: object = SENT, version: str = "v1") -> dict[str, str]:
     """The headers of both schemes. What is no known secret stands there as a signature."""
     return {
-        "Webhook-Id": "evt_1", "Webhook-Timestamp": str(at),
+        "Webhook-Id": "evt_1",
+        "Webhook-Timestamp": str(at),
         "Webhook-Signature": " ".join(f"{version},{STANDARD.get(one, one)}" for one in secrets),
         "Stripe-Signature": ",".join([f"t={at}", *(f"{version}={STRIPE.get(one, one)}" for one in secrets)]),
     }
@@ -52,8 +53,14 @@ def test_the_window_is_300_seconds_each_way(scheme: Any, direction: int) -> None
 @both
 def test_anything_changed_is_refused(scheme: Any) -> None:
     for body, headers in [
-        (BODY.replace(b"  ", b" "), signed(NEW)), (BODY, signed(OLD)), (BODY, signed(NEW, at=SENT + 1)), (BODY, {}),
-        (BODY, signed(NEW, version="v0")), (BODY, signed()), (BODY, signed("")), (BODY, signed(NEW, at="9" * 5000)),
+        (BODY.replace(b"  ", b" "), signed(NEW)),
+        (BODY, signed(OLD)),
+        (BODY, signed(NEW, at=SENT + 1)),
+        (BODY, {}),
+        (BODY, signed(NEW, version="v0")),
+        (BODY, signed()),
+        (BODY, signed("")),
+        (BODY, signed(NEW, at="9" * 5000)),
         (BODY, signed(NEW) | {"Webhook-Id": "evt_2", "Stripe-Signature": f"t={SENT},t={SENT + 1},v1={STRIPE[NEW]}"}),
     ]:
         with pytest.raises(InvalidWebhook):
@@ -64,7 +71,8 @@ def test_anything_changed_is_refused(scheme: Any) -> None:
 def test_a_secret_from_a_file_and_headers_as_servers_give_them(scheme: Any) -> None:
     verifier = scheme(f"\ufeff{NEW}\r\n", clock=lambda: SENT)
     for headers in [
-        signed(NEW), {name.encode(): value.encode() for name, value in signed(NEW).items()},
+        signed(NEW),
+        {name.encode(): value.encode() for name, value in signed(NEW).items()},
         {name: f" {value}\t" for name, value in signed(NEW).items()},
     ]:
         assert verifier.verify(BODY, headers) == "evt_1"

@@ -30,8 +30,13 @@ from bothends.testing import Harness
 
 SQS, BUS = "sqs://127.0.0.1:1", "servicebus://127.0.0.1:1"
 LARGEST: dict[str, Any] = {
-    "key": '"' * 1000, "type": "𝄞" * 200, "id": "𝄞" * 255, "content_type": "𝄞" * 255, "subject": '"' * 1024,
-    "correlation_id": '"' * 1024, "traceparent": '"' * 1024,
+    "key": '"' * 1000,
+    "type": "𝄞" * 200,
+    "id": "𝄞" * 255,
+    "content_type": "𝄞" * 255,
+    "subject": '"' * 1024,
+    "correlation_id": '"' * 1024,
+    "traceparent": '"' * 1024,
 }
 
 
@@ -71,19 +76,34 @@ def sent(outbox: Outbox, db: sqlite3.Connection, body: bytes, **options: Any) ->
     """Adds an event, and returns the record that a relay makes of it."""
     outbox.add(db, body, **{"type": "t"} | options)
     (table,) = db.execute("select name from sqlite_master where type = 'table' and name like '%outbox'").fetchone()
-    return outgoing(db.execute(
-        "select 0, 0, 0, cast(id as blob), source, type, topic, key, body, content_type, cast(time as blob), version, "
-        f"attributes, headers from {table}").fetchall())[0]
+    return outgoing(
+        db.execute(
+            "select 0, 0, 0, cast(id as blob), source, type, topic, key, body, content_type, cast(time as blob), version, "
+            f"attributes, headers from {table}"
+        ).fetchall()
+    )[0]
 
 
-@pytest.mark.parametrize(("url", "fits", "body", "said"), [
-    (SQS, b"x" * 259_000, b"x" * 262_000, r"t: .* bytes on Amazon SNS, whose limit is 262144; keep the content elsewhere"),
-    (SQS, b"\xff" * 194_000, b"\xff" * 197_000, r"\(the body as base64, since it is no text\) on Amazon SNS"),
-    (BUS, b"\xff" * 254_000, b"x" * 256_000, r"on Azure Service Bus, whose limit is 256000; .* or set message_bytes in"),
-    (f"{BUS}?message_bytes=500000", b"x" * 498_000, b"x" * 500_000, r"whose limit is 500000"),
-    *[(url, b"x" * 900_000, b"x" * 900_001, "the limit is 900000") for url in (
-        None, "kafka://127.0.0.1:1", "amqp://127.0.0.1:1", "redis://127.0.0.1:1", f"{BUS}?message_bytes=1000000")],
-], ids=lambda value: str(len(value)) if isinstance(value, bytes) else None)
+@pytest.mark.parametrize(
+    ("url", "fits", "body", "said"),
+    [
+        (SQS, b"x" * 259_000, b"x" * 262_000, r"t: .* bytes on Amazon SNS, whose limit is 262144; keep the content elsewhere"),
+        (SQS, b"\xff" * 194_000, b"\xff" * 197_000, r"\(the body as base64, since it is no text\) on Amazon SNS"),
+        (BUS, b"\xff" * 254_000, b"x" * 256_000, r"on Azure Service Bus, whose limit is 256000; .* or set message_bytes in"),
+        (f"{BUS}?message_bytes=500000", b"x" * 498_000, b"x" * 500_000, r"whose limit is 500000"),
+        *[
+            (url, b"x" * 900_000, b"x" * 900_001, "the limit is 900000")
+            for url in (
+                None,
+                "kafka://127.0.0.1:1",
+                "amqp://127.0.0.1:1",
+                "redis://127.0.0.1:1",
+                f"{BUS}?message_bytes=1000000",
+            )
+        ],
+    ],
+    ids=lambda value: str(len(value)) if isinstance(value, bytes) else None,
+)
 def test_the_limit_is_the_brokers(db: sqlite3.Connection, url: str | None, fits: bytes, body: bytes, said: str) -> None:
     outbox = Service("shop", broker=url).outbox
     with pytest.raises(InvalidEvent, match=said):
@@ -111,10 +131,16 @@ def test_sns_takes_the_largest_event_that_add_takes(db: sqlite3.Connection, unit
 
 @pytest.mark.parametrize("unit", [b"x", b"\xff", b'"'])
 @pytest.mark.parametrize("count", [1, 64])
-@pytest.mark.parametrize(("scheme", "encoder"), [
-    ("servicebus", partial(servicebus.encode, 256_000)), ("pubsub", pubsub.encode), ("mqtt", mqtt.encode)])
+@pytest.mark.parametrize(
+    ("scheme", "encoder"),
+    [("servicebus", partial(servicebus.encode, 256_000)), ("pubsub", pubsub.encode), ("mqtt", mqtt.encode)],
+)
 def test_brokers_take_the_largest_headers_with_the_largest_body(
-    db: sqlite3.Connection, scheme: str, encoder: Callable[[Outgoing], Encoded], count: int, unit: bytes,
+    db: sqlite3.Connection,
+    scheme: str,
+    encoder: Callable[[Outgoing], Encoded],
+    count: int,
+    unit: bytes,
 ) -> None:
     outbox = Service("shop", broker=f"{scheme}://127.0.0.1:1").outbox
     headers = [("h", unit * most(lambda n: takes(outbox, db, b"", headers=[("h", unit * n)] * count)))] * count
@@ -147,14 +173,18 @@ def test_variables_and_flags_name_the_broker(db: sqlite3.Connection, monkeypatch
 
 
 def test_a_producer_that_cannot_read_the_url_goes_on(
-    db: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch, tmp_path: Path,
+    db: sqlite3.Connection,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
 ) -> None:
     monkeypatch.setenv("BOTHENDS_BROKER_URL_FILE", str(tmp_path / "missing"))
     assert takes(Service("shop").outbox, db, b"x" * 300_000)
 
 
 def test_another_setting_that_cannot_be_read_leaves_the_limit_on(
-    db: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch, tmp_path: Path,
+    db: sqlite3.Connection,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
 ) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL_FILE", str(tmp_path / "missing"))
     assert not takes(Service("shop", broker=SQS).outbox, db, b"x" * 300_000)

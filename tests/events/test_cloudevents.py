@@ -25,15 +25,25 @@ TEXT = st.text(st.characters(exclude_categories=("Cc", "Cs")), min_size=1, max_s
 
 
 def record(
-    headers: list[tuple[str, bytes]], value: bytes | None = b"{}", key: bytes | None = None, at: int = 3,
+    headers: list[tuple[str, bytes]],
+    value: bytes | None = b"{}",
+    key: bytes | None = None,
+    at: int = 3,
 ) -> Record:
     return Record(RecordPosition("orders.events", 2, at), key, value, headers, 1_700_000_000_000)
 
 
 def written(**changes: Any) -> list[tuple[str, bytes]]:
     columns: dict[str, Any] = {
-        "id": "m1", "source": "shop", "type": "order.created", "time": "2026-01-01T00:00:00.000001Z", "version": 1,
-        "key": b"k", "content_type": "application/json", "attributes": None, "headers": None,
+        "id": "m1",
+        "source": "shop",
+        "type": "order.created",
+        "time": "2026-01-01T00:00:00.000001Z",
+        "version": 1,
+        "key": b"k",
+        "content_type": "application/json",
+        "attributes": None,
+        "headers": None,
     }
     return to_headers(**{**columns, **changes})
 
@@ -42,10 +52,20 @@ class TestWriting:
     def test_names_are_those_of_the_kafka_binding(self) -> None:
         attributes = {"subject": "s", "correlationid": "c", "causationid": "p", "traceparent": "00-1-2-01"}
         assert written(attributes=pack_attributes(attributes), headers=pack_headers([("own", b"1"), ("own", b"\xff")])) == [
-            ("ce_specversion", b"1.0"), ("ce_id", b"m1"), ("ce_source", b"shop"), ("ce_type", b"order.created"),
-            ("ce_time", b"2026-01-01T00:00:00.000001Z"), ("ce_dataversion", b"1"), ("content-type", b"application/json"),
-            ("ce_partitionkey", b"k"), ("ce_subject", b"s"), ("ce_correlationid", b"c"), ("ce_causationid", b"p"),
-            ("ce_traceparent", b"00-1-2-01"), ("own", b"1"), ("own", b"\xff"),
+            ("ce_specversion", b"1.0"),
+            ("ce_id", b"m1"),
+            ("ce_source", b"shop"),
+            ("ce_type", b"order.created"),
+            ("ce_time", b"2026-01-01T00:00:00.000001Z"),
+            ("ce_dataversion", b"1"),
+            ("content-type", b"application/json"),
+            ("ce_partitionkey", b"k"),
+            ("ce_subject", b"s"),
+            ("ce_correlationid", b"c"),
+            ("ce_causationid", b"p"),
+            ("ce_traceparent", b"00-1-2-01"),
+            ("own", b"1"),
+            ("own", b"\xff"),
         ]
 
     def test_values_are_utf8_and_never_percent_encoded(self) -> None:
@@ -55,8 +75,15 @@ class TestWriting:
 
     @pytest.mark.parametrize(
         ("key", "partitionkey"),
-        [(None, None), (b"", None), (b"\x83", None), (b"a\x00", None), (b"a\nb", None), (b"a-1", b"a-1"),
-         ("é".encode(), "é".encode())],
+        [
+            (None, None),
+            (b"", None),
+            (b"\x83", None),
+            (b"a\x00", None),
+            (b"a\nb", None),
+            (b"a-1", b"a-1"),
+            ("é".encode(), "é".encode()),
+        ],
     )
     def test_partitionkey_only_where_the_key_is_valid_text(self, key: bytes | None, partitionkey: bytes | None) -> None:
         assert dict(written(key=key)).get("ce_partitionkey") == partitionkey
@@ -87,24 +114,53 @@ class TestColumns:
 
 
 @given(
-    id=TEXT, source=TEXT, type=TEXT, subject=st.none() | TEXT, correlation=st.none() | TEXT, key=st.none() | st.binary(),
-    version=st.integers(1, 2**31 - 1), body=st.none() | st.binary(),
+    id=TEXT,
+    source=TEXT,
+    type=TEXT,
+    subject=st.none() | TEXT,
+    correlation=st.none() | TEXT,
+    key=st.none() | st.binary(),
+    version=st.integers(1, 2**31 - 1),
+    body=st.none() | st.binary(),
     headers=st.lists(st.tuples(TEXT.map(lambda name: f"x-{name}"), st.binary()), max_size=5),
 )
 def test_what_is_written_is_read_back(
-    id: str, source: str, type: str, subject: str | None, correlation: str | None, key: bytes | None, version: int,
-    body: bytes | None, headers: list[tuple[str, bytes]],
+    id: str,
+    source: str,
+    type: str,
+    subject: str | None,
+    correlation: str | None,
+    key: bytes | None,
+    version: int,
+    body: bytes | None,
+    headers: list[tuple[str, bytes]],
 ) -> None:
     attributes = {n: v for n, v in (("subject", subject), ("correlationid", correlation)) if v is not None}
     wire = written(
-        id=id, source=source, type=type, key=key, version=version, attributes=pack_attributes(attributes),
+        id=id,
+        source=source,
+        type=type,
+        key=key,
+        version=version,
+        attributes=pack_attributes(attributes),
         headers=pack_headers(headers),
     )
     assert from_record(record(wire, body, key)) == Message(
-        id=id, source=source, type=type, key=key, headers=headers, body=body, time="2026-01-01T00:00:00.000001Z",
-        subject=subject, content_type="application/json", version=version if version < 10**9 else None,
-        correlation_id=correlation, extensions={} if version < 10**9 else {"dataversion": str(version)},
-        topic="orders.events", partition=2, offset=3,
+        id=id,
+        source=source,
+        type=type,
+        key=key,
+        headers=headers,
+        body=body,
+        time="2026-01-01T00:00:00.000001Z",
+        subject=subject,
+        content_type="application/json",
+        version=version if version < 10**9 else None,
+        correlation_id=correlation,
+        extensions={} if version < 10**9 else {"dataversion": str(version)},
+        topic="orders.events",
+        partition=2,
+        offset=3,
     )
 
 
@@ -131,15 +187,33 @@ class TestReadingBinary:
         assert problem.value.reason == reason
 
     def test_names_in_any_case_and_the_last_of_repeated_ones(self) -> None:
-        message = from_record(record([
-            ("CE_ID", b"old"), ("ce_id", b"new"), ("Ce_Source", b"s"), ("ce_TYPE", b"t"), ("Content-Type", b"text/plain"),
-        ]))
+        message = from_record(
+            record(
+                [
+                    ("CE_ID", b"old"),
+                    ("ce_id", b"new"),
+                    ("Ce_Source", b"s"),
+                    ("ce_TYPE", b"t"),
+                    ("Content-Type", b"text/plain"),
+                ]
+            )
+        )
         assert (message.id, message.source, message.type, message.content_type) == ("new", "s", "t", "text/plain")
 
     def test_other_attributes_are_extensions_and_other_headers_stay_in_order(self) -> None:
-        message = from_record(record([
-            ("a", b"1"), *MINIMAL, ("ce_sequence", b"7"), ("a", b"2"), ("ce_partitionkey", b"other"), ("ce_", b"?"),
-        ], key=b"k"))
+        message = from_record(
+            record(
+                [
+                    ("a", b"1"),
+                    *MINIMAL,
+                    ("ce_sequence", b"7"),
+                    ("a", b"2"),
+                    ("ce_partitionkey", b"other"),
+                    ("ce_", b"?"),
+                ],
+                key=b"k",
+            )
+        )
         assert message.extensions == {"sequence": "7", "partitionkey": "other"}
         assert message.headers == [("a", b"1"), ("a", b"2"), ("ce_", b"?")]
 
@@ -173,23 +247,51 @@ EVENT = {"specversion": "1.0", "id": "m1", "source": "shop", "type": "t"}
 class TestReadingStructured:
     def test_attributes_and_json_data_as_written(self) -> None:
         body = b'{"price": 1.10, "n":616581622363398142,"s":"\\u00e9"}'
-        head = json.dumps({**EVENT, "time": "2026-01-01T00:00:00Z", "subject": "s", "dataversion": 2, "flag": True,
-                           "gone": None, "correlationid": "c", "causationid": "p", "partitionkey": "k"})
+        head = json.dumps(
+            {
+                **EVENT,
+                "time": "2026-01-01T00:00:00Z",
+                "subject": "s",
+                "dataversion": 2,
+                "flag": True,
+                "gone": None,
+                "correlationid": "c",
+                "causationid": "p",
+                "partitionkey": "k",
+            }
+        )
         message = from_record(structured(head[:-1].encode() + b', "data": ' + body + b"}"))
         assert message == Message(
-            id="m1", source="shop", type="t", key=b"k", headers=[("a", b"1")], body=body, time="2026-01-01T00:00:00Z",
-            subject="s", content_type="application/json", version=2, correlation_id="c", causation_id="p",
-            extensions={"flag": "true"}, topic="orders.events", partition=2, offset=3,
+            id="m1",
+            source="shop",
+            type="t",
+            key=b"k",
+            headers=[("a", b"1")],
+            body=body,
+            time="2026-01-01T00:00:00Z",
+            subject="s",
+            content_type="application/json",
+            version=2,
+            correlation_id="c",
+            causation_id="p",
+            extensions={"flag": "true"},
+            topic="orders.events",
+            partition=2,
+            offset=3,
         )
 
     @pytest.mark.parametrize(
         ("members", "body"),
         [
-            ({}, None), ({"data": None}, b"null"), ({"data": "x"}, b'"x"'), ({"data": [1]}, b"[1]"),
+            ({}, None),
+            ({"data": None}, b"null"),
+            ({"data": "x"}, b'"x"'),
+            ({"data": [1]}, b"[1]"),
             ({"data": "é<a/>", "datacontenttype": "text/xml"}, "é<a/>".encode()),
             ({"data": "x", "datacontenttype": "application/vnd.a+json;v=1"}, b'"x"'),
             ({"data": {"a": 1}, "datacontenttype": "text/plain"}, b'{"a": 1}'),
-            ({"data_base64": base64.b64encode(b"\0\xff").decode()}, b"\0\xff"), ({"data_base64": ""}, b""),
+            ({"data_base64": base64.b64encode(b"\0\xff").decode()}, b"\0\xff"),
+            ({"data_base64": ""}, b""),
         ],
     )
     def test_data(self, members: dict[str, Any], body: bytes | None) -> None:
@@ -198,12 +300,21 @@ class TestReadingStructured:
     @pytest.mark.parametrize(
         ("event", "problem"),
         [
-            (b"", "broken"), (b"[]", "broken"), (b"{", "broken"), (b"[" * 50_000, "broken"), (b'{"id":NaN}', "broken"),
-            (b'{"id":"\xff"}', "broken"), ({**EVENT, "data": 1, "data_base64": ""}, "exclude each other"),
-            ({**EVENT, "data_base64": "@@@"}, "broken"), ({**EVENT, "data_base64": 5}, "broken"),
-            ({**EVENT, "subject": "a\0"}, "control characters"), ({**EVENT, "subject": {}}, "neither text"),
-            ({**EVENT, "subject": "\ud800"}, "broken"), ({**EVENT, "subject": 1.5}, "neither text"),
-            ({**EVENT, "specversion": "0.3"}, "is not understood"), ({**EVENT, "source": ""}, "no CloudEvents source"),
+            (b"", "broken"),
+            (b"[]", "broken"),
+            (b"{", "broken"),
+            (b"[" * 50_000, "broken"),
+            (b'{"id":NaN}', "broken"),
+            (b'{"id":"\xff"}', "broken"),
+            ({**EVENT, "data": 1, "data_base64": ""}, "exclude each other"),
+            ({**EVENT, "data_base64": "@@@"}, "broken"),
+            ({**EVENT, "data_base64": 5}, "broken"),
+            ({**EVENT, "subject": "a\0"}, "control characters"),
+            ({**EVENT, "subject": {}}, "neither text"),
+            ({**EVENT, "subject": "\ud800"}, "broken"),
+            ({**EVENT, "subject": 1.5}, "neither text"),
+            ({**EVENT, "specversion": "0.3"}, "is not understood"),
+            ({**EVENT, "source": ""}, "no CloudEvents source"),
             ({**EVENT, "type": None}, "no CloudEvents type"),
         ],
     )
@@ -220,8 +331,11 @@ class TestReadingStructured:
 
     @pytest.mark.parametrize(
         ("content_type", "problem"),
-        [("application/cloudevents-batch+json", "batch mode is not accepted"),
-         ("application/cloudevents+avro", r"\+avro' is not understood"), ("Application/CloudEvents", "not understood")],
+        [
+            ("application/cloudevents-batch+json", "batch mode is not accepted"),
+            ("application/cloudevents+avro", r"\+avro' is not understood"),
+            ("Application/CloudEvents", "not understood"),
+        ],
     )
     def test_other_formats_are_refused_clearly(self, content_type: str, problem: str) -> None:
         with pytest.raises(Undecodable, match=problem):

@@ -22,8 +22,15 @@ TEXT = st.text(st.characters(exclude_categories=("Cc", "Cs", "Cn", "Co")), min_s
 
 def wire(made: OutboxRow) -> tuple[dict[str, bytes], bytes | None, bytes | None]:
     headers = to_headers(
-        made.id, made.source, made.type, made.time, made.version, made.key, made.content_type,
-        pack_attributes(made.attributes), pack_headers(made.headers),
+        made.id,
+        made.source,
+        made.type,
+        made.time,
+        made.version,
+        made.key,
+        made.content_type,
+        pack_attributes(made.attributes),
+        pack_headers(made.headers),
     )
     return dict(headers), made.key, made.body
 
@@ -41,14 +48,34 @@ def read_by_us(message: kafka.KafkaMessage) -> Any:
 
 @given(
     data=st.dictionaries(st.text(st.characters(codec="utf-8")), st.integers(-(2**63), 2**63 - 1) | TEXT | st.none()),
-    id=TEXT, source=TEXT, type=TEXT, subject=TEXT, correlation=TEXT, key=st.none() | TEXT,
+    id=TEXT,
+    source=TEXT,
+    type=TEXT,
+    subject=TEXT,
+    correlation=TEXT,
+    key=st.none() | TEXT,
 )
 def test_the_sdk_reads_what_we_write(
-    data: dict[str, Any], id: str, source: str, type: str, subject: str, correlation: str, key: str | None,
+    data: dict[str, Any],
+    id: str,
+    source: str,
+    type: str,
+    subject: str,
+    correlation: str,
+    key: str | None,
 ) -> None:
     made = outbox_row(
-        data, source=source, default_topic="t", type=type, id=id, subject=subject, correlation_id=correlation, key=key,
-        causation_id="cause", traceparent="00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", version=2,
+        data,
+        source=source,
+        default_topic="t",
+        type=type,
+        id=id,
+        subject=subject,
+        correlation_id=correlation,
+        key=key,
+        causation_id="cause",
+        traceparent="00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
+        version=2,
         headers=[("own", b"1")],
     )
     seen = read_by_the_sdk(made)
@@ -70,15 +97,32 @@ def test_the_sdk_reads_other_bodies(body: bytes, content_type: str) -> None:
 
 
 @given(
-    data=st.dictionaries(TEXT, st.integers(-(2**63), 2**63 - 1) | TEXT | st.booleans() | st.none()), id=TEXT, source=TEXT,
-    type=TEXT, subject=st.none() | TEXT, key=st.none() | TEXT, structured=st.booleans(),
+    data=st.dictionaries(TEXT, st.integers(-(2**63), 2**63 - 1) | TEXT | st.booleans() | st.none()),
+    id=TEXT,
+    source=TEXT,
+    type=TEXT,
+    subject=st.none() | TEXT,
+    key=st.none() | TEXT,
+    structured=st.booleans(),
 )
 def test_we_read_what_the_sdk_writes(
-    data: dict[str, Any], id: str, source: str, type: str, subject: str | None, key: str | None, structured: bool,
+    data: dict[str, Any],
+    id: str,
+    source: str,
+    type: str,
+    subject: str | None,
+    key: str | None,
+    structured: bool,
 ) -> None:
     attributes: dict[str, Any] = {
-        "id": id, "source": source, "type": type, "specversion": "1.0", "datacontenttype": "application/json",
-        "time": datetime(2026, 1, 1, 12, 30, 0, 123456, tzinfo=UTC), "correlationid": "c", "myext": "é",
+        "id": id,
+        "source": source,
+        "type": type,
+        "specversion": "1.0",
+        "datacontenttype": "application/json",
+        "time": datetime(2026, 1, 1, 12, 30, 0, 123456, tzinfo=UTC),
+        "correlationid": "c",
+        "myext": "é",
     }
     attributes |= {name: value for name, value in (("subject", subject), ("partitionkey", key)) if value is not None}
     written = (kafka.to_structured_event if structured else kafka.to_binary_event)(CloudEvent(attributes, data))
@@ -109,5 +153,12 @@ def test_events_are_named_the_same_on_both_sides() -> None:
     seen = read_by_the_sdk(outbox_row(Created("7"), source="orders", default_topic="t"))
     assert seen.get_data() == {"order_id": "7"}
     assert {n for n, v in seen.get_attributes().items() if v is not None} == {
-        "id", "source", "type", "specversion", "time", "datacontenttype", "partitionkey", "dataversion",
+        "id",
+        "source",
+        "type",
+        "specversion",
+        "time",
+        "datacontenttype",
+        "partitionkey",
+        "dataversion",
     }

@@ -81,9 +81,18 @@ def test_describe_of_something_that_is_no_class() -> None:
 @pytest.mark.parametrize(
     "arguments",
     [
-        {"type": ""}, {"type": "x" * 256}, {"type": "a\0b"}, {"type": "\ud800"}, {"type": 3}, {"type": "x", "version": 0},
-        {"type": "x", "version": True}, {"type": "x", "version": "1"}, {"type": "x", "version": 2**31},
-        {"type": "x", "key": "nothing_like_it"}, {"type": "x", "topic": "a b"}, {"type": "x", "topic": ""},
+        {"type": ""},
+        {"type": "x" * 256},
+        {"type": "a\0b"},
+        {"type": "\ud800"},
+        {"type": 3},
+        {"type": "x", "version": 0},
+        {"type": "x", "version": True},
+        {"type": "x", "version": "1"},
+        {"type": "x", "version": 2**31},
+        {"type": "x", "key": "nothing_like_it"},
+        {"type": "x", "topic": "a b"},
+        {"type": "x", "topic": ""},
         {"type": "x", "topic": "t" * 250},
     ],
 )

@@ -24,20 +24,31 @@ def record(value: bytes | None, key: bytes | None = b"raw", headers: Any = ()) -
 def test_fields_make_the_envelope() -> None:
     body = b'{"shipmentId":"S-1","orderNo":"17","sentAt":"2026-01-01T00:00:00Z","price":1.10,"x":{"y":[]}}'
     assert SHIPMENT.message(record(body, headers=[("a", b"\xff")])) == Message(
-        id="S-1", source="topic:legacy.shipments", type="shipment.sent", key=b"17", headers=[("a", b"\xff")], body=body,
-        time="2026-01-01T00:00:00Z", content_type="application/json", topic="legacy.shipments", partition=1, offset=42,
+        id="S-1",
+        source="topic:legacy.shipments",
+        type="shipment.sent",
+        key=b"17",
+        headers=[("a", b"\xff")],
+        body=body,
+        time="2026-01-01T00:00:00Z",
+        content_type="application/json",
+        topic="legacy.shipments",
+        partition=1,
+        offset=42,
     )
 
 
 @pytest.mark.parametrize(
-    ("token", "id"), [(b"7", "7"), (b"616581622363398142", "616581622363398142"), (b'"\\u00e9"', "é"), (b'" "', " ")],
+    ("token", "id"),
+    [(b"7", "7"), (b"616581622363398142", "616581622363398142"), (b'"\\u00e9"', "é"), (b'" "', " ")],
 )
 def test_ids_are_text_or_whole_numbers(token: bytes, id: str) -> None:
     assert SHIPMENT.message(record(b'{"shipmentId":' + token + b"}")).id == id
 
 
 @pytest.mark.parametrize(
-    "token", [b'""', b"null", b"true", b"1.5", b"1e3", b"[1]", b"{}", b'"a\\u0000"', b'"%s"' % (b"x" * 1025)],
+    "token",
+    [b'""', b"null", b"true", b"1.5", b"1e3", b"[1]", b"{}", b'"a\\u0000"', b'"%s"' % (b"x" * 1025)],
 )
 def test_what_is_no_id_is_said(token: bytes) -> None:
     with pytest.raises(Undecodable, match=r"legacy\.shipments:1:42: its id rule \(field 'shipmentId'\)") as problem:
@@ -52,9 +63,20 @@ def test_without_the_field_or_a_value_there_is_no_id() -> None:
         assert problem.value.reason == "no_id"
 
 
-@pytest.mark.parametrize("value", [
-    b"", b"<xml/>", b"[1]", b"null", b'"x"', b"{", b'{"a":NaN}', b"\xff", b'{"a":' + b"[" * 50_000,
-])
+@pytest.mark.parametrize(
+    "value",
+    [
+        b"",
+        b"<xml/>",
+        b"[1]",
+        b"null",
+        b'"x"',
+        b"{",
+        b'{"a":NaN}',
+        b"\xff",
+        b'{"a":' + b"[" * 50_000,
+    ],
+)
 def test_what_is_no_json_object_is_undecodable(value: bytes) -> None:
     with pytest.raises(Undecodable, match=r"legacy\.shipments:1:42 is no JSON object") as problem:
         SHIPMENT.message(record(value))
@@ -104,17 +126,29 @@ def test_no_bytes_stop_a_consumer(value: bytes) -> None:
         SHIPMENT.message(record(value))
 
 
-@pytest.mark.parametrize("format", [
-    ForeignJson(id=ForeignJson.POSITION, type="paid"), ForeignJson(id="no", type="paid"),
-    ForeignJson(id="id", type_field="kind", data="data"),
-])
-@pytest.mark.parametrize(("headers", "value"), [
-    ([("ce_specversion", b"1.0"), ("ce_id", b"e1"), ("ce_source", b"shop"), ("ce_type", b"placed")], b'{"no":7}'),
-    ([("content-type", b"application/cloudevents+json")],
-     b'{"specversion":"1.0","id":"e1","source":"shop","type":"placed","data":{"no":7}}'),
-], ids=["binary", "structured"])
+@pytest.mark.parametrize(
+    "format",
+    [
+        ForeignJson(id=ForeignJson.POSITION, type="paid"),
+        ForeignJson(id="no", type="paid"),
+        ForeignJson(id="id", type_field="kind", data="data"),
+    ],
+)
+@pytest.mark.parametrize(
+    ("headers", "value"),
+    [
+        ([("ce_specversion", b"1.0"), ("ce_id", b"e1"), ("ce_source", b"shop"), ("ce_type", b"placed")], b'{"no":7}'),
+        (
+            [("content-type", b"application/cloudevents+json")],
+            b'{"specversion":"1.0","id":"e1","source":"shop","type":"placed","data":{"no":7}}',
+        ),
+    ],
+    ids=["binary", "structured"],
+)
 def test_a_cloud_event_keeps_its_identity_when_a_format_is_added(
-    format: ForeignJson, headers: list[tuple[str, bytes]], value: bytes,
+    format: ForeignJson,
+    headers: list[tuple[str, bytes]],
+    value: bytes,
 ) -> None:
     """Under another id, an event that was handled before the format was declared would take effect again."""
     message = format.message(Record(RecordPosition("orders", 0, 5), None, value, headers, 0))
@@ -129,10 +163,17 @@ def test_numbers_with_a_point_are_read() -> None:
     assert (read.key, read.version, read.time) == (b"4711", 2, "2026-03-01T12:00:00.500000Z")
 
 
-@pytest.mark.parametrize(("token", "key"), [
-    (b"4.7E3", b"4700"), (b"100.00", b"100"), (b"1.50", b"1.5"), (b"true", b"true"), (b'{"b": 1, "a": 2}', b'{"a":2,"b":1}'),
-    (b"1e999999999", b"1e999999999"),
-])
+@pytest.mark.parametrize(
+    ("token", "key"),
+    [
+        (b"4.7E3", b"4700"),
+        (b"100.00", b"100"),
+        (b"1.50", b"1.5"),
+        (b"true", b"true"),
+        (b'{"b": 1, "a": 2}', b'{"a":2,"b":1}'),
+        (b"1e999999999", b"1e999999999"),
+    ],
+)
 def test_no_key_is_dropped(token: bytes, key: bytes) -> None:
     assert ForeignJson(**FLOATS).message(record(b'{"id":1,"time":1e99,"customer":%s}' % token, None)).key == key
 
@@ -152,7 +193,9 @@ def test_a_byte_order_mark_is_skipped_and_changes_no_id() -> None:
     body = b'\xef\xbb\xbf{"shipmentId": "S-1"}'
     assert SHIPMENT.message(record(body)).id == "S-1"
     assert ForeignJson(type="t", id=ForeignJson.BODY_HASH).message(record(body)).id == sha256(body).hexdigest()
-    structured = record(b'\xef\xbb\xbf{"specversion":"1.0","id":"e1","source":"s","type":"t","data":{}}',
-                        headers=[("content-type", b"application/cloudevents+json")])
+    structured = record(
+        b'\xef\xbb\xbf{"specversion":"1.0","id":"e1","source":"s","type":"t","data":{}}',
+        headers=[("content-type", b"application/cloudevents+json")],
+    )
     assert from_record(structured).id == SHIPMENT.message(structured).id == "e1"
     assert ForeignJson(type="t", id=ForeignJson.POSITION).message(structured).id == "legacy.shipments:1:42"

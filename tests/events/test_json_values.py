@@ -73,12 +73,28 @@ class Everything:
 
 def everything(**changes: Any) -> Everything:
     values: dict[str, Any] = {
-        "text": "x\0y \U0001f445 é", "number": 616581622363398142, "ratio": 0.1, "flag": True, "money": Decimal("1.10"),
-        "ident": UUID(int=7), "moment": datetime(2026, 3, 29, 2, 30, 0, 123456, tzinfo=UTC), "day": date(1, 1, 1),
-        "hour": time(23, 59, 59, 999999), "blob": b"\0\xff", "span": timedelta(days=1, microseconds=1),
-        "colour": Colour.RED, "kind": 3, "maybe": None, "lines": [Line("a", Decimal("0.001"))], "fixed": (1, "b"),
-        "many": (Decimal("1E+3"),), "tags": frozenset({"x", "y", "z"}), "named": {"k\0": Decimal("2.50")},
-        "point": Point(1, 2), "extra": {"note": "n"}, "loose": {"a": [1, "x", None, 1.5]},
+        "text": "x\0y \U0001f445 é",
+        "number": 616581622363398142,
+        "ratio": 0.1,
+        "flag": True,
+        "money": Decimal("1.10"),
+        "ident": UUID(int=7),
+        "moment": datetime(2026, 3, 29, 2, 30, 0, 123456, tzinfo=UTC),
+        "day": date(1, 1, 1),
+        "hour": time(23, 59, 59, 999999),
+        "blob": b"\0\xff",
+        "span": timedelta(days=1, microseconds=1),
+        "colour": Colour.RED,
+        "kind": 3,
+        "maybe": None,
+        "lines": [Line("a", Decimal("0.001"))],
+        "fixed": (1, "b"),
+        "many": (Decimal("1E+3"),),
+        "tags": frozenset({"x", "y", "z"}),
+        "named": {"k\0": Decimal("2.50")},
+        "point": Point(1, 2),
+        "extra": {"note": "n"},
+        "loose": {"a": [1, "x", None, 1.5]},
     }
     return Everything(**{**values, **changes})
 
@@ -269,9 +285,16 @@ def test_subclasses_of_plain_types_arrive_as_their_base() -> None:
 
     zone = ZoneInfo("Europe/Madrid")
     changes: dict[str, Any] = {
-        "text": Named("x"), "number": Count(7), "ratio": Ratio(0.5), "money": Money("1.10"), "ident": Ident(int=9),
-        "moment": FrozenDatetime(2026, 10, 25, 2, 30, fold=1, tzinfo=zone), "day": FrozenDate(2026, 1, 1),
-        "hour": Hour(1, 2, 3, 4, UTC), "span": Span(days=1, microseconds=3), "lines": type("Rows", (list,), {})(),
+        "text": Named("x"),
+        "number": Count(7),
+        "ratio": Ratio(0.5),
+        "money": Money("1.10"),
+        "ident": Ident(int=9),
+        "moment": FrozenDatetime(2026, 10, 25, 2, 30, fold=1, tzinfo=zone),
+        "day": FrozenDate(2026, 1, 1),
+        "hour": Hour(1, 2, 3, 4, UTC),
+        "span": Span(days=1, microseconds=3),
+        "lines": type("Rows", (list,), {})(),
         "named": type("Map", (dict,), {})(a=Decimal(1)),
     }
     back = again(everything(**changes))
@@ -290,10 +313,16 @@ def test_a_field_that_was_never_set_is_named() -> None:
 
 
 def test_dicts_write_exact_values_in_their_json_form() -> None:
-    body = encode({
-        "money": Decimal("1.10"), "id": UUID(int=1), "at": datetime(2026, 1, 1, tzinfo=UTC), "blob": b"\0", "n": 2**63,
-        "\U0001f445": ["x\0y", None, True, 0.5, date(2026, 1, 1), ()],
-    })
+    body = encode(
+        {
+            "money": Decimal("1.10"),
+            "id": UUID(int=1),
+            "at": datetime(2026, 1, 1, tzinfo=UTC),
+            "blob": b"\0",
+            "n": 2**63,
+            "\U0001f445": ["x\0y", None, True, 0.5, date(2026, 1, 1), ()],
+        }
+    )
     assert body == (
         '{"money":"1.10","id":"00000000-0000-0000-0000-000000000001","at":"2026-01-01T00:00:00Z","blob":"AA==",'
         '"n":9223372036854775808,"\U0001f445":["x\\u0000y",null,true,0.5,"2026-01-01",[]]}'.encode()
@@ -303,11 +332,16 @@ def test_dicts_write_exact_values_in_their_json_form() -> None:
 @pytest.mark.parametrize(
     ("body", "place"),
     [
-        ({"a": {"b": [float("nan")]}}, "body.a.b[0]: NaN"), ({"a": "\ud800"}, "body.a: a lone surrogate"),
-        ({"k\ud800": 1}, "body.'k\\\\ud800': a lone surrogate"), ({1: 2}, "body: the name 1 is of type int"),
-        ({"a": datetime(2026, 1, 1)}, "body.a: a datetime without"), ({"a": object()}, "body.a: object has no JSON form"),
-        ({"a": {1, 2}}, "body.a: set has no JSON form"), ({"a": 2**64}, "body.a: an integer of more than 64 bits"),
-        ({"a": Decimal("sNaN")}, "body.a: NaN"), ([[float("inf")]], r"body\[0\]\[0\]: NaN"),
+        ({"a": {"b": [float("nan")]}}, "body.a.b[0]: NaN"),
+        ({"a": "\ud800"}, "body.a: a lone surrogate"),
+        ({"k\ud800": 1}, "body.'k\\\\ud800': a lone surrogate"),
+        ({1: 2}, "body: the name 1 is of type int"),
+        ({"a": datetime(2026, 1, 1)}, "body.a: a datetime without"),
+        ({"a": object()}, "body.a: object has no JSON form"),
+        ({"a": {1, 2}}, "body.a: set has no JSON form"),
+        ({"a": 2**64}, "body.a: an integer of more than 64 bits"),
+        ({"a": Decimal("sNaN")}, "body.a: NaN"),
+        ([[float("inf")]], r"body\[0\]\[0\]: NaN"),
     ],
 )
 def test_dicts_are_checked_too(body: Any, place: str) -> None:
@@ -367,8 +401,15 @@ class Box(Generic[T]):
 def test_codecs_of_other_types() -> None:
     """What ``ctx.once`` stores: any annotation, not only events."""
     for kind, value in [
-        (str, "x"), (int, 3), (type(None), None), (Decimal, Decimal("1.10")), (Line, Line("a", Decimal(1))),
-        (list[Line], [Line("a", Decimal("2.0"))]), (dict[str, int], {"a": 1}), (Box[int], Box(3)), (Line | None, None),
+        (str, "x"),
+        (int, 3),
+        (type(None), None),
+        (Decimal, Decimal("1.10")),
+        (Line, Line("a", Decimal(1))),
+        (list[Line], [Line("a", Decimal("2.0"))]),
+        (dict[str, int], {"a": 1}),
+        (Box[int], Box(3)),
+        (Line | None, None),
         (dict[UUID, frozenset[int]], {UUID(int=1): frozenset({1, 2})}),
     ]:
         codec = codec_for(kind)
@@ -391,9 +432,12 @@ def test_unknown_fields_are_ignored_and_absent_ones_take_their_default() -> None
 @pytest.mark.parametrize(
     ("token", "text"),
     [
-        (b"1.10", "1.10"), (b'"1.10"', "1.10"),
+        (b"1.10", "1.10"),
+        (b'"1.10"', "1.10"),
         (b"0.1000000000000000055511151231257827", "0.1000000000000000055511151231257827"),
-        (b"12345678901234567890123", "12345678901234567890123"), (b"1e3", "1E+3"), (b"7", "7"),
+        (b"12345678901234567890123", "12345678901234567890123"),
+        (b"1e3", "1E+3"),
+        (b"7", "7"),
     ],
 )
 def test_a_decimal_is_read_from_text_or_number_never_by_way_of_a_float(token: bytes, text: str) -> None:
@@ -404,11 +448,20 @@ def test_a_decimal_is_read_from_text_or_number_never_by_way_of_a_float(token: by
 @pytest.mark.parametrize(
     ("body", "reason"),
     [
-        (b"", "undecodable"), (b"<xml>", "undecodable"), (b'{"sku":', "undecodable"), (b'{"sku":"\xff"}', "undecodable"),
-        (b'{"sku":NaN}', "undecodable"), (b"[" * 5_000, "schema"),
-        (b'{"x":' + b"[" * 50_000, "undecodable"), (b'{"sku":"\\ud800","price":"1"}', "undecodable"),
-        (b"null", "schema"), (b"[]", "schema"), (b'{"sku":"a"}', "schema"), (b'{"sku":1,"price":"1"}', "schema"),
-        (b'{"sku":"a","price":"x"}', "schema"), (b'{"sku":"a","price":null}', "schema"),
+        (b"", "undecodable"),
+        (b"<xml>", "undecodable"),
+        (b'{"sku":', "undecodable"),
+        (b'{"sku":"\xff"}', "undecodable"),
+        (b'{"sku":NaN}', "undecodable"),
+        (b"[" * 5_000, "schema"),
+        (b'{"x":' + b"[" * 50_000, "undecodable"),
+        (b'{"sku":"\\ud800","price":"1"}', "undecodable"),
+        (b"null", "schema"),
+        (b"[]", "schema"),
+        (b'{"sku":"a"}', "schema"),
+        (b'{"sku":1,"price":"1"}', "schema"),
+        (b'{"sku":"a","price":"x"}', "schema"),
+        (b'{"sku":"a","price":null}', "schema"),
     ],
 )
 def test_what_cannot_be_read_says_why(body: bytes, reason: str) -> None:
@@ -431,6 +484,7 @@ def test_a_post_init_that_raises_anything_ends_as_undecodable() -> None:
 
 def test_null_value_tombstone() -> None:
     """field-problems: null-value-tombstone: four inputs that stay apart."""
+
     @event("loose")
     @dataclass
     class Loose:
@@ -481,17 +535,34 @@ def test_annotations_that_cannot_be_resolved_are_a_configuration_error() -> None
 
 
 @given(
-    st.text(), st.integers(-(2**63), 2**64 - 1), st.floats(allow_nan=False, allow_infinity=False),
-    st.decimals(allow_nan=False, allow_infinity=False), st.uuids(),
+    st.text(),
+    st.integers(-(2**63), 2**64 - 1),
+    st.floats(allow_nan=False, allow_infinity=False),
+    st.decimals(allow_nan=False, allow_infinity=False),
+    st.uuids(),
     st.datetimes(timezones=st.just(UTC) | st.integers(-1439, 1439).map(lambda m: timezone(timedelta(minutes=m)))),
-    st.binary(), st.dictionaries(st.text(), st.decimals(allow_nan=False, allow_infinity=False)),
+    st.binary(),
+    st.dictionaries(st.text(), st.decimals(allow_nan=False, allow_infinity=False)),
 )
 def test_whatever_is_accepted_arrives_as_it_is(
-    text: str, number: int, ratio: float, money: Decimal, ident: UUID, moment: datetime, blob: bytes,
+    text: str,
+    number: int,
+    ratio: float,
+    money: Decimal,
+    ident: UUID,
+    moment: datetime,
+    blob: bytes,
     named: dict[str, Decimal],
 ) -> None:
     value = everything(
-        text=text, number=number, ratio=ratio, money=money, ident=ident, moment=moment, blob=blob, named=named,
+        text=text,
+        number=number,
+        ratio=ratio,
+        money=money,
+        ident=ident,
+        moment=moment,
+        blob=blob,
+        named=named,
     )
     back = again(value)
     assert back == value

@@ -33,13 +33,20 @@ def with_default(model: bool, kind: Any, value: Any) -> Any:
 
 
 @both
-@pytest.mark.parametrize(("kind", "value", "arrives"), [
-    (UUID, LoadedUUID(str(UUID(int=7))), UUID(int=7)), (float, 0, 0.0), (list[str], ("a",), ["a"]),
-    (dict[str, int], defaultdict(int, a=1), {"a": 1}), (str, type("Safe", (str,), {})("a"), "a"),
-    (datetime, type("Frozen", (datetime,), {})(2026, 1, 1, tzinfo=UTC), datetime(2026, 1, 1, tzinfo=UTC)),
-    (datetime, TWICE, TWICE.astimezone(UTC)), (Stop, Stop(TWICE), Stop(TWICE.astimezone(UTC))),
-    (Decimal, Decimal("1E+400"), Decimal("1E+400")),
-])
+@pytest.mark.parametrize(
+    ("kind", "value", "arrives"),
+    [
+        (UUID, LoadedUUID(str(UUID(int=7))), UUID(int=7)),
+        (float, 0, 0.0),
+        (list[str], ("a",), ["a"]),
+        (dict[str, int], defaultdict(int, a=1), {"a": 1}),
+        (str, type("Safe", (str,), {})("a"), "a"),
+        (datetime, type("Frozen", (datetime,), {})(2026, 1, 1, tzinfo=UTC), datetime(2026, 1, 1, tzinfo=UTC)),
+        (datetime, TWICE, TWICE.astimezone(UTC)),
+        (Stop, Stop(TWICE), Stop(TWICE.astimezone(UTC))),
+        (Decimal, Decimal("1E+400"), Decimal("1E+400")),
+    ],
+)
 def test_what_keeps_its_meaning_is_accepted(model: bool, kind: Any, value: Any, arrives: Any) -> None:
     cls = with_default(model, kind, value)
     back = codec_for(cls).decode(encode(cls())).value
@@ -47,10 +54,19 @@ def test_what_keeps_its_meaning_is_accepted(model: bool, kind: Any, value: Any, 
 
 
 @both
-@pytest.mark.parametrize(("kind", "value"), [
-    (float, 2**53 + 1), (int, True), (float, True), (int, 1.0), (Decimal, 0.5), (Any, UUID(int=1)), (str, None),
-    (tuple[int, ...], [1]),
-])
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (float, 2**53 + 1),
+        (int, True),
+        (float, True),
+        (int, 1.0),
+        (Decimal, 0.5),
+        (Any, UUID(int=1)),
+        (str, None),
+        (tuple[int, ...], [1]),
+    ],
+)
 def test_what_would_change_is_refused(model: bool, kind: Any, value: Any) -> None:
     with pytest.raises(InvalidEvent, match=r"^E\.value"):
         encode(with_default(model, kind, value)())

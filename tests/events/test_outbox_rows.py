@@ -61,8 +61,16 @@ def test_declared_values_make_the_row() -> None:
 
 def test_parameters_win_over_the_declaration() -> None:
     made = make(
-        type="order.imported", version=9, topic="t", id="mine", subject="s", correlation_id="c", causation_id="p",
-        traceparent="00-a-b-01", content_type="application/json; charset=utf-8", key="k",
+        type="order.imported",
+        version=9,
+        topic="t",
+        id="mine",
+        subject="s",
+        correlation_id="c",
+        causation_id="p",
+        traceparent="00-a-b-01",
+        content_type="application/json; charset=utf-8",
+        key="k",
         headers=[("a", b"1"), ("b", b""), ("a", b"\xff")],
     )
     assert (made.type, made.version, made.topic, made.id, made.key) == ("order.imported", 9, "t", "mine", b"k")
@@ -118,10 +126,20 @@ class TestBodies:
     def test_tombstones_have_no_body_and_differ_from_empty_ones(self) -> None:
         made = make(Tombstone("order.gone", key="7"))
         assert (made.body, made.type, made.key, made.topic, made.content_type) == (
-            None, "order.gone", b"7", "orders.events", None)
+            None,
+            "order.gone",
+            b"7",
+            "orders.events",
+            None,
+        )
         typed = make(Tombstone(Created, key="7"))
         assert (typed.body, typed.type, typed.topic, typed.version, typed.strict) == (
-            None, "order.created", "shop.orders", 3, True)
+            None,
+            "order.created",
+            "shop.orders",
+            3,
+            True,
+        )
         assert make(b"", type="x").body == b""
 
     def test_a_tombstone_needs_a_key_and_an_event_type(self) -> None:
@@ -140,8 +158,14 @@ class TestBodies:
 class TestKeys:
     @pytest.mark.parametrize(
         ("key", "encoded"),
-        [("", b""), ("é", "é".encode()), ("e\u0301", "e\u0301".encode()), ("\U0001f445", "\U0001f445".encode()),
-         (-5, b"-5"), ("a\nb", b"a\nb")],
+        [
+            ("", b""),
+            ("é", "é".encode()),
+            ("e\u0301", "e\u0301".encode()),
+            ("\U0001f445", "\U0001f445".encode()),
+            (-5, b"-5"),
+            ("a\nb", b"a\nb"),
+        ],
     )
     def test_empty_key_is_not_no_key(self, key: Any, encoded: bytes) -> None:
         """field-problems: empty-key-is-not-no-key. NFC and NFD are two keys: the bytes decide."""
@@ -300,7 +324,8 @@ class TestDue:
     @pytest.mark.parametrize(
         "at",
         [
-            datetime.max.replace(tzinfo=UTC), datetime.max.replace(tzinfo=timezone(timedelta(hours=-12))),
+            datetime.max.replace(tzinfo=UTC),
+            datetime.max.replace(tzinfo=timezone(timedelta(hours=-12))),
             datetime.min.replace(tzinfo=timezone(timedelta(hours=12))),
             datetime(3026, 1, 1, tzinfo=UTC),
         ],
@@ -315,8 +340,13 @@ class TestDue:
 
     @pytest.mark.parametrize(
         ("delay", "seconds"),
-        [(timedelta(seconds=1.5), 1.5), (timedelta(days=36_525), 36_525 * 86_400.0), (timedelta(0), None),
-         (timedelta(seconds=-5), None), (timedelta.min, None)],
+        [
+            (timedelta(seconds=1.5), 1.5),
+            (timedelta(days=36_525), 36_525 * 86_400.0),
+            (timedelta(0), None),
+            (timedelta(seconds=-5), None),
+            (timedelta.min, None),
+        ],
     )
     def test_delays(self, delay: timedelta, seconds: float | None) -> None:
         made = make(delay=delay)

@@ -13,12 +13,52 @@ import bothends
 from tests.waiting import HANG_S
 
 PUBLIC = [
-    "AddError", "AddOptions", "AsyncBatchContext", "AsyncContext", "AsyncTransaction", "BatchContext",
-    "BatchHandlerDecorator", "BothendsError", "ConfigError", "Consumer", "Context", "DuplicateEventId", "EffectNotAllowed",
-    "EventId", "EventNotAwaited", "ForeignJson", "HandlerDecorator", "HandlerEndedTransaction", "InProgress", "Inbox",
-    "InvalidEvent", "JobRun", "Message", "MissingKey", "NOT_DONE", "NoResult", "NoTransaction", "NotDone", "NotSent",
-    "Outbox", "PayloadConflict", "Permanent", "ReplyTimeout", "RequestFailed", "Retry", "RetryAfter", "Service",
-    "SyncTransaction", "Tombstone", "Transient", "UNSET", "UnsafeSavepoint", "command", "downcast", "event", "running",
+    "AddError",
+    "AddOptions",
+    "AsyncBatchContext",
+    "AsyncContext",
+    "AsyncTransaction",
+    "BatchContext",
+    "BatchHandlerDecorator",
+    "BothendsError",
+    "ConfigError",
+    "Consumer",
+    "Context",
+    "DuplicateEventId",
+    "EffectNotAllowed",
+    "EventId",
+    "EventNotAwaited",
+    "ForeignJson",
+    "HandlerDecorator",
+    "HandlerEndedTransaction",
+    "InProgress",
+    "Inbox",
+    "InvalidEvent",
+    "JobRun",
+    "Message",
+    "MissingKey",
+    "NOT_DONE",
+    "NoResult",
+    "NoTransaction",
+    "NotDone",
+    "NotSent",
+    "Outbox",
+    "PayloadConflict",
+    "Permanent",
+    "ReplyTimeout",
+    "RequestFailed",
+    "Retry",
+    "RetryAfter",
+    "Service",
+    "SyncTransaction",
+    "Tombstone",
+    "Transient",
+    "UNSET",
+    "UnsafeSavepoint",
+    "command",
+    "downcast",
+    "event",
+    "running",
     "upcast",
 ]
 
@@ -45,7 +85,8 @@ def test_an_unknown_name_is_an_attribute_error() -> None:
 
 
 @pytest.mark.parametrize(
-    "statement", ["import bothends", "from bothends import *", "from bothends import Service; Service('a').consumer('b')"],
+    "statement",
+    ["import bothends", "from bothends import *", "from bothends import Service; Service('a').consumer('b')"],
 )
 def test_importing_needs_no_extra(statement: str) -> None:
     extras = ("sqlalchemy", "asyncpg", "aiosqlite", "psycopg", "confluent_kafka", "pydantic")

@@ -40,9 +40,15 @@ class Placed(BaseModel):
 
 def placed(**changes: Any) -> Placed:
     values: dict[str, Any] = {
-        "order_id": UUID(int=7), "number": 616581622363398142, "ratio": 0.1, "money": Decimal("1.10"),
-        "moment": datetime(2026, 3, 29, 2, 30, 0, 123456, tzinfo=UTC), "day": date(2026, 1, 1),
-        "hour": time(23, 59, 59, 999999), "blob": b"\0\xff", "lines": [Line(sku="a", price=Decimal("0.001"))],
+        "order_id": UUID(int=7),
+        "number": 616581622363398142,
+        "ratio": 0.1,
+        "money": Decimal("1.10"),
+        "moment": datetime(2026, 3, 29, 2, 30, 0, 123456, tzinfo=UTC),
+        "day": date(2026, 1, 1),
+        "hour": time(23, 59, 59, 999999),
+        "blob": b"\0\xff",
+        "lines": [Line(sku="a", price=Decimal("0.001"))],
     }
     return Placed.model_construct(**{**values, **changes})
 
@@ -60,14 +66,19 @@ def test_values_do_not_change_type() -> None:
 @pytest.mark.parametrize(
     ("name", "value", "where"),
     [
-        ("number", "5", ".number: would not arrive"), ("number", "five", ".number: no reader would accept it"),
-        ("money", 1.5, ".money: would not arrive"), ("money", Decimal("NaN"), ".money: NaN"),
-        ("ratio", float("nan"), ".ratio: NaN"), ("order_id", str(UUID(int=7)), ".order_id: would not arrive"),
+        ("number", "5", ".number: would not arrive"),
+        ("number", "five", ".number: no reader would accept it"),
+        ("money", 1.5, ".money: would not arrive"),
+        ("money", Decimal("NaN"), ".money: NaN"),
+        ("ratio", float("nan"), ".ratio: NaN"),
+        ("order_id", str(UUID(int=7)), ".order_id: would not arrive"),
         ("moment", datetime(2026, 1, 1), ".moment: a datetime without a time zone"),
         ("lines", [Line.model_construct(sku="a", price=float("inf"))], ".lines[0].price: NaN"),
         ("lines", [Line.model_construct(sku="a", price="x")], ".lines.0.price: no reader"),
-        ("loose", Decimal("1.1"), ".loose: would not arrive"), ("loose", {"a": [datetime(2026, 1, 1)]}, ".loose.a[0]: a dat"),
-        ("loose", {"a": object()}, ".loose: cannot be written"), ("loose", "\ud800", ".loose: cannot be written"),
+        ("loose", Decimal("1.1"), ".loose: would not arrive"),
+        ("loose", {"a": [datetime(2026, 1, 1)]}, ".loose.a[0]: a dat"),
+        ("loose", {"a": object()}, ".loose: cannot be written"),
+        ("loose", "\ud800", ".loose: cannot be written"),
     ],
 )
 def test_a_value_that_would_not_arrive_is_refused_by_name(name: str, value: Any, where: str) -> None:
@@ -133,8 +144,13 @@ def test_where_exactness_is_impossible_it_is_said() -> None:
 @pytest.mark.parametrize(
     ("body", "reason"),
     [
-        (b"", "undecodable"), (b"{", "undecodable"), (b'{"sku":"\xff"}', "undecodable"), (b"null", "schema"),
-        (b'{"sku":"a"}', "schema"), (b'{"sku":"a","price":"x"}', "schema"), (b'{"sku":"a","price":1.50,"q":[}', "undecodable"),
+        (b"", "undecodable"),
+        (b"{", "undecodable"),
+        (b'{"sku":"\xff"}', "undecodable"),
+        (b"null", "schema"),
+        (b'{"sku":"a"}', "schema"),
+        (b'{"sku":"a","price":"x"}', "schema"),
+        (b'{"sku":"a","price":1.50,"q":[}', "undecodable"),
         (b'{"sku":' + b"[" * 50_000, "undecodable"),
     ],
 )
@@ -160,8 +176,11 @@ def test_a_validator_that_raises_anything_ends_as_undecodable() -> None:
 
 
 @given(
-    st.integers(-(2**63), 2**63 - 1), st.floats(allow_nan=False, allow_infinity=False),
-    st.decimals(allow_nan=False, allow_infinity=False), st.datetimes(timezones=st.just(UTC)), st.binary(),
+    st.integers(-(2**63), 2**63 - 1),
+    st.floats(allow_nan=False, allow_infinity=False),
+    st.decimals(allow_nan=False, allow_infinity=False),
+    st.datetimes(timezones=st.just(UTC)),
+    st.binary(),
 )
 def test_whatever_is_accepted_arrives_as_it_is(n: int, ratio: float, money: Decimal, moment: datetime, blob: bytes) -> None:
     value = placed(number=n, ratio=ratio, money=money, moment=moment, blob=blob)

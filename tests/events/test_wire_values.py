@@ -23,14 +23,19 @@ from bothends.events import describe
 from bothends.testing import Harness
 
 KINDS = {
-    "dataclass": None, "model": ConfigDict(strict=True), "asks": ConfigDict(ser_json_bytes="base64", val_json_bytes="base64"),
+    "dataclass": None,
+    "model": ConfigDict(strict=True),
+    "asks": ConfigDict(ser_json_bytes="base64", val_json_bytes="base64"),
 }
 both = pytest.mark.parametrize("kind", ["dataclass", "model"])
 
 
 def declared(kind: str, codec: Any = None, **fields: Any) -> Any:
-    cls = make_dataclass("E", list(fields.items())) if kind == "dataclass" else create_model(
-        "E", __config__=KINDS[kind], **{name: (one, ...) for name, one in fields.items()})
+    cls = (
+        make_dataclass("E", list(fields.items()))
+        if kind == "dataclass"
+        else create_model("E", __config__=KINDS[kind], **{name: (one, ...) for name, one in fields.items()})
+    )
     return event("e", codec=codec)(cls)
 
 
@@ -53,10 +58,15 @@ def test_bytes_arrive_whatever_class_wrote_them(writer: str, reader: str, codec:
     assert vars(sent(declared(writer, codec, **fields)(**values), declared(reader, codec, **fields))) == values
 
 
-@pytest.mark.parametrize(("writer", "reader", "blob", "kind", "value"), [
-    ("dataclass", "model", b"\xff", Any, 1e-5), ("dataclass", "asks", b"\xff", Any, 1e-5),
-    ("model", "asks", b"abcd", UUID | str, UUID(int=3)), ("asks", "model", b"abcd", UUID | str, UUID(int=3)),
-])
+@pytest.mark.parametrize(
+    ("writer", "reader", "blob", "kind", "value"),
+    [
+        ("dataclass", "model", b"\xff", Any, 1e-5),
+        ("dataclass", "asks", b"\xff", Any, 1e-5),
+        ("model", "asks", b"abcd", UUID | str, UUID(int=3)),
+        ("asks", "model", b"abcd", UUID | str, UUID(int=3)),
+    ],
+)
 def test_converting_bytes_leaves_the_other_fields_alone(writer: str, reader: str, blob: bytes, kind: Any, value: Any) -> None:
     got = sent(declared(writer, blob=bytes, other=kind)(blob=blob, other=value), declared(reader, blob=bytes, other=kind))
     assert (got.blob, repr(got.other)) == (blob, repr(value))
@@ -68,9 +78,14 @@ def test_the_bodies_stay_and_one_without_the_mark_is_read_as_before() -> None:
     assert arrives(declared("model", blob=bytes), rows[0].body, [("other", b"")]).blob == b"YWJjZA=="
 
 
-@pytest.mark.parametrize(("kind", "blob"), [
-    (Base64Bytes, b"abcd"), (str, "YWJjZA=="), (Annotated[bytes, AfterValidator(lambda text: text[:4])], b"YWJj"),
-])
+@pytest.mark.parametrize(
+    ("kind", "blob"),
+    [
+        (Base64Bytes, b"abcd"),
+        (str, "YWJjZA=="),
+        (Annotated[bytes, AfterValidator(lambda text: text[:4])], b"YWJj"),
+    ],
+)
 def test_a_model_that_reads_base64_itself_gets_it(kind: Any, blob: Any) -> None:
     assert sent(declared("dataclass", blob=bytes)(b"abcd"), declared("model", blob=kind)).blob == blob
 
@@ -112,10 +127,15 @@ def test_avros_nan_and_infinity_arrive(kind: str, number: float) -> None:
 
 
 @both
-@pytest.mark.parametrize("odd", [
-    (MILLIS, 2**63 - 1), ({"type": "int", "logicalType": "date"}, 2**31 - 1), ({"type": "string", "logicalType": "uuid"}, b""),
-    ("string", b"\xff"),
-])
+@pytest.mark.parametrize(
+    "odd",
+    [
+        (MILLIS, 2**63 - 1),
+        ({"type": "int", "logicalType": "date"}, 2**31 - 1),
+        ({"type": "string", "logicalType": "uuid"}, b""),
+        ("string", b"\xff"),
+    ],
+)
 def test_an_odd_avro_value_stops_only_those_who_read_it(kind: str, odd: Any) -> None:
     message = avro(until=odd, at=(MILLIS, 0))
     assert arrives(declared(kind, "avro", at=datetime), *message).at == datetime(1970, 1, 1, tzinfo=UTC)
@@ -137,9 +157,15 @@ def test_avro_with_its_id_in_a_header_is_read_from_its_first_byte() -> None:
 def proto(*names: str) -> Any:
     """Returns the message Paid of a file with these messages."""
     pool = descriptor_pool.DescriptorPool()
-    pool.Add(text_format.Parse("name: 'a.proto' syntax: 'proto3' " + " ".join(
-        f"message_type {{name: '{name}' field {{name: 'level' number: 1 type: TYPE_DOUBLE}}}}" for name in names),
-        descriptor_pb2.FileDescriptorProto()))
+    pool.Add(
+        text_format.Parse(
+            "name: 'a.proto' syntax: 'proto3' "
+            + " ".join(
+                f"message_type {{name: '{name}' field {{name: 'level' number: 1 type: TYPE_DOUBLE}}}}" for name in names
+            ),
+            descriptor_pb2.FileDescriptorProto(),
+        )
+    )
     return message_factory.GetMessageClass(pool.FindMessageTypeByName("Paid"))
 
 

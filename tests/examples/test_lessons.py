@@ -71,7 +71,10 @@ def test_a_fourth_subscriber_reports_its_duplicate_too() -> None:
 
 def test_a_naive_mailer_sends_twice() -> None:
     assert lessons.naive_mailer() == [
-        "warehouse 1 processed (8 left)", "mail 1 processed", "mail 1 processed", "anna got 2 letters",
+        "warehouse 1 processed (8 left)",
+        "mail 1 processed",
+        "mail 1 processed",
+        "anna got 2 letters",
     ]
 
 
@@ -88,7 +91,10 @@ def test_a_set_inside_the_handler_forgets() -> None:
 def test_three_failures_in_a_row_are_a_dead_letter_and_the_queue_goes_on() -> None:
     told = lessons.dead_list()
     assert [line for line in told if line.startswith("mail")] == [
-        "mail 1 parked", "mail 1 parked", "mail 1 dead", "mail 2 processed",
+        "mail 1 parked",
+        "mail 1 parked",
+        "mail 1 dead",
+        "mail 2 processed",
     ]
     assert [line for line in told if line.startswith("ledger")] == ["ledger 1 processed", "ledger 2 processed"]
     assert told[-1].startswith("dead: shop.mail, ")
@@ -97,14 +103,16 @@ def test_three_failures_in_a_row_are_a_dead_letter_and_the_queue_goes_on() -> No
 def test_a_cancellation_returns_what_was_reserved() -> None:
     told = lessons.cancelled()
     assert [line for line in told if line.startswith("warehouse")] == [
-        "warehouse 1 processed (8 left)", "warehouse 2 processed (10 left)",
+        "warehouse 1 processed (8 left)",
+        "warehouse 2 processed (10 left)",
     ]
 
 
 def test_a_cancellation_that_comes_first_returns_nothing() -> None:
     told = lessons.cancelled_first()
     assert [line for line in told if line.startswith("warehouse")] == [
-        "warehouse 1 processed (10 left)", "warehouse 2 processed (10 left)",
+        "warehouse 1 processed (10 left)",
+        "warehouse 2 processed (10 left)",
     ]
 
 
@@ -134,12 +142,15 @@ def test_points_of_two_orders_add_up() -> None:
     assert scenario.connection.execute("select points from points where customer = 'anna'").fetchone() == (15,)
 
 
-@pytest.mark.parametrize(("name", "wrong", "right"), [
-    ("retry_topic", "7 of 10 units left", "9 of 10 units left"),
-    ("new_id", "2 invoices, 240 EUR", "1 invoice, 120 EUR"),
-    ("renamed_consumer", "2 invoices, 240 EUR", "1 invoice, 120 EUR"),
-    ("early_purge", "2 invoices, 240 EUR", "1 invoice, 120 EUR"),
-])
+@pytest.mark.parametrize(
+    ("name", "wrong", "right"),
+    [
+        ("retry_topic", "7 of 10 units left", "9 of 10 units left"),
+        ("new_id", "2 invoices, 240 EUR", "1 invoice, 120 EUR"),
+        ("renamed_consumer", "2 invoices, 240 EUR", "1 invoice, 120 EUR"),
+        ("early_purge", "2 invoices, 240 EUR", "1 invoice, 120 EUR"),
+    ],
+)
 def test_a_mistake_ends_as_the_readme_shows_and_leaves_the_readers_database_alone(
     name: str, wrong: str, right: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -166,7 +177,11 @@ def test_a_lesson_is_the_same_every_time(name: str) -> None:
 def test_the_lessons_can_be_run() -> None:
     told = subprocess.run(
         [sys.executable, "-m", "examples.lessons", "lost_ack", "calling"],
-        cwd=ROOT, capture_output=True, text=True, timeout=HANG_S, check=True,
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        timeout=HANG_S,
+        check=True,
     ).stdout
     assert told.index("lost_ack: ") < told.index("    warehouse 1 duplicate (8 left)\n") < told.index("calling: ")
 
@@ -174,7 +189,11 @@ def test_the_lessons_can_be_run() -> None:
 def test_an_unknown_lesson_is_wrong_use() -> None:
     run = subprocess.run(
         [sys.executable, "-m", "examples.lessons", "dancing"],
-        cwd=ROOT, capture_output=True, text=True, timeout=HANG_S, check=False,
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        timeout=HANG_S,
+        check=False,
     )
     assert run.returncode == 2
     assert "there are: calling, publishing" in run.stderr

@@ -86,7 +86,8 @@ def test_too_little_stock_takes_nothing_and_the_order_is_refunded(market: Harnes
         assert {item.product: item.left for item in session.scalars(select(Stock))} == SHELVES
         assert session.get_one(Order, "p").status == "refunded"
     assert [(letter.consumer, letter.reason, letter.attempts) for letter in market.dead] == [
-        ("inventory.stock", "out_of_stock", 1)]
+        ("inventory.stock", "out_of_stock", 1)
+    ]
     assert booked == {"charge-p": 8820, "refund-p": 8820}
 
 
@@ -130,10 +131,14 @@ def test_a_dead_letter_that_is_redriven_after_the_cancellation_reserves_nothing(
             assert session.get_one(Stock, "formatge-curat").left == 5
 
 
-@pytest.mark.parametrize(("order_id", "courier", "expected"), [
-    ("p", True, ("paid", 3, [], ["charge-p"])),
-    ("p", False, ("refunded", 5, ["no_courier"], ["charge-p", "refund-p"])),
-    ("declined", True, ("cancelled", 5, ["no_money"], []))])
+@pytest.mark.parametrize(
+    ("order_id", "courier", "expected"),
+    [
+        ("p", True, ("paid", 3, [], ["charge-p"])),
+        ("p", False, ("refunded", 5, ["no_courier"], ["charge-p", "refund-p"])),
+        ("declined", True, ("cancelled", 5, ["no_money"], [])),
+    ],
+)
 def test_the_saga_undoes_what_is_not_complete(market: Harness, order_id: str, courier: bool, expected: object) -> None:
     send(market, lambda session: place(session, OrderPlaced(order_id, "anna", "girona", ANNA.lines))).close()
     if courier:
@@ -167,7 +172,10 @@ def test_a_missing_field_is_a_dead_letter(market: Harness) -> None:
     topic = f"{MARKET}.orders"
     send(market, lambda session: orders.outbox.add(session, old, type="order.placed", topic=topic, key="old")).close()
     assert {(letter.consumer, letter.reason) for letter in market.dead} == {
-        ("inventory.stock", "schema"), ("payments.charges", "schema"), ("delivery.parcels", "schema")}
+        ("inventory.stock", "schema"),
+        ("payments.charges", "schema"),
+        ("delivery.parcels", "schema"),
+    }
 
 
 def test_a_parcel_waits_for_a_courier_as_a_state(market: Harness) -> None:
@@ -189,6 +197,7 @@ def test_a_parcel_waits_for_a_courier_as_a_state(market: Harness) -> None:
 
 # whatever dies, before, inside and after each transaction, and each delivery twice
 
+
 def shelves(session: Session) -> list[OrderPlaced | OrderCancelled]:
     InventoryBase.metadata.create_all(session.connection())
     session.add(Stock(product="formatge-curat", left=5))
@@ -205,8 +214,11 @@ def garage(session: Session) -> list[OrderPlaced | OrderCancelled]:
     return [ANNA, OrderCancelled(ANNA.order_id, "customer")]
 
 
-@pytest.mark.parametrize(("service", "start"), [(inventory, shelves), (payments, accounts), (delivery, garage)],
-    ids=["inventory", "payments", "delivery"])
+@pytest.mark.parametrize(
+    ("service", "start"),
+    [(inventory, shelves), (payments, accounts), (delivery, garage)],
+    ids=["inventory", "payments", "delivery"],
+)
 def test_it_ends_alike_whatever_dies(service: Service, start: Callable[[Session], Sequence[object]]) -> None:
     report = explore(service, start=start, modules=[__name__])
     assert report, str(report)

@@ -13,7 +13,10 @@ ROOT = Path(__file__).parents[2]
 def play(*arguments: str) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "examples.marketplace.play", "--json", *arguments],
-        cwd=ROOT, capture_output=True, text=True, check=False,
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
     result = json.loads(done.stdout)

@@ -44,10 +44,16 @@ class Folder:
 
     def run(self, *arguments):
         environment = {
-            name: value for name, value in os.environ.items() if not name.startswith(("BOTHENDS", "DJANGO", "PYTEST"))}
+            name: value for name, value in os.environ.items() if not name.startswith(("BOTHENDS", "DJANGO", "PYTEST"))
+        }
         return subprocess.run(
-            [sys.executable, "-B", "-m", *arguments], cwd=self.path, env=environment | {"DATABASE_URL": self.url},
-            capture_output=True, text=True, timeout=3 * HANG_S)
+            [sys.executable, "-B", "-m", *arguments],
+            cwd=self.path,
+            env=environment | {"DATABASE_URL": self.url},
+            capture_output=True,
+            text=True,
+            timeout=3 * HANG_S,
+        )
 
     def check(self, *arguments):
         """Returns the causes, after making sure that the user's database is unchanged."""

@@ -330,7 +330,6 @@ def _not_emitted(plain: Any) -> Any:
     return emit
 
 
-
 def _without_deleting(plain: Any) -> Any:
     return lambda me, statements: plain(me, [s for s in statements if "delete" not in s.text])
 
@@ -338,8 +337,12 @@ def _without_deleting(plain: Any) -> Any:
 MUTANTS = [
     Mutant("the inbox row is not written", SqliteInbox, "admit", without("insert into bothends_inbox")),
     Mutant("a copy counts as new", SqliteInbox, "admit", _all_fresh),
-    Mutant("a copy replaces the inbox row", SqliteInbox, "admit",
-           altered("on conflict do nothing", "on conflict do update set state = 'p'")),
+    Mutant(
+        "a copy replaces the inbox row",
+        SqliteInbox,
+        "admit",
+        altered("on conflict do nothing", "on conflict do update set state = 'p'"),
+    ),
     Mutant("the inbox row is committed apart", SqliteInbox, "admit", committed_after),
     Mutant("waiting keys are not seen", SqliteInbox, "blocked", answers({})),
     Mutant("waiting keys are ignored", Batch, "_settled_without_a_run", _ignoring_what_waits),
@@ -370,15 +373,26 @@ MUTANTS = [
     Mutant("emitted events are committed apart", SqliteOutbox, "add", committed_after),
     Mutant("an effect is not recorded before the call", EffectSteps, "start", answers(1)),
     Mutant("an effect's result is not kept", EffectSteps, "complete", answers(True)),
-    Mutant("an effect that is done is called again", effects, "next_move",
-           _returns_for(effecting.EffectState.COMPLETED, effecting.EffectMove.CALL)),
-    Mutant("an unknown effect is called again unasked", effects, "next_move",
-           _returns_for(effecting.EffectState.UNKNOWN, effecting.EffectMove.CALL)),
-    Mutant("an effect in progress is called again unasked", effects, "next_move",
-           _returns_for(effecting.EffectState.IN_PROGRESS, effecting.EffectMove.CALL)),
+    Mutant(
+        "an effect that is done is called again",
+        effects,
+        "next_move",
+        _returns_for(effecting.EffectState.COMPLETED, effecting.EffectMove.CALL),
+    ),
+    Mutant(
+        "an unknown effect is called again unasked",
+        effects,
+        "next_move",
+        _returns_for(effecting.EffectState.UNKNOWN, effecting.EffectMove.CALL),
+    ),
+    Mutant(
+        "an effect in progress is called again unasked",
+        effects,
+        "next_move",
+        _returns_for(effecting.EffectState.IN_PROGRESS, effecting.EffectMove.CALL),
+    ),
     Mutant("an effect's key is made anew", effects, "effect_key", lambda plain: lambda *_: str(uuid.uuid4())),
-    Mutant("the other side's error is taken for a no", EffectSteps, "fail",
-           altered("state = :state", "state = 'not_sent'")),
+    Mutant("the other side's error is taken for a no", EffectSteps, "fail", altered("state = :state", "state = 'not_sent'")),
     Mutant("the relay marks before the confirmation", Pipeline, "send", before(_settle_first)),
     Mutant("the relay forgets failures", Pipeline, "_note", _forgets_failures),
     Mutant("after a failure all in flight counts as confirmed", Pipeline, "recover", _window_is_done),
@@ -394,4 +408,3 @@ MUTANTS = [
     Mutant("a handler's error is lost", Runner, "_handle_traced", _without_error),
     Mutant("an emitted event is forgotten on the way", HandlerScope, "emit", _not_emitted),
 ]
-

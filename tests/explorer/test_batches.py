@@ -161,6 +161,7 @@ def test_a_swallowed_error_is_found() -> None:
 
 # The other tools
 
+
 def test_a_harness_runs_them() -> None:
     shop = set_based()
     with Harness(shop, deliver_twice=True) as h:

@@ -18,8 +18,10 @@ from tests.waiting import HANG_S
 
 BLIND = Path(__file__).with_name("blind")
 PROGRAMS = {path.parent.name: tomllib.loads(path.read_text()) for path in sorted(BLIND.glob("*/program.toml"))}
-NAMES = [pytest.param(name, marks=[pytest.mark.needs("postgresql")] * (one["database"] == "postgresql"))
-         for name, one in PROGRAMS.items()]
+NAMES = [
+    pytest.param(name, marks=[pytest.mark.needs("postgresql")] * (one["database"] == "postgresql"))
+    for name, one in PROGRAMS.items()
+]
 
 
 class Program:
@@ -37,11 +39,13 @@ class Program:
         environment = {name: value for name, value in os.environ.items() if not name.startswith(("BOTHENDS", "DJANGO"))}
         environment |= self.about.get("env", {}) | ({"DATABASE_URL": self.url} if self.url else {})
         return subprocess.run(
-            [sys.executable, *arguments], cwd=self.folder, env=environment, capture_output=True, text=True, timeout=3 * HANG_S)
+            [sys.executable, *arguments], cwd=self.folder, env=environment, capture_output=True, text=True, timeout=3 * HANG_S
+        )
 
     def causes(self):
         done = self.run(
-            "-m", "bothends", "check", "--json", *(one.replace("{url}", self.url) for one in self.about["arguments"]))
+            "-m", "bothends", "check", "--json", *(one.replace("{url}", self.url) for one in self.about["arguments"])
+        )
         assert done.returncode in (0, 1), done.stderr
         return sorted({finding["cause"] for case in json.loads(done.stdout)["cases"] for finding in case["findings"]})
 

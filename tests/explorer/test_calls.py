@@ -131,19 +131,23 @@ def test_by_an_event_they_are_right():
     assert report.ok, str(report)
 
 
-@pytest.mark.parametrize(("call", "causes"), [
-    (lambda paid: cache.set(paid.order, paid.units), []),
-    (lambda paid: cache.delete(paid.order), []),
-    (lambda paid: files.write(paid.order, "whole"), []),
-    (lambda paid: files.delete(paid.order), []),
-    (lambda paid: requests.put(f"https://bank.example/orders/{paid.order}", json={"paid": True}), []),
-    (lambda paid: requests.post("https://bank.example/charges", json={"idempotency_key": paid.order}).json()["id"], []),
-    (lambda paid: requests.post("https://bank.example/charges", json={"order": paid.order}), [Cause.CALL_WITHOUT_KEY]),
-    (lambda paid: files.write_line(paid.order), [Cause.CALL_WITHOUT_KEY]),
-    (lambda paid: store.put_object("invoices", paid.order, "pdf"), []),
-    (lambda paid: store.put_object("invoices", uuid.uuid4(), "pdf"), [Cause.CALL_WITHOUT_KEY]),
-    (lambda paid: store.remove_units(paid.order, 1), [Cause.CALL_WITHOUT_KEY]),
-], ids=["set", "evict", "write", "delete", "put", "key in the body", "post", "append", "object", "new object", "subtract"])
+@pytest.mark.parametrize(
+    ("call", "causes"),
+    [
+        (lambda paid: cache.set(paid.order, paid.units), []),
+        (lambda paid: cache.delete(paid.order), []),
+        (lambda paid: files.write(paid.order, "whole"), []),
+        (lambda paid: files.delete(paid.order), []),
+        (lambda paid: requests.put(f"https://bank.example/orders/{paid.order}", json={"paid": True}), []),
+        (lambda paid: requests.post("https://bank.example/charges", json={"idempotency_key": paid.order}).json()["id"], []),
+        (lambda paid: requests.post("https://bank.example/charges", json={"order": paid.order}), [Cause.CALL_WITHOUT_KEY]),
+        (lambda paid: files.write_line(paid.order), [Cause.CALL_WITHOUT_KEY]),
+        (lambda paid: store.put_object("invoices", paid.order, "pdf"), []),
+        (lambda paid: store.put_object("invoices", uuid.uuid4(), "pdf"), [Cause.CALL_WITHOUT_KEY]),
+        (lambda paid: store.remove_units(paid.order, 1), [Cause.CALL_WITHOUT_KEY]),
+    ],
+    ids=["set", "evict", "write", "delete", "put", "key in the body", "post", "append", "object", "new object", "subtract"],
+)
 def test_calls_that_are_idempotent_by_nature(call, causes):
     def handle(paid, ctx):
         call(paid)

@@ -101,8 +101,13 @@ class Clockwork:
             time.sleep(3600)
             ctx.connection.execute(
                 "insert into noted values (?, ?, ?, ?, ?, current_timestamp, datetime('now'), strftime('%Y', 'now'))",
-                [paid.order, str(uuid.uuid4()), random.random(), time.monotonic() - began,
-                 vars(identities)["datetime"].now().isoformat()],
+                [
+                    paid.order,
+                    str(uuid.uuid4()),
+                    random.random(),
+                    time.monotonic() - began,
+                    vars(identities)["datetime"].now().isoformat(),
+                ],
             )
 
     def simulation(self) -> Simulation:

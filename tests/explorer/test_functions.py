@@ -51,20 +51,25 @@ EARLY = {"session.commit()\n    send_receipt.delay(order_id)": "send_receipt.del
 OUTBOX = {"= True": '= True; session.execute(text(f"insert into unsent values ({order_id}) on conflict do nothing"))'}
 
 
-@pytest.mark.parametrize(("changes", "more", "causes"), [
-    ({}, [], ["call_without_key", "task_lost"]),
-    (KEY | AGAIN, [], []),
-    (KEY | OUTBOX, ["--then", "tasks:sweep"], []),
-    (KEY | EARLY, [], ["before_commit"]),
-    (KEY | AGAIN | {"(acks_late=True)": ""}, [], ["acknowledged_first"]),
-    (KEY | AGAIN | {"(acks_late=True)": "(acks_late=True, autoretry_for=[Exception])"}, ["--call", "8"], []),
-], ids=["unchanged", "twin", "twin with a table", "task before the commit", "early acknowledgement", "retries"])
+@pytest.mark.parametrize(
+    ("changes", "more", "causes"),
+    [
+        ({}, [], ["call_without_key", "task_lost"]),
+        (KEY | AGAIN, [], []),
+        (KEY | OUTBOX, ["--then", "tasks:sweep"], []),
+        (KEY | EARLY, [], ["before_commit"]),
+        (KEY | AGAIN | {"(acks_late=True)": ""}, [], ["acknowledged_first"]),
+        (KEY | AGAIN | {"(acks_late=True)": "(acks_late=True, autoretry_for=[Exception])"}, ["--call", "8"], []),
+    ],
+    ids=["unchanged", "twin", "twin with a table", "task before the commit", "early acknowledgement", "retries"],
+)
 def test_a_celery_task(folder, changes, more, causes):
     folder.write("tasks.py", TASKS, changes)
     assert folder.check("tasks:charge_order", "--call", "7", *more) == causes, folder.report
     assert "stand-ins answer POST pay.example/charges, send_receipt.delay" in folder.report["notes"]
     assert all(
-        finding["where"]["file"] == "tasks.py" and "ctx." not in finding["remedy"] for finding in folder.report["findings"])
+        finding["where"]["file"] == "tasks.py" and "ctx." not in finding["remedy"] for finding in folder.report["findings"]
+    )
 
 
 def test_an_engine_with_psycopg2(server):
@@ -136,11 +141,15 @@ def project(folder):
     return folder
 
 
-@pytest.mark.parametrize(("changes", "causes"), [
-    ({}, ["call_without_key", "task_lost"]),
-    (TWIN, []),
-    (TWIN | {"order.save()": "order.save(); cache.delete('order')"}, ["before_commit"]),
-], ids=["unchanged", "twin", "cache"])
+@pytest.mark.parametrize(
+    ("changes", "causes"),
+    [
+        ({}, ["call_without_key", "task_lost"]),
+        (TWIN, []),
+        (TWIN | {"order.save()": "order.save(); cache.delete('order')"}, ["before_commit"]),
+    ],
+    ids=["unchanged", "twin", "cache"],
+)
 def test_a_django_view(project, changes, causes):
     project.write("views.py", VIEWS, changes)
     assert project.check(*PAY) == causes, project.report
@@ -154,9 +163,20 @@ def test_a_django_task(project):
 def test_a_view_that_needs_a_user(project):
     project.write("views.py", VIEWS, TWIN | {"def pay": "@login_required\ndef pay"})
     assert project.run("django", "migrate", "--settings", "settings").returncode == 0
-    assert project.run(
-        "django", "createsuperuser", "--settings", "settings", "--noinput", "--username", "anna", "--email", "a@shop.example",
-    ).returncode == 0
+    assert (
+        project.run(
+            "django",
+            "createsuperuser",
+            "--settings",
+            "settings",
+            "--noinput",
+            "--username",
+            "anna",
+            "--email",
+            "a@shop.example",
+        ).returncode
+        == 0
+    )
     assert project.check(*PAY) == ["fails"]
     assert "--user" in project.report["findings"][0]["in_the_end"][0]
     assert project.check(*PAY, "--user", "anna") == []
@@ -192,8 +212,10 @@ ROUTES = """
 """
 
 
-@pytest.mark.parametrize(("changes", "causes"), [
-    ({}, ["acknowledged_first"]), ({"later.add_task(request.state.client.post, ": "await request.state.client.post("}, [])])
+@pytest.mark.parametrize(
+    ("changes", "causes"),
+    [({}, ["acknowledged_first"]), ({"later.add_task(request.state.client.post, ": "await request.state.client.post("}, [])],
+)
 def test_a_fastapi_route(folder, changes, causes):
     folder.write("main.py", ROUTES, changes)
     assert folder.check("main:pay", "--call", 'POST /pay Idempotency-Key:k1 {"order": 7}') == causes, folder.report
@@ -223,21 +245,36 @@ SUBSCRIBER = """
 GOES_ON = {"            return paid": "            pass"}
 
 
-@pytest.mark.parametrize(("changes", "causes"), [
-    ({}, ["task_lost"]), (GOES_ON, []),
-    (GOES_ON | {'"paid")': '"paid", ack_policy=AckPolicy.ACK_FIRST)'}, ["acknowledged_first"])])
+@pytest.mark.parametrize(
+    ("changes", "causes"),
+    [
+        ({}, ["task_lost"]),
+        (GOES_ON, []),
+        (GOES_ON | {'"paid")': '"paid", ack_policy=AckPolicy.ACK_FIRST)'}, ["acknowledged_first"]),
+    ],
+)
 def test_a_faststream_subscriber(lite, changes, causes):
     lite.write("stock.py", SUBSCRIBER, changes)
     assert lite.check("stock:book", "--call", '{"order": 7}') == causes, lite.report
 
 
-@pytest.mark.parametrize(("source", "causes"), [
-    ('"paid"', ["acknowledged_first"]), ('list="paid"', ["acknowledged_first"]),
-    ('stream=StreamSub("paid", group="books", consumer="one")', [])], ids=["channel", "list", "stream"])
+@pytest.mark.parametrize(
+    ("source", "causes"),
+    [
+        ('"paid"', ["acknowledged_first"]),
+        ('list="paid"', ["acknowledged_first"]),
+        ('stream=StreamSub("paid", group="books", consumer="one")', []),
+    ],
+    ids=["channel", "list", "stream"],
+)
 def test_a_faststream_subscriber_on_redis_with_its_broker_injected(lite, source, causes):
     changes = {
-        "rabbit import RabbitBroker": "redis import RedisBroker, StreamSub", "RabbitBroker()": "RedisBroker()",
-        "import AckPolicy": "import Context", "paid: Paid)": "paid: Paid, broker=Context())", '"paid")': f"{source})"}
+        "rabbit import RabbitBroker": "redis import RedisBroker, StreamSub",
+        "RabbitBroker()": "RedisBroker()",
+        "import AckPolicy": "import Context",
+        "paid: Paid)": "paid: Paid, broker=Context())",
+        '"paid")': f"{source})",
+    }
     lite.write("stock.py", SUBSCRIBER, GOES_ON | changes)
     assert lite.check("stock:book", "--call", '{"order": 7}') == causes, lite.report
 
@@ -271,7 +308,8 @@ def test_two_calls_at_once(server, changes, causes):
 
 
 @pytest.mark.parametrize(
-    ("first", "causes"), [("", ["deadlock"]), ('held.execute("select from stock order by id for update")', [])])
+    ("first", "causes"), [("", ["deadlock"]), ('held.execute("select from stock order by id for update")', [])]
+)
 def test_a_deadlock(server, first, causes):
     server.write("stock.py", STOCK, {"with held.transaction():": f"with held.transaction():\n        {first}"})
     assert server.check("stock:move", "--call", "7, 1, 2", "--call", "8, 2, 1") == causes, server.report
@@ -279,21 +317,26 @@ def test_a_deadlock(server, first, causes):
 
 def test_an_answer_of_ones_own(lite):
     lite.write(
-        "tasks.py", TASKS, KEY | AGAIN | {'["charge"]["reference"]': '["state"] == "paid" and answer.status_code == 201'})
+        "tasks.py", TASKS, KEY | AGAIN | {'["charge"]["reference"]': '["state"] == "paid" and answer.status_code == 201'}
+    )
     assert lite.check("tasks:charge_order", "--call", "7") == ["fails"]
     assert "--answer" in lite.report["findings"][0]["remedy"]
-    assert lite.check(
-        "tasks:charge_order", "--call", "7", "--answer", 'https://pay.example/charges 201 {"state": "paid"}') == []
+    assert (
+        lite.check("tasks:charge_order", "--call", "7", "--answer", 'https://pay.example/charges 201 {"state": "paid"}') == []
+    )
 
 
-@pytest.mark.parametrize(("arguments", "said"), [
-    (["tasks:charge"], "has no Service or function named 'charge' do: it has charge_order, send_receipt, sweep"),
-    (["tasks:charge_order", "--call", "A-7"], "put text in quotes"),
-    (["tasks:charge_order", "--call", "POST /pay"], "a request needs an application"),
-    (["tasks:charge_order", "--answer", "paid"], "write a URL"),
-    (["tasks:charge_order", "--database", "sqlite://"], "leave out --case and --database"),
-    (["tasks", "--call", "7"], "write tasks:NAME"),
-])
+@pytest.mark.parametrize(
+    ("arguments", "said"),
+    [
+        (["tasks:charge"], "has no Service or function named 'charge' do: it has charge_order, send_receipt, sweep"),
+        (["tasks:charge_order", "--call", "A-7"], "put text in quotes"),
+        (["tasks:charge_order", "--call", "POST /pay"], "a request needs an application"),
+        (["tasks:charge_order", "--answer", "paid"], "write a URL"),
+        (["tasks:charge_order", "--database", "sqlite://"], "leave out --case and --database"),
+        (["tasks", "--call", "7"], "write tasks:NAME"),
+    ],
+)
 def test_a_wrong_command_says_what_to_do(lite, arguments, said):
     lite.write("tasks.py", TASKS)
     done = lite.run("bothends", "check", *arguments)

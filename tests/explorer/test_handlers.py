@@ -185,10 +185,12 @@ async def test_in_a_coroutine_it_says_where_it_belongs() -> None:
 
 def test_modules_that_register_handlers_are_imported(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "explored_app.py").write_text(
-        "from bothends import Service\nshop = Service('included', include=['explored_h'])\n")
+        "from bothends import Service\nshop = Service('included', include=['explored_h'])\n"
+    )
     (tmp_path / "explored_h.py").write_text(
         "from explored_app import shop\nfrom tests.explorer.planted.events import Paid\n"
-        "@shop.consumer('c').handle(Paid)\ndef handle(paid: Paid) -> None:\n    pass\n")
+        "@shop.consumer('c').handle(Paid)\ndef handle(paid: Paid) -> None:\n    pass\n"
+    )
     monkeypatch.syspath_prepend(str(tmp_path))
     import explored_app  # type: ignore[import-not-found]
 

@@ -31,9 +31,13 @@ def test_work_that_is_not_done_is_found_once_and_ended(way, monkeypatch):
         has_acted.set()
 
     with ThreadPoolExecutor(1) as pool:
-        report = explored({
-            "thread": lambda: threading.Thread(target=act).start(), "pool": lambda: pool.submit(act),
-            "timer": lambda: threading.Timer(HANG_S / 2, act).start()}[way])
+        report = explored(
+            {
+                "thread": lambda: threading.Thread(target=act).start(),
+                "pool": lambda: pool.submit(act),
+                "timer": lambda: threading.Timer(HANG_S / 2, act).start(),
+            }[way]
+        )
         is_over.set()
         assert pool.submit(len, "it still works").result(HANG_S)
     for thread in set(threading.enumerate()) - before:
@@ -53,8 +57,13 @@ def test_temporary_names_in_a_folder_of_the_users_are_removed(tmp_path):
     assert report.notes == (f"files that the code leaves in {tmp_path} are removed, and not compared",)
 
 
-@pytest.mark.parametrize(("kind", "options"), [
-    (logging.handlers.TimedRotatingFileHandler, {"when": "midnight"}), (logging.handlers.RotatingFileHandler, {"maxBytes": 9})])
+@pytest.mark.parametrize(
+    ("kind", "options"),
+    [
+        (logging.handlers.TimedRotatingFileHandler, {"when": "midnight"}),
+        (logging.handlers.RotatingFileHandler, {"maxBytes": 9}),
+    ],
+)
 def test_logs_are_not_rotated(tmp_path, kind, options):
     (tmp_path / "log").write_text("the user's\n")
     with closing(kind(tmp_path / "log", backupCount=1, **options)) as handler:

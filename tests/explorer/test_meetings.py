@@ -90,9 +90,14 @@ def test_what_was_read_is_out_of_date(take: Take, postgresql_url: str) -> None:
     assert "COMMIT" in second
 
 
-@pytest.mark.parametrize(("take", "start"), [
-    (welcomes_once, constrained), (locks_first, tables), (lets_the_database_count, tables),
-])
+@pytest.mark.parametrize(
+    ("take", "start"),
+    [
+        (welcomes_once, constrained),
+        (locks_first, tables),
+        (lets_the_database_count, tables),
+    ],
+)
 def test_where_the_database_decides_nothing_is_found(take: Take, start: Any, postgresql_url: str) -> None:
     report = explore(served(take), EVENTS, start=start, database=postgresql_url)
     assert report.ok, str(report)

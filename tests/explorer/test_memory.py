@@ -112,8 +112,15 @@ TAKEN = (5, 6, 7, "red", "a", "2030-4", "2031-2", 4, 9)
 def taken(m: Any) -> tuple[Any, ...]:
     """What the iterators give next; two names share the first."""
     return (
-        next(m.numbers), next(m.same_numbers), m.next_number(), next(m.colours), next(m.letters), next(m.invoice),
-        next(m.begun), m.take(), next(m.squares),
+        next(m.numbers),
+        next(m.same_numbers),
+        m.next_number(),
+        next(m.colours),
+        next(m.letters),
+        next(m.invoice),
+        next(m.begun),
+        m.take(),
+        next(m.squares),
     )
 
 

@@ -46,10 +46,15 @@ def all_that_is_open(run, ctx):
     say(ctx.connection, "update sales set billed = 1 where day < ? and billed = 0", [str(datetime.now().date())])
 
 
-@pytest.mark.parametrize(("job", "missed", "found"), [
-    (by_the_clock, "all", {Cause.LATE_JOB}), (by_the_plan, "all", set()),
-    (by_the_plan, "latest", {Cause.MISSED_JOB}), (all_that_is_open, "latest", set()),
-])
+@pytest.mark.parametrize(
+    ("job", "missed", "found"),
+    [
+        (by_the_clock, "all", {Cause.LATE_JOB}),
+        (by_the_plan, "all", set()),
+        (by_the_plan, "latest", {Cause.MISSED_JOB}),
+        (all_that_is_open, "latest", set()),
+    ],
+)
 @pytest.mark.parametrize("schedule", [{"every": timedelta(days=1)}, {"cron": "50 23 * * *"}], ids=["midnight", "evening"])
 def test_a_job_that_is_late_or_missed(job, missed, found, schedule, database):
     service = Service("billing")
@@ -71,9 +76,15 @@ class Changed:
     cents: int
 
 
-@pytest.mark.parametrize(("gap", "change", "found"), [
-    ("pass", "units + ?", [Cause.VERSIONS]), ("pass", "?", []), ("wait", "units + ?", []), ("dead", "units + ?", []),
-])
+@pytest.mark.parametrize(
+    ("gap", "change", "found"),
+    [
+        ("pass", "units + ?", [Cause.VERSIONS]),
+        ("pass", "?", []),
+        ("wait", "units + ?", []),
+        ("dead", "units + ?", []),
+    ],
+)
 def test_versions_out_of_order(gap, change, found, database):
     service = Service("bank")
 
@@ -108,7 +119,8 @@ async def keeps_its_own(paid, db):
 
 
 @pytest.mark.parametrize(
-    ("work", "found"), [(shares, [Cause.SHARED_MEMORY]), (sleeps, [Cause.SHARED_MEMORY]), (keeps_its_own, [])])
+    ("work", "found"), [(shares, [Cause.SHARED_MEMORY]), (sleeps, [Cause.SHARED_MEMORY]), (keeps_its_own, [])]
+)
 def test_memory_that_coroutines_share(work, found, postgresql_url):
     service = Service("desk")
 
@@ -130,10 +142,14 @@ insert into parcels values ('first');
 """
 
 
-@pytest.mark.parametrize(("first", "counting", "found"), [
-    ("select 1", "", [Cause.RACE]), ("select 1", " for update", [Cause.RACE]),
-    ("select 1 from orders where id = 'o' for update", "", []),
-])
+@pytest.mark.parametrize(
+    ("first", "counting", "found"),
+    [
+        ("select 1", "", [Cause.RACE]),
+        ("select 1", " for update", [Cause.RACE]),
+        ("select 1 from orders where id = 'o' for update", "", []),
+    ],
+)
 def test_two_handlers_that_insert_and_count(first, counting, found, postgresql_url):
     service = Service("parcels")
 
@@ -193,4 +209,5 @@ def test_no_findings_says_what_was_not_tried():
     assert str(report).splitlines()[-1] == (
         "  not tried: handlers that got no message (planted.cancelled at shop.stock); jobs that the case does not return "
         "(shop.close); races between transactions, which SQLite runs one at a time (use --database with PostgreSQL); two "
-        "faults in one run (--depth 2); whether the undisturbed result is right (invariant=); other data")
+        "faults in one run (--depth 2); whether the undisturbed result is right (invariant=); other data"
+    )

@@ -121,8 +121,10 @@ def right() -> Right:
     for make in SERVICES:
         with opened(make) as simulation:
             undisturbed = simulation.run({})
-            found[make.__name__] = undisturbed, masks_of(
-                undisturbed.saved_state, simulation.run({}, noise_s=ANOTHER_DAY_S).saved_state)
+            found[make.__name__] = (
+                undisturbed,
+                masks_of(undisturbed.saved_state, simulation.run({}, noise_s=ANOTHER_DAY_S).saved_state),
+            )
     return found
 
 

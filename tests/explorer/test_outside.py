@@ -83,15 +83,23 @@ def test_a_call_is_written_down_with_its_key_and_arguments(simulation: Callable[
     port.charge(8)
     port.find("k-1")
     assert [(c.name, c.key, c.reads) for c in made.calls] == [
-        ("bank.charge", "k-1", False), ("bank.charge", None, False), ("bank.find", "k-1", True)]
+        ("bank.charge", "k-1", False),
+        ("bank.charge", None, False),
+        ("bank.find", "k-1", True),
+    ]
     assert made.calls[0].arguments == (("cents", "7"), ("key", "'k-1'"))
     assert [b.durable for b in made.recording.boundaries] == [True, True, False]
 
 
-@pytest.mark.parametrize(("fault", "error", "happened"), [
-    (Fault.FAILS, CallFailed, False), (Fault.HAPPENED, CallFailed, True), (Fault.CRASH_BEFORE, Crash, False),
-    (Fault.CRASH_AFTER, Crash, True),
-])
+@pytest.mark.parametrize(
+    ("fault", "error", "happened"),
+    [
+        (Fault.FAILS, CallFailed, False),
+        (Fault.HAPPENED, CallFailed, True),
+        (Fault.CRASH_BEFORE, Crash, False),
+        (Fault.CRASH_AFTER, Crash, True),
+    ],
+)
 def test_what_a_fault_does_to_a_call(
     simulation: Callable[..., OutsideWorld], fault: Fault, error: type[BaseException], happened: bool
 ) -> None:
@@ -141,7 +149,11 @@ def test_calls_with_one_key_and_the_same_arguments_count_once(simulation: Callab
     outside_calls(saved_state, made.calls)
     assert saved_state.columns["call bank.charge"] == ("idempotency key", "cents", "key")
     assert sorted(saved_state.rows["call bank.charge"]) == [
-        ("a", "1", "'a'"), ("a", "2", "'a'"), ("none", "1", "None"), ("none", "1", "None")]
+        ("a", "1", "'a'"),
+        ("a", "2", "'a'"),
+        ("none", "1", "None"),
+        ("none", "1", "None"),
+    ]
     assert list(saved_state.rows) == ["call bank.charge"]
 
 

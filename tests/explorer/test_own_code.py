@@ -25,12 +25,13 @@ def printed(cause: Cause) -> list[str]:
 
 
 NO_TIMER, ACK = printed(Cause.TIMER)
-[CHARGE], [IF_NEW], [RAISE], [IF_BAD], [PUBLISH] = map(printed, (
-    Cause.CALL_WITHOUT_KEY, Cause.OTHER_TRANSACTION, Cause.SWALLOWED, Cause.BAD_MESSAGE, Cause.EVENT_LOST))
+[CHARGE], [IF_NEW], [RAISE], [IF_BAD], [PUBLISH] = map(
+    printed, (Cause.CALL_WITHOUT_KEY, Cause.OTHER_TRANSACTION, Cause.SWALLOWED, Cause.BAD_MESSAGE, Cause.EVENT_LOST)
+)
 BOOK = 'db.execute(sql(f"insert into payments values ({order})"))'
 COMMIT = "db.commit()  # the payment"
 
-RIGHT = f'''
+RIGHT = f"""
 import asyncio, contextlib, dataclasses, json, sqlite3, uuid
 import aiosqlite, psycopg, sqlalchemy, sqlalchemy.ext.asyncio
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
@@ -89,7 +90,7 @@ def main():
             except Exception:
                 {RAISE}  # again
             {ACK}
-'''
+"""
 SEND = 'producer.produce("payments", str(order))'
 SIX = {
     Cause.TIMER: {NO_TIMER: "", ACK: "pass"},
@@ -134,7 +135,11 @@ def tables(db: Any) -> None:
 @pytest.fixture
 def check(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
     def run(
-        changes: dict[str, str], driver: str = "sqlite3", messages: Any = ORDERS, task: bool = False, **more: Any,
+        changes: dict[str, str],
+        driver: str = "sqlite3",
+        messages: Any = ORDERS,
+        task: bool = False,
+        **more: Any,
     ) -> Report:
         source, file = RIGHT, tmp_path / "payments.db"
         for right, wrong in changes.items():
@@ -196,7 +201,9 @@ CONFIRMED = {
 }
 OTHERS: dict[str, tuple[dict[str, str], set[Cause]]] = {
     "timer with offsets stored late": (
-        {NO_TIMER: '"enable.auto.offset.store": "false"', ACK: "consumer.store_offsets(message)"}, set()),
+        {NO_TIMER: '"enable.auto.offset.store": "false"', ACK: "consumer.store_offsets(message)"},
+        set(),
+    ),
     "seeks back": ({"raise  # again": 'consumer.seek(TopicPartition("orders", 0, message.offset())); continue'}, set()),
     "leaves after an error": ({"raise  # again": "break"}, set()),
     "leaves when idle": ({"None:\n                continue": "None:\n                return"}, set()),
@@ -204,7 +211,8 @@ OTHERS: dict[str, tuple[dict[str, str], set[Cause]]] = {
     "never flushed": ({PUBLISH: SEND}, {Cause.EVENT_LOST}),
     "producer made at import": (
         {"event, producer =": "event, _ =", "# more": "producer = Producer({'log_level': 0})", PUBLISH: SEND},
-        {Cause.EVENT_LOST}),
+        {Cause.EVENT_LOST},
+    ),
     "commit beside the timer": ({NO_TIMER: ""}, {Cause.TIMER}),
     "commits first": ({ACK: "pass", "  pay(id, order)": f"  {ACK}; pay(id, order)"}, {Cause.ACKNOWLEDGED_FIRST}),
     "no inbox": ({IF_NEW: "if True:"}, {Cause.NO_MARK}),
@@ -241,8 +249,10 @@ def test_pairs_of_faults_raise_no_false_alarm(check: Check) -> None:
 
 @pytest.mark.parametrize("inbox", [True, False])
 def test_events_come_by_the_relay_and_go_on_to_handlers(check: Check, inbox: bool) -> None:
-    handler = (f"@service.consumer('books', inbox={inbox}).handle(Taken)\n"
-               "def book(taken, ctx): ctx.connection.execute('insert into payments values (0)')")
+    handler = (
+        f"@service.consumer('books', inbox={inbox}).handle(Taken)\n"
+        "def book(taken, ctx): ctx.connection.execute('insert into payments values (0)')"
+    )
     changes = {"# more": handler, 'id, order = body["id"]': 'id, order = dict(message.headers())["ce_id"].decode()'}
     report = check(changes, messages=lambda module: [module.Placed("a", 1)])
     assert [(f.consumer, f.cause) for f in report.findings] == [("payments.books", Cause.NO_MARK)] * (not inbox), str(report)
@@ -255,12 +265,16 @@ def test_a_function_is_called_until_it_returns(check: Check, driver: str) -> Non
     assert causes(report) == three, str(report)
 
 
-@pytest.mark.parametrize(("changes", "expected"), [
-    ({}, set()),
-    ({'  pay(body["id"]': '  with contextlib.suppress(Exception): pay(body["id"]'}, {Cause.SWALLOWED}),
-    ({CHARGE: "if order == 2: raise bothends.Permanent('not for us')"}, set()),
-    ({CHARGE: "if order == 2: raise ValueError"}, {Cause.FAILS}),
-], ids=["right", "ignores errors", "refuses", "fails"])
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({}, set()),
+        ({'  pay(body["id"]': '  with contextlib.suppress(Exception): pay(body["id"]'}, {Cause.SWALLOWED}),
+        ({CHARGE: "if order == 2: raise bothends.Permanent('not for us')"}, set()),
+        ({CHARGE: "if order == 2: raise ValueError"}, {Cause.FAILS}),
+    ],
+    ids=["right", "ignores errors", "refuses", "fails"],
+)
 def test_the_errors_of_a_function(check: Check, changes: dict[str, str], expected: set[Cause]) -> None:
     report = check(changes, task=True)
     assert causes(report) == expected, str(report)

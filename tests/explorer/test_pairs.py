@@ -64,8 +64,15 @@ def test_its_twin_survives_pairs_within_the_budget(database: str) -> None:
 # The order of the search
 
 
-def boundary(number: int, kind: Kind, process: str = "worker", *, durable: bool = False, users: bool = False,
-             consumer: str = "shop.stock") -> Boundary:
+def boundary(
+    number: int,
+    kind: Kind,
+    process: str = "worker",
+    *,
+    durable: bool = False,
+    users: bool = False,
+    consumer: str = "shop.stock",
+) -> Boundary:
     return Boundary(number, kind, process, kind.value, consumer, "paid #1", users, durable)
 
 

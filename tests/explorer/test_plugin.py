@@ -40,30 +40,43 @@ def run(suite: pytest.Pytester, test: str) -> pytest.RunResult:
 
 
 def test_a_handler_that_survives(suite: pytest.Pytester) -> None:
-    run(suite, """
+    run(
+        suite,
+        """
 def test_it(survives_every_crash):
     report = survives_every_crash(shop(inbox=True), [Paid("1")], start=tables)
     assert report.runs > report.boundaries > 30
-""").assert_outcomes(passed=1)
+""",
+    ).assert_outcomes(passed=1)
 
 
 def test_one_that_does_not_fails_with_its_story(suite: pytest.Pytester) -> None:
-    result = run(suite, """
+    result = run(
+        suite,
+        """
 def test_it(survives_every_crash):
     survives_every_crash(shop(inbox=False), [Paid("1")], start=tables)
-""")
+""",
+    )
     result.assert_outcomes(failed=1)
-    result.stdout.fnmatch_lines([
-        "*test_it: 1 finding*", "*plugin_shop.py:*", "*the process dies here*", "*in the end: booked: one too many (no='1')*",
-        "*remedy: keep the inbox*",
-    ])
+    result.stdout.fnmatch_lines(
+        [
+            "*test_it: 1 finding*",
+            "*plugin_shop.py:*",
+            "*the process dies here*",
+            "*in the end: booked: one too many (no='1')*",
+            "*remedy: keep the inbox*",
+        ]
+    )
 
 
 def test_the_postgresql_of_the_environment_is_not_taken_unasked(
     suite: pytest.Pytester, nowhere: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://nobody@{nowhere}/production")
-    run(suite, """
+    run(
+        suite,
+        """
 def test_it(survives_every_crash):
     survives_every_crash(shop(inbox=True), [Paid("1")], start=tables, budget=3)
 
@@ -72,14 +85,18 @@ def test_it_is_where_it_is_named(survives_every_crash):
     with pytest.raises(StoreUnavailable):
         survives_every_crash(
             shop(inbox=True), [Paid("1")], start=tables, budget=3, database="postgresql://nobody@NOWHERE/production")
-""".replace("NOWHERE", nowhere)).assert_outcomes(passed=2)
+""".replace("NOWHERE", nowhere),
+    ).assert_outcomes(passed=2)
 
 
 def test_the_marker_says_how(suite: pytest.Pytester) -> None:
-    run(suite, """
+    run(
+        suite,
+        """
 @pytest.mark.explore(budget=12, seed=3)
 def test_it(survives_every_crash):
     report = survives_every_crash(shop(inbox=True), [Paid("1")], start=tables)
     assert (report.runs, report.seed, report.complete) == (12, 3, False)
     assert survives_every_crash(shop(inbox=True), [Paid("1")], start=tables, seed=4).seed == 4
-""").assert_outcomes(passed=1)
+""",
+    ).assert_outcomes(passed=1)

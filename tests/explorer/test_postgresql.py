@@ -50,7 +50,8 @@ def test_a_commit_inside_the_handler_is_found(postgresql_url: str) -> None:
 
 def test_the_same_seed_gives_the_same_story(postgresql_url: str) -> None:
     first, second = (
-        explore(marks.PLANTS[1].make(True), [ONE], start=marks.start, seed=7, database=postgresql_url) for _ in range(2))
+        explore(marks.PLANTS[1].make(True), [ONE], start=marks.start, seed=7, database=postgresql_url) for _ in range(2)
+    )
     assert str(first) == str(second)
     assert first.findings
     assert first.notes == ()
@@ -69,7 +70,8 @@ def coroutines(wrong: bool) -> Service:
 
 def test_coroutines(postgresql_url: str) -> None:
     wrong, right = (
-        explore(coroutines(is_wrong), [ONE], start=marks.start, database=postgresql_url) for is_wrong in (True, False))
+        explore(coroutines(is_wrong), [ONE], start=marks.start, database=postgresql_url) for is_wrong in (True, False)
+    )
     assert [finding.cause for finding in wrong.findings] == [Cause.NO_MARK]
     assert right.ok, str(right)
 
@@ -131,7 +133,8 @@ def stamping() -> Service:
     def note(paid: Paid, ctx: DB) -> None:
         row = ctx.connection.execute("insert into noted (no, at) values (%s, clock_timestamp()) returning id", [paid.order])
         ctx.connection.execute(
-            "insert into copied select %s, now() - current_timestamp, 'now() is quoted', current_date", row.fetchone())
+            "insert into copied select %s, now() - current_timestamp, 'now() is quoted', current_date", row.fetchone()
+        )
 
     return service
 
@@ -185,7 +188,8 @@ def test_a_run_repeats_to_the_microsecond_and_counts_on_where_another_would(post
     assert all("datetime.datetime(2030, 1, 1, " in row[2] and "datetime.datetime(2030, 1, 1, " in row[3] for row in rows[0])
     assert [row[4] for row in rows[0]] == ["datetime.date(2030, 1, 2)"] * 2
     assert [row[1:] for row in runs[0].rows["copied"]] == [
-        ("datetime.timedelta(0)", "'now() is quoted'", "datetime.date(2030, 1, 1)")] * 2
+        ("datetime.timedelta(0)", "'now() is quoted'", "datetime.date(2030, 1, 1)")
+    ] * 2
     assert ("noted", 0) in runs[0].given_out
     for table, column in (("noted", 2), ("noted", 3), ("noted", 4), ("copied", 0), ("copied", 3)):
         assert runs[0].rows[table][0][column] != noise.rows[table][0][column], (table, column)
@@ -240,7 +244,9 @@ def test_tables_that_a_run_has_made_are_gone_in_the_next(postgresql_url: str) ->
         for _ in range(2):
             ending = simulation.run({})
             assert {name: rows for name, rows in ending.saved_state.rows.items() if rows and name.startswith("t_")} == {
-                "t_1001": [("'1'",)], "t_1002": [("'1'",)]}
+                "t_1001": [("'1'",)],
+                "t_1002": [("'1'",)],
+            }
         commit = next(b.number for b in ending.recording.boundaries if b.kind is Kind.COMMIT and b.consumer)
         assert simulation.run({commit: Fault.HAPPENED}).saved_state.rows == ending.saved_state.rows
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 PROGRAMS = Path(__file__).parents[1] / "programs"
-CASES = '''
+CASES = """
 import json
 from decimal import Decimal
 from uuid import UUID
@@ -53,7 +53,7 @@ def an_order_and_its_cancellation(session):
 def too_little(session):
     shop(session, 1)
     return [OrderCreated(ONE, "anna", "brie", 2, Decimal("29.00"))]
-'''
+"""
 
 
 @pytest.fixture
@@ -67,7 +67,10 @@ def project(tmp_path: Path) -> Path:
 def check(project: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     """An exploration computes for ten seconds, and on a busy machine for longer than HANG_S. Only pytest's timeout ends it."""
     return subprocess.run(
-        [sys.executable, "-m", "bothends", "check", "cases", *arguments], cwd=project, capture_output=True, text=True,
+        [sys.executable, "-m", "bothends", "check", "cases", *arguments],
+        cwd=project,
+        capture_output=True,
+        text=True,
         check=False,
     )
 
@@ -78,14 +81,15 @@ def test_they_have_no_finding(project: Path) -> None:
     told = json.loads(done.stdout)
     assert [len(case["findings"]) for case in told["cases"]] == [0, 0]
     assert told["cases"][1]["notes"] == [
-        "undisturbed, 'order.created' ends as a dead letter of 'inventory.stock': 'out_of_stock'"]
+        "undisturbed, 'order.created' ends as a dead letter of 'inventory.stock': 'out_of_stock'"
+    ]
 
 
 def test_the_gateway_called_without_once_is_found(project: Path) -> None:
     program = project / "payments.py"
     text = program.read_text()
-    once = text[text.index("    receipt = await ctx.once"):text.index("    db = await ctx.begin()")]
-    program.write_text(text.replace(once, '    from uuid import uuid4\n    receipt = await call(str(uuid4()))\n'))
+    once = text[text.index("    receipt = await ctx.once") : text.index("    db = await ctx.begin()")]
+    program.write_text(text.replace(once, "    from uuid import uuid4\n    receipt = await call(str(uuid4()))\n"))
     done = check(project, "--case", "an_order_and_its_cancellation", "--budget", "40")
     assert done.returncode == 1, done.stdout + done.stderr
     assert "payments.charge: an outside call gets another idempotency key on each run" in done.stdout

@@ -42,7 +42,9 @@ class Server:
         """Connections and bytes."""
         count = 0
         hearing: list[tuple[socket.socket, Callable[[], Any]]] = [
-            (self._listening, self._listening.accept), (self._accepted, lambda: self._accepted.recv(9))]
+            (self._listening, self._listening.accept),
+            (self._accepted, lambda: self._accepted.recv(9)),
+        ]
         for one, hear in hearing:
             one.setblocking(False)
             try:
@@ -196,6 +198,7 @@ def test_a_file_and_a_process_are_refused_and_found(tmp_path: Path) -> None:
 
 def test_libpq_which_connects_in_c_is_refused_and_found(postgresql_url: str) -> None:
     """The explorer itself is on SQLite."""
+
     def action(paid: Paid, ctx: Context[Any]) -> None:
         psycopg.connect(postgresql_url)  # here
 

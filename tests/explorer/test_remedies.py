@@ -41,17 +41,32 @@ BOOK = 'ctx.connection.execute("insert into booked values (?, ?)", [order.order,
 TAKE = 'ctx.connection.execute("update stock set units = units - 1")'
 CALL = Cause.CALL_WITHOUT_KEY
 CASES: list[tuple[Cause, str, str, dict[str, Any]]] = [
-    (CALL, "gateway.charge(order)",
-     "{0}\n{1}\ndb.execute('insert into booked values (?, ?)', [order.order, receipt])", {"effects": True}),
-    (CALL, "gateway.tell(order)",
-     "ctx.once('tell', lambda key: gateway.tell(order, idempotency_key=key), result=type(None))\n{1}",
-     {"effects": True}),
+    (
+        CALL,
+        "gateway.charge(order)",
+        "{0}\n{1}\ndb.execute('insert into booked values (?, ?)', [order.order, receipt])",
+        {"effects": True},
+    ),
+    (
+        CALL,
+        "gateway.tell(order)",
+        "ctx.once('tell', lambda key: gateway.tell(order, idempotency_key=key), result=type(None))\n{1}",
+        {"effects": True},
+    ),
     (CALL, f"{TAKE}\ngateway.tell(order)", f"{TAKE}\n{{2}}", {}),
     (Cause.CALL_WITH_NEW_KEY, "gateway.charge(order, idempotency_key=str(uuid.uuid4()))", "{0}", {}),
-    (Cause.NEW_IDENTITY, "ctx.connection.execute('insert into booked (id) values (?)', [str(uuid.uuid4())])",
-     "ctx.connection.execute('insert into booked (id) values (?) on conflict do nothing', [{0}])", {"inbox": False}),
-    (Cause.SWALLOWED, f"try:\n    {TAKE}\nexcept sqlite3.Error:\n    pass",
-     f"try:\n    {TAKE}\nexcept sqlite3.Error as error:\n    {{0}}", {}),
+    (
+        Cause.NEW_IDENTITY,
+        "ctx.connection.execute('insert into booked (id) values (?)', [str(uuid.uuid4())])",
+        "ctx.connection.execute('insert into booked (id) values (?) on conflict do nothing', [{0}])",
+        {"inbox": False},
+    ),
+    (
+        Cause.SWALLOWED,
+        f"try:\n    {TAKE}\nexcept sqlite3.Error:\n    pass",
+        f"try:\n    {TAKE}\nexcept sqlite3.Error as error:\n    {{0}}",
+        {},
+    ),
     (Cause.FAILS, "raise ValueError('not for us')", "{0}", {}),
     (Cause.ENDED_TRANSACTION, f"{TAKE}\nctx.connection.commit()", TAKE, {}),
 ]
@@ -61,7 +76,12 @@ def served(body: str, **options: Any) -> Service:
     effects = options.pop("effects", False)
     lines = "\n".join(f"    {line}" for line in body.splitlines())
     names: dict[str, Any] = {
-        "Permanent": Permanent, "Transient": Transient, "gateway": gateway, "moved": moved, "sqlite3": sqlite3, "uuid": uuid,
+        "Permanent": Permanent,
+        "Transient": Transient,
+        "gateway": gateway,
+        "moved": moved,
+        "sqlite3": sqlite3,
+        "uuid": uuid,
     }
     exec(f"def handle(order, ctx):\n    event = moved(order)\n{lines}", names)
     service = Service("remedied")
@@ -95,12 +115,16 @@ READ_FIRST = (
 )
 
 
-@pytest.mark.parametrize(("body", "causes"), [
-    (f"ctx.connection.execute('insert into booked values (1, 1) {COUNTED}')", []),
-    (f"ctx.connection.execute('update stock {TAKEN}', [order.units])", []),
-    (f"ctx.connection.execute({LOCKED.replace('orders where id', 'stock where 1')!r}, [1])\n{READ_FIRST.format('')}", []),
-    (READ_FIRST.format(""), [Cause.RACE]),
-], ids=["counted", "taken", "locked", "wrong"])
+@pytest.mark.parametrize(
+    ("body", "causes"),
+    [
+        (f"ctx.connection.execute('insert into booked values (1, 1) {COUNTED}')", []),
+        (f"ctx.connection.execute('update stock {TAKEN}', [order.units])", []),
+        (f"ctx.connection.execute({LOCKED.replace('orders where id', 'stock where 1')!r}, [1])\n{READ_FIRST.format('')}", []),
+        (READ_FIRST.format(""), [Cause.RACE]),
+    ],
+    ids=["counted", "taken", "locked", "wrong"],
+)
 def test_that_of_a_race_as_well(body: str, causes: list[Cause], postgresql_url: str) -> None:
     report = explore(served(body), [ONE, TWO], start=tables, database=postgresql_url)
     assert [finding.cause for finding in report.findings] == causes, str(report)

@@ -65,8 +65,10 @@ def test_each_refund_of_a_loop_is_made_once():
     @service.consumer("refunds").handle(Paid)
     def refund(paid, ctx):
         for number in range(2):
-            eval(f"gateway.charge((paid.order, number), {argument})", {
-                "gateway": gateway, "paid": paid, "ctx": ctx, "number": number})
+            eval(
+                f"gateway.charge((paid.order, number), {argument})",
+                {"gateway": gateway, "paid": paid, "ctx": ctx, "number": number},
+            )
         if ctx.attempt == 1:
             raise Transient("after the calls")
 

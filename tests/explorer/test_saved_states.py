@@ -71,8 +71,10 @@ def read(script: str) -> SavedState:
 
 
 def test_our_own_tables_are_not_the_users() -> None:
-    assert list(read("create table bothends_inbox (a); create table \"odd \"\"name\" (a); create table t (a)").rows) == [
-        'odd "name', "t"]
+    assert list(read('create table bothends_inbox (a); create table "odd ""name" (a); create table t (a)').rows) == [
+        'odd "name',
+        "t",
+    ]
 
 
 def test_numbers_that_the_database_gives_out_are_known() -> None:
@@ -93,8 +95,10 @@ def test_numbers_that_the_database_gives_out_are_known() -> None:
 
 def test_too_many_rows_are_refused() -> None:
     with pytest.raises(ValueError, match="more than 10000 rows"):
-        read("create table t (a); with recursive n(i) as (select 1 union all select i + 1 from n where i < 10002)"
-             " insert into t select i from n;")
+        read(
+            "create table t (a); with recursive n(i) as (select 1 union all select i + 1 from n where i < 10002)"
+            " insert into t select i from n;"
+        )
 
 
 # In words
@@ -118,19 +122,35 @@ def test_files_are_shown_from_here(monkeypatch: pytest.MonkeyPatch, tmp_path: An
     assert relative(Where("/elsewhere/app.py", 3, "f")) == "app.py:3"
 
 
-@pytest.mark.parametrize(("text", "kind"), [
-    ("BEGIN IMMEDIATE", Kind.BEGIN), ("commit;", Kind.COMMIT), ("END", Kind.COMMIT), ("rollback", Kind.ROLLBACK),
-    ("ROLLBACK TO SAVEPOINT a", Kind.SQL), ("savepoint a", Kind.SQL), ("-- begin\nselect 1", Kind.SQL), ("", Kind.SQL),
-    ("/* commit */ update t set a = 1", Kind.SQL),
-])
+@pytest.mark.parametrize(
+    ("text", "kind"),
+    [
+        ("BEGIN IMMEDIATE", Kind.BEGIN),
+        ("commit;", Kind.COMMIT),
+        ("END", Kind.COMMIT),
+        ("rollback", Kind.ROLLBACK),
+        ("ROLLBACK TO SAVEPOINT a", Kind.SQL),
+        ("savepoint a", Kind.SQL),
+        ("-- begin\nselect 1", Kind.SQL),
+        ("", Kind.SQL),
+        ("/* commit */ update t set a = 1", Kind.SQL),
+    ],
+)
 def test_the_kind_of_a_statement(text: str, kind: Kind) -> None:
     assert kind_of(text) is kind
 
 
-@pytest.mark.parametrize(("text", "answer"), [
-    ("select 1", False), ("with n as (select 1) insert into t select * from n", True), ("UPDATE t set a = 1", True),
-    ("select updated from t", False), ("pragma foreign_keys = on", False), ("create table t (a)", True),
-])
+@pytest.mark.parametrize(
+    ("text", "answer"),
+    [
+        ("select 1", False),
+        ("with n as (select 1) insert into t select * from n", True),
+        ("UPDATE t set a = 1", True),
+        ("select updated from t", False),
+        ("pragma foreign_keys = on", False),
+        ("create table t (a)", True),
+    ],
+)
 def test_which_statements_write(text: str, answer: bool) -> None:
     assert writes(text) is answer
 
@@ -166,7 +186,9 @@ def test_a_message_that_waits_for_a_human_is_not_lost_but_must_not_be_done_twice
 
 def first_come(units: int) -> Service:
     """The last piece goes to whoever comes first; the other order is turned down."""
-    service = Service("first-come", )
+    service = Service(
+        "first-come",
+    )
     consumer = service.consumer("stock", retry=Retry(attempts=5))
 
     def take(order: Paid | Cancelled, ctx: Context[sqlite3.Connection]) -> None:
@@ -207,7 +229,8 @@ def test_an_invariant_that_does_not_hold_undisturbed_is_a_finding() -> None:
     (finding,) = report.findings
     assert finding.faults == ()
     assert finding.ending == (
-        f"the invariant does not hold: stock is never right (never, test_saved_states.py:{finding.where.line})",)
+        f"the invariant does not hold: stock is never right (never, test_saved_states.py:{finding.where.line})",
+    )
 
 
 def test_an_invariant_finds_what_the_comparison_finds_as_well() -> None:

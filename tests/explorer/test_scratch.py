@@ -193,7 +193,9 @@ def test_a_role_without_superpowers_gets_clones(postgresql_url: str, server: psy
 
 
 def test_such_a_role_drops_a_database_that_autovacuum_visits(
-    postgresql_url: str, server: psycopg.Connection[Any], monkeypatch: pytest.MonkeyPatch,
+    postgresql_url: str,
+    server: psycopg.Connection[Any],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Another role's session stands in for autovacuum: FORCE may not end it, and it yields to a plain DROP."""
     order = Scratch._order
@@ -277,25 +279,35 @@ def test_asyncpg_is_refused_and_psycopg_named(postgresql_url: str) -> None:
 # URLs and time
 
 
-@pytest.mark.parametrize(("url", "there"), [
-    ("postgresql://u:p@h:5/shop", "postgresql://u:p@h:5/x"), ("postgres://h/shop?sslmode=require", "postgresql://h/x?sslmode=require"),
-    ("postgresql+psycopg://h", "postgresql://h/x"), ("postgresql:///shop?host=/run&dbname=a", "postgresql:///x?host=/run"),
-])
+@pytest.mark.parametrize(
+    ("url", "there"),
+    [
+        ("postgresql://u:p@h:5/shop", "postgresql://u:p@h:5/x"),
+        ("postgres://h/shop?sslmode=require", "postgresql://h/x?sslmode=require"),
+        ("postgresql+psycopg://h", "postgresql://h/x"),
+        ("postgresql:///shop?host=/run&dbname=a", "postgresql:///x?host=/run"),
+    ],
+)
 def test_the_url_of_another_database_on_the_same_server(url: str, there: str) -> None:
     assert in_database(url, "x") == there
 
 
-@pytest.mark.parametrize(("said", "lent_as"), [
-    ("select now()", "select bothends_clock.now()"),
-    ("select PG_CATALOG.NOW ( )", "select bothends_clock.now ( )"),
-    ("select clock_timestamp(), 'now()', \"now()\" -- now()",
-     "select bothends_clock.clock_timestamp(), 'now()', \"now()\" -- now()"),
-    ("select E'it\\'s now()', now()", "select E'it\\'s now()', bothends_clock.now()"),
-    ("insert into t values (current_timestamp)", "insert into t values ((bothends_clock.now()::timestamptz))"),
-    ("at timestamp(3) default localtimestamp(3)", "at timestamp(3) default (bothends_clock.now()::timestamp(3))"),
-    ("as $$ begin return now(); end $$", "as $$ begin return bothends_clock.now(); end $$"),
-    ("select shop.now(), t.current_date, snow(), nowhere, now", "select shop.now(), t.current_date, snow(), nowhere, now"),
-])
+@pytest.mark.parametrize(
+    ("said", "lent_as"),
+    [
+        ("select now()", "select bothends_clock.now()"),
+        ("select PG_CATALOG.NOW ( )", "select bothends_clock.now ( )"),
+        (
+            "select clock_timestamp(), 'now()', \"now()\" -- now()",
+            "select bothends_clock.clock_timestamp(), 'now()', \"now()\" -- now()",
+        ),
+        ("select E'it\\'s now()', now()", "select E'it\\'s now()', bothends_clock.now()"),
+        ("insert into t values (current_timestamp)", "insert into t values ((bothends_clock.now()::timestamptz))"),
+        ("at timestamp(3) default localtimestamp(3)", "at timestamp(3) default (bothends_clock.now()::timestamp(3))"),
+        ("as $$ begin return now(); end $$", "as $$ begin return bothends_clock.now(); end $$"),
+        ("select shop.now(), t.current_date, snow(), nowhere, now", "select shop.now(), t.current_date, snow(), nowhere, now"),
+    ],
+)
 def test_what_a_statement_asks_of_time(said: str, lent_as: str) -> None:
     assert lent(said) == lent_as
 

@@ -46,18 +46,31 @@ insert into lines values (1, 1, '2030-05-05');
 
 def test_postgresql(pg_database, postgresql_url):
     def after_one_more(db):
-        db.execute('insert into "Sales"."order" (state) values (\'it\'\'s paid\')')
+        db.execute("insert into \"Sales\".\"order\" (state) values ('it''s paid')")
         db.execute("insert into people (name) values ('anna'); insert into people (name) values ('')")
         db.execute("insert into invoices default values")
         with pytest.raises(psycopg.errors.UniqueViolation), db.transaction():
             db.execute("insert into lines values (1, 1, '2030-05-05')")
-        return [db.execute(f"select t::text from {name} t order by 1").fetchall() for name in (
-            '"Sales"."order"', "lines_2030", "audit", "a_view_of_a_view", "first_order()", "people", "invoices",
-            "(select count(distinct name) from people)",
-            "(select indexdef from pg_indexes where schemaname !~ '^pg_')")]
+        return [
+            db.execute(f"select t::text from {name} t order by 1").fetchall()
+            for name in (
+                '"Sales"."order"',
+                "lines_2030",
+                "audit",
+                "a_view_of_a_view",
+                "first_order()",
+                "people",
+                "invoices",
+                "(select count(distinct name) from people)",
+                "(select indexdef from pg_indexes where schemaname !~ '^pg_')",
+            )
+        ]
 
-    with (psycopg.connect(pg_database) as source, fresh_database(postgresql_url) as url,
-          psycopg.connect(url, autocommit=True) as copy):
+    with (
+        psycopg.connect(pg_database) as source,
+        fresh_database(postgresql_url) as url,
+        psycopg.connect(url, autocommit=True) as copy,
+    ):
         source.execute(POSTGRESQL)
         (snapshot := read_postgresql(source, frozenset())).write(copy)
         assert snapshot.left_out == []
@@ -146,8 +159,11 @@ def test_of_two_open_transactions_the_one_that_wrote_is_copied(pg_database, copy
 
 @pytest.mark.parametrize("writer", [0, 1])
 def test_so_it_is_on_sqlite(tmp_path, writer):
-    with (closing(sqlite3.connect(tmp_path / "db")) as first, closing(sqlite3.connect(tmp_path / "db")) as second,
-          closing(sqlite3.connect(":memory:", isolation_level=None)) as copy):
+    with (
+        closing(sqlite3.connect(tmp_path / "db")) as first,
+        closing(sqlite3.connect(tmp_path / "db")) as second,
+        closing(sqlite3.connect(":memory:", isolation_level=None)) as copy,
+    ):
         first.executescript(TWO_TABLES)
         for number, one in enumerate((first, second)):
             one.execute("insert into debits values (1)" if number == writer else "begin")

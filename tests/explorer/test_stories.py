@@ -87,8 +87,10 @@ def returns(db):
     return bool(units % 2)
 
 
-@pytest.mark.parametrize(("invariant", "line", "values"), [
-    (asserts, 1, "db.execute('select units from stock').fetchone()[0] is 22"), (returns, 2, "units is 22")])
+@pytest.mark.parametrize(
+    ("invariant", "line", "values"),
+    [(asserts, 1, "db.execute('select units from stock').fetchone()[0] is 22"), (returns, 2, "units is 22")],
+)
 def test_a_failed_invariant_has_its_name_line_and_values(invariant, line, values):
     report = explore(two_consumers(), [ONE, Cancelled("1001")], start=stock, invariant=invariant)
     where = f"test_stories.py:{invariant.__code__.co_firstlineno + line}"

@@ -39,7 +39,8 @@ async def misspells_in_a_coroutine(paid: Paid, ctx: AsyncContext[aiosqlite.Conne
 
 
 HANDLERS = [
-    (misspells_a_table, "no such table: stok"), (calls_wrongly, "TypeError"),
+    (misspells_a_table, "no such table: stok"),
+    (calls_wrongly, "TypeError"),
     (misspells_in_a_coroutine, "no such table: stok"),
 ]
 
@@ -90,7 +91,8 @@ def test_a_case_in_which_no_handler_runs_fails(events: list[object]) -> None:
 
 
 def test_the_command_says_the_error_and_fails(tmp_path: Path) -> None:
-    (tmp_path / "typo.py").write_text("""
+    (tmp_path / "typo.py").write_text(
+        """
 from dataclasses import dataclass
 from bothends import Context, Service, event
 from bothends.explorer import case
@@ -110,10 +112,17 @@ def take(paid: Paid, ctx: Context) -> None:
 def an_order(db):
     db.execute("create table stock (units integer)")
     return [Paid("1")]
-""", "utf-8")
+""",
+        "utf-8",
+    )
     done = subprocess.run(
-        [sys.executable, "-m", "bothends", "check", "typo"], cwd=tmp_path, capture_output=True, text=True, check=False,
-        timeout=HANG_S)
+        [sys.executable, "-m", "bothends", "check", "typo"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=HANG_S,
+    )
     assert done.returncode == 1, done.stdout + done.stderr
     assert "no such table: stok" in done.stdout
     assert "at typo.py:" in done.stdout

@@ -13,8 +13,12 @@ def samples(text: str) -> dict[str, float]:
 
 
 def curl(url: str) -> tuple[int, str]:
-    done = subprocess.run(["curl", "-sS", "--noproxy", "*", "-m", str(HANG_S), "-w", "%{http_code}", url],
-                          text=True, stdout=subprocess.PIPE, check=True)
+    done = subprocess.run(
+        ["curl", "-sS", "--noproxy", "*", "-m", str(HANG_S), "-w", "%{http_code}", url],
+        text=True,
+        stdout=subprocess.PIPE,
+        check=True,
+    )
     return int(done.stdout[-3:]), done.stdout[:-3]
 
 

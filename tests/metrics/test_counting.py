@@ -48,8 +48,13 @@ asyncio.run(main())
 
 def test_embedded_workers_count_in_the_applications_registry(project: Project) -> None:
     project.place(0, 2)
-    subprocess.run([sys.executable, "-c", EMBEDDED], cwd=project.folder, check=True, timeout=HANG_S,
-                   env={"PYTHONPATH": str(Path(__file__).parents[2])})
+    subprocess.run(
+        [sys.executable, "-c", EMBEDDED],
+        cwd=project.folder,
+        check=True,
+        timeout=HANG_S,
+        env={"PYTHONPATH": str(Path(__file__).parents[2])},
+    )
 
 
 def test_made_up_topics_share_a_label() -> None:

@@ -20,11 +20,16 @@ from tests.cli.test_processes import APP, Project
 from tests.metrics.scraping import address, curl, samples
 from tests.waiting import HANG_S
 
-FAILING = APP.replace("attempts=5", "attempts=2") + '''
+FAILING = (
+    APP.replace("attempts=5", "attempts=2")
+    + """
     if order.n == 2 or (order.n == 1 and ctx.attempt == 1):
         raise ValueError(f"no stock for {order.order_id}")
-'''
-STALLING = APP + '''
+"""
+)
+STALLING = (
+    APP
+    + """
 import time
 from bothends.relay.lease import RelayLease
 from bothends.worker import Worker
@@ -37,7 +42,8 @@ def stalling(turn):
     return stalled
 
 Worker._turn, RelayLease._turn = stalling(Worker._turn), stalling(RelayLease._turn)
-'''
+"""
+)
 
 
 def test_one_handled_one_retried_and_one_dead_event_and_then_a_kill(project: Project) -> None:
@@ -68,8 +74,11 @@ def test_one_handled_one_retried_and_one_dead_event_and_then_a_kill(project: Pro
     running.until(lambda: wanted.items() <= scrape().items())
     assert scrape().keys() == first.keys()  # each was there at 0, and no key or error has become a label
     assert scrape()["handler_duration_seconds_count{consumer=shop.stock,handler=reserve,outcome=error}"] >= 3
-    assert {"name": "bothends_dead_letters", "labels": {"consumer": "shop.stock", "reason": "handler_error"},
-            "value": 1} in json.loads(project.call("metrics", "--json"))
+    assert {
+        "name": "bothends_dead_letters",
+        "labels": {"consumer": "shop.stock", "reason": "handler_error"},
+        "value": 1,
+    } in json.loads(project.call("metrics", "--json"))
 
     [worker] = [line["pid"] for line in running.lines("ready") if line["role"] == "work"]
     os.kill(worker, signal.SIGKILL)
@@ -88,18 +97,28 @@ def test_a_dead_loop_is_told_from_a_database_that_is_away(project: Project, pg_d
     with closing(Proxies({"db": Address(real.hostname, real.port or 5432)})) as proxies:
         netloc = "{}@{}:{}".format(real.netloc.rpartition("@")[0], *proxies.addresses["db"])
         running = project.start(
-            "run", "--database", real._replace(netloc=netloc).geturl(), "--source", "poll", BOTHENDS_METRICS_PORT="0",
-            BOTHENDS_STUCK_S="1", BOTHENDS_LOG_LEVEL="debug")
+            "run",
+            "--database",
+            real._replace(netloc=netloc).geturl(),
+            "--source",
+            "poll",
+            BOTHENDS_METRICS_PORT="0",
+            BOTHENDS_STUCK_S="1",
+            BOTHENDS_LOG_LEVEL="debug",
+        )
         url = address(running)
         running.until(lambda: curl(f"{url}/readyz")[0] == 200)
 
         (project.folder / "stall").touch()
-        running.until(lambda: curl(f"{url}/livez") == (
-            503, "relay: relay shop is stuck\nwork-0: worker shop.stock is stuck\n"))
+        running.until(lambda: curl(f"{url}/livez") == (503, "relay: relay shop is stuck\nwork-0: worker shop.stock is stuck\n"))
 
         proxies.cut("db")  # now the same standstill may be the database's fault
-        running.until(lambda: curl(f"{url}/readyz") == (
-            503, "relay: the database of shop does not answer\nwork-0: the database of shop does not answer\n"))
+        running.until(
+            lambda: (
+                curl(f"{url}/readyz")
+                == (503, "relay: the database of shop does not answer\nwork-0: the database of shop does not answer\n")
+            )
+        )
         running.until(lambda: len(running.lines("probe_failed")) > 4 * LOOKS)
         assert curl(f"{url}/livez") == (200, "ok\n")
 

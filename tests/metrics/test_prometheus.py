@@ -22,18 +22,28 @@ from tests.waiting import HANG_S, until
 ALERTS = ROOT / "examples/monitoring/alerts.yaml"
 GRAFANA = ALERTS.with_name("grafana.json")
 PAGE = ROOT / "docs/how-to/metrics.md"
-RULES = {rule["alert"].removeprefix("Bothends"): rule["expr"]
-         for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]}
-PANELS = {panel["title"]: re.sub(r"\$\w+", ".*", panel["targets"][0]["expr"].replace("$__rate_interval", "1m"))
-          for panel in json.loads(GRAFANA.read_text())["panels"]}
-OF_MANIFESTS = {"Missing events": "events_missing", "Missing manifests": "manifests_missing",
-                "Time not yet verified": "verified_age_seconds"}
+RULES = {
+    rule["alert"].removeprefix("Bothends"): rule["expr"] for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]
+}
+PANELS = {
+    panel["title"]: re.sub(r"\$\w+", ".*", panel["targets"][0]["expr"].replace("$__rate_interval", "1m"))
+    for panel in json.loads(GRAFANA.read_text())["panels"]
+}
+OF_MANIFESTS = {
+    "Missing events": "events_missing",
+    "Missing manifests": "manifests_missing",
+    "Time not yet verified": "verified_age_seconds",
+}
 """Panels that stay empty without ``outbox_keep``, with their metrics."""
-[SCALER] = [yaml.safe_load(block.text)["spec"]["triggers"][0]["metadata"]["query"]
-            for block in blocks(PAGE) if block.file == "scaler.yaml"]
+[SCALER] = [
+    yaml.safe_load(block.text)["spec"]["triggers"][0]["metadata"]["query"]
+    for block in blocks(PAGE)
+    if block.file == "scaler.yaml"
+]
 METRICS = OF_DATABASES | OF_PROCESSES
 HEALTHY = dict.fromkeys(METRICS, 0) | dict.fromkeys(
-    ("database_up", "broker_up", "relays_alive", "consumer_info", "consumer_alive", "process_live"), 1)
+    ("database_up", "broker_up", "relays_alive", "consumer_info", "consumer_alive", "process_live"), 1
+)
 TROUBLE = {
     "GaugesMissing": {"database_up": "_"},
     "DatabaseAway": {"database_up": 0},
@@ -75,8 +85,17 @@ def _case(changed: dict[str, object], query: str, wanted: dict[str, float]) -> d
         labels = "".join(f'{label}="shop.x",' for label in METRICS[name].labels.split())
         values = f"{value}x20" if isinstance(value, str) else f"{value}+0x20"
         series += [{"series": f'bothends_{name}{{{labels}instance="{n}"}}', "values": values} for n in (1, 2)]
-    return {"interval": "1m", "input_series": series, "promql_expr_test": [{
-        "expr": query, "eval_time": "20m", "exp_samples": [{"labels": key, "value": value} for key, value in wanted.items()]}]}
+    return {
+        "interval": "1m",
+        "input_series": series,
+        "promql_expr_test": [
+            {
+                "expr": query,
+                "eval_time": "20m",
+                "exp_samples": [{"labels": key, "value": value} for key, value in wanted.items()],
+            }
+        ],
+    }
 
 
 @pytest.mark.needs("prometheus")
@@ -97,14 +116,29 @@ def test_each_alert_fires_for_its_trouble_alone_and_the_scaler_keeps_its_limit(t
 @contextmanager
 def prometheus(folder: Path, urls: list[str]) -> Iterator[Callable[[str], list[float]]]:
     """Runs a Prometheus that scrapes the URLs, and yields a function that asks it."""
-    (folder / "prometheus.yml").write_text(json.dumps({
-        "global": {"scrape_interval": "1s"}, "rule_files": [str(ALERTS)],
-        "scrape_configs": [{"job_name": "shop", "static_configs": [{"targets": [url.split("/")[2] for url in urls]}]}]}))
+    (folder / "prometheus.yml").write_text(
+        json.dumps(
+            {
+                "global": {"scrape_interval": "1s"},
+                "rule_files": [str(ALERTS)],
+                "scrape_configs": [{"job_name": "shop", "static_configs": [{"targets": [url.split("/")[2] for url in urls]}]}],
+            }
+        )
+    )
     log = folder / "prometheus.log"
-    with log.open("w") as errors, subprocess.Popen([
-        os.environ["BOTHENDS_TEST_PROMETHEUS"], "--config.file=prometheus.yml", "--storage.tsdb.path=data",
-        "--web.listen-address=127.0.0.1:0",
-    ], cwd=folder, stderr=errors) as process:
+    with (
+        log.open("w") as errors,
+        subprocess.Popen(
+            [
+                os.environ["BOTHENDS_TEST_PROMETHEUS"],
+                "--config.file=prometheus.yml",
+                "--storage.tsdb.path=data",
+                "--web.listen-address=127.0.0.1:0",
+            ],
+            cwd=folder,
+            stderr=errors,
+        ) as process,
+    ):
         try:
             until(lambda: "Server is ready" in log.read_text(), said=log.read_text)
             where = until(lambda: re.search(r'"Listening on".* address=(\S+)\s', log.read_text()), said=log.read_text)[1]
@@ -126,14 +160,19 @@ def test_a_backlog_is_counted_once_however_many_processes_live(project: Project)
     project.call("topics", "create")
     project.place(0, 240)
     project.sql("update bothends_outbox set topic = 'missing' where seq % 2")
-    relays = [project.start(*command, "--metrics-port", "0", BOTHENDS_CREATE_TOPICS="false")
-              for command in (["relay"], ["relay"], ["run", "--consumers", "audit"])]
+    relays = [
+        project.start(*command, "--metrics-port", "0", BOTHENDS_CREATE_TOPICS="false")
+        for command in (["relay"], ["relay"], ["run", "--consumers", "audit"])
+    ]
     readers = [project.start("metrics", "--port", "0") for _ in range(4)]
     with prometheus(project.folder, [address(one) for one in relays + readers]) as ask:
+
         def reads(wanted: dict[str, float]) -> None:
             wanted = {**wanted, PANELS["Events waiting"]: 120, PANELS["Lag"]: 120, RULES["NoWorker"]: 120, SCALER: 1}
-            until(lambda: all(ask(query) == [value] for query, value in wanted.items()),
-                  said=lambda: {query: ask(query) for query in wanted})
+            until(
+                lambda: all(ask(query) == [value] for query, value in wanted.items()),
+                said=lambda: {query: ask(query) for query in wanted},
+            )
 
         def empty() -> set[str]:
             return {title for title, query in PANELS.items() if not ask(query)}

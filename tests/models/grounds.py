@@ -148,7 +148,8 @@ class PostgresqlGround:
         self.own.driver.execute(
             "truncate bothends.outbox, bothends.held, bothends.delayed, bothends.relay_progress, model_wrongs; "
             "delete from bothends.relays; update bothends.relay_lanes set relay = null; delete from bothends.meta where name "
-            "in ('broker', 'cluster')")
+            "in ('broker', 'cluster')"
+        )
 
     def connect(self) -> Any:
         connection = self.store.connect()

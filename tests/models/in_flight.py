@@ -245,12 +245,12 @@ class Threads(RuleBasedStateMachine):
         claim.next = "settle"
 
     def settle(self, claim: Claim, count: int) -> None:
-        done = claim.work.items[:claim.committed]
+        done = claim.work.items[: claim.committed]
         for item in done:
             fate = self.fate(item)
             assert fate.state == "open", f"{fate} is settled"
             before = Fate(fate.partition, fate.assignment, fate.key)
-            assert fate.key is None or before not in self.fates[:item.record.origin.offset], f"{fate} has overtaken"
+            assert fate.key is None or before not in self.fates[: item.record.origin.offset], f"{fate} has overtaken"
             fate.state = "settled"
         self.flight.settle(claim.work, done, self.now_s, TIMEOUT_S * (count % 2))
         del self.claims[claim.work.thread]

@@ -65,51 +65,92 @@ def _the_explorers(*names: str) -> list[Mutant]:
 OF_HISTORIES = [
     Mutant("lanes are given up with batches in flight", RelayLease, "_leaving_with", _never),
     Mutant("a key that was free stays free", Blocked, "forget", lambda plain: lambda self: None),
-    Mutant("a copy does not name the events in flight", Overtaking, "completed",
-           lambda plain: lambda self, rows, in_flight, keeping: plain(self, rows, [], keeping)),
+    Mutant(
+        "a copy does not name the events in flight",
+        Overtaking,
+        "completed",
+        lambda plain: lambda self, rows, in_flight, keeping: plain(self, rows, [], keeping),
+    ),
 ]
 """Each is caught by a history of its own (``test_histories.py``), which chance does not find in every 150 examples."""
 
 OF_RELAYS = [
-    Mutant("a relay that was fenced off goes on", sqlite_relay, "fenced",
-           altered("where id = :me", "where :me > 0 union all select 1")),
-    Mutant("lanes of others are taken", SqliteLeases, "take",
-           altered(r"where relay is null and lane in.*limit :lanes\)",
-                   "where lane in (select lane from bothends_relay_lanes order by lane limit :lanes)")),
-    Mutant("a lease that is over is not ended", SqliteLeases, "expire",
-           altered("delete from bothends_relays where id", "delete from bothends_relays where 0 and id")),
+    Mutant(
+        "a relay that was fenced off goes on",
+        sqlite_relay,
+        "fenced",
+        altered("where id = :me", "where :me > 0 union all select 1"),
+    ),
+    Mutant(
+        "lanes of others are taken",
+        SqliteLeases,
+        "take",
+        altered(
+            r"where relay is null and lane in.*limit :lanes\)",
+            "where lane in (select lane from bothends_relay_lanes order by lane limit :lanes)",
+        ),
+    ),
+    Mutant(
+        "a lease that is over is not ended",
+        SqliteLeases,
+        "expire",
+        altered("delete from bothends_relays where id", "delete from bothends_relays where 0 and id"),
+    ),
     Mutant("a dead relay's lanes stay its own", SqliteLeases, "leave", altered("set relay = null", "set relay = relay")),
     Mutant("held keys are overlooked", SqliteHeld, "blocked", answers(set())),
     Mutant("a held key's next row is not woken", Ground, "connect", _without("bothends_held_deleted")),
     Mutant("the broker's faults are charged to events", Retries, "_judge", _charging_anybody),
     *_the_explorers(
-        "the relay marks before the confirmation", "the relay forgets failures",
-        "after a failure all in flight counts as confirmed", "the relay never marks", "the relay reads backwards",
+        "the relay marks before the confirmation",
+        "the relay forgets failures",
+        "after a failure all in flight counts as confirmed",
+        "the relay never marks",
+        "the relay reads backwards",
         "the relay skips a row",
     ),
 ]
 
 OF_RESENDS = [
     Mutant("what is gathered is not stored before its events are done", Pipeline, "fenced", lambda plain: Pipeline._fenced),
-    Mutant("a copy does not name the events that were published meanwhile", Overtaking, "_read",
-           altered("where id > :after", "where 0 and id > :after")),
-    Mutant("a copy names only the first later events", ResendPlan, "later",
-           lambda plain: lambda self, event, place: islice(plain(self, event, place), 1)),
+    Mutant(
+        "a copy does not name the events that were published meanwhile",
+        Overtaking,
+        "_read",
+        altered("where id > :after", "where 0 and id > :after"),
+    ),
+    Mutant(
+        "a copy names only the first later events",
+        ResendPlan,
+        "later",
+        lambda plain: lambda self, event, place: islice(plain(self, event, place), 1),
+    ),
     Mutant("a manifest is not added to the outbox", Lister, "_add", lambda plain: lambda self, topic: None),
 ]
 
 OF_WORKERS = [
     Mutant("a key retry does not look whether the key is still its own", SqliteInbox, "hold", answers(True)),
     Mutant("a handler that hangs keeps its transaction", SqliteSessions, "end", answers(None)),
-    Mutant("messages of one key go to any slot", Dispatcher, "add",
-           lambda plain: lambda self, items: plain(self, [replace(item, key=None) for item in items])),
+    Mutant(
+        "messages of one key go to any slot",
+        Dispatcher,
+        "add",
+        lambda plain: lambda self, items: plain(self, [replace(item, key=None) for item in items]),
+    ),
     *_the_explorers(
-        "the inbox row is not written", "a copy counts as new", "the inbox row is committed apart", "waiting keys are not seen",
-        "its key does not wait", "the key retry takes the newest first",
-        "a drained message is not taken out", "a drained message stays parked", "the key is never freed",
+        "the inbox row is not written",
+        "a copy counts as new",
+        "the inbox row is committed apart",
+        "waiting keys are not seen",
+        "its key does not wait",
+        "the key retry takes the newest first",
+        "a drained message is not taken out",
+        "a drained message stays parked",
+        "the key is never freed",
         "an effect's result is not kept",
-        "an effect is not recorded before the call", "an unknown effect is called again unasked",
+        "an effect is not recorded before the call",
+        "an unknown effect is called again unasked",
         "an effect's key is made anew",
-        "the position is stored when records are handed out", "the position is stored before anything is done",
+        "the position is stored when records are handed out",
+        "the position is stored before anything is done",
     ),
 ]

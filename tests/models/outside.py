@@ -150,8 +150,12 @@ def service_of(outside: Outside, *, effects: bool, if_unknown: Any, **options: A
         def find(key: str) -> str | NotDone:
             return outside.find(noted.number, key)
 
-        receipt = ctx.once("charge", lambda key: outside.charge(noted.number, key), result=str,
-                           if_unknown=find if if_unknown == "find" else if_unknown)
+        receipt = ctx.once(
+            "charge",
+            lambda key: outside.charge(noted.number, key),
+            result=str,
+            if_unknown=find if if_unknown == "find" else if_unknown,
+        )
         write(ctx, ctx.begin(), noted, receipt)
 
     return service

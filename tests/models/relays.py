@@ -68,12 +68,18 @@ class NoWakeUp:
 
 
 class Relays(Several):
-    @initialize(seed=st.integers(0, 2**16), then=st.sampled_from(["hold", "pass"]), batch=st.sampled_from([2, 16, 2000]),
-                relays=st.integers(1, PROCESSES_MAX), events=adds)
+    @initialize(
+        seed=st.integers(0, 2**16),
+        then=st.sampled_from(["hold", "pass"]),
+        batch=st.sampled_from([2, 16, 2000]),
+        relays=st.integers(1, PROCESSES_MAX),
+        events=adds,
+    )
     def begin(self, seed: int, then: Any, batch: int, relays: int, events: list[tuple[str, int]]) -> None:
         self.open(seed, TOPICS, partitions=2)
         self.settings = RelaySettings(
-            publish=Retry(attempts=3, first_s=0.1, then=then), lease_s=LEASE_S, batch_max=batch, in_flight_max=2)
+            publish=Retry(attempts=3, first_s=0.1, then=then), lease_s=LEASE_S, batch_max=batch, in_flight_max=2
+        )
         self.service = Service("model")
         self.events: dict[int, Event] = {}
         self.producers: list[Producer] = []
@@ -106,8 +112,13 @@ class Relays(Several):
         self.producers.append(Producer(connection, self._now()))
 
     @precondition(lambda self: len(self.events) < EVENTS_MAX and (self.producers or self.nobody_writes))
-    @rule(which=st.integers(0, 9), key=keys, topic=st.integers(0, 9), count=st.integers(1, 3),
-          delay_s=st.sampled_from([None] * 9 + [2.0]))
+    @rule(
+        which=st.integers(0, 9),
+        key=keys,
+        topic=st.integers(0, 9),
+        count=st.integers(1, 3),
+        delay_s=st.sampled_from([None] * 9 + [2.0]),
+    )
     def add(self, which: int, key: str, topic: int, count: int, delay_s: float | None) -> None:
         """Into an open transaction, else into one of its own."""
         alone = not self.producers
@@ -216,7 +227,7 @@ class Relays(Several):
         now_s = self.simulation.clock.now_s()
         for topic in TOPICS:
             for partition, records in enumerate(self.log.all(topic)):
-                for record in records[self.seen.get((topic, partition), 0):]:
+                for record in records[self.seen.get((topic, partition), 0) :]:
                     number = number_of(record.value)
                     if number not in self.first:
                         self._check_first(self.events[number], now_s)
@@ -237,7 +248,8 @@ class Relays(Several):
         for other in self.events.values():
             before = (other.topic, other.key) == (made.topic, made.key) and precedes(other, made)
             assert not before or other.number in self.first or other.exempt or other.number in passed, (
-                f"{made} was published before {other}")
+                f"{made} was published before {other}"
+            )
 
     def _passed(self) -> set[int]:
         """Those that were given up, and whose key went on by the policy."""
@@ -267,8 +279,11 @@ class Relays(Several):
         self._request("retry")
 
     def left(self) -> str:
-        missing = [made for made in self.events.values()
-                   if made.committed_at is not None and made.number not in self.first and not made.exempt]
+        missing = [
+            made
+            for made in self.events.values()
+            if made.committed_at is not None and made.number not in self.first and not made.exempt
+        ]
         waiting = self.ground.waiting()
         if not missing and not waiting:
             return ""

@@ -27,8 +27,12 @@ from tests.models.several import KEYS, After, afters
 from tests.models.simulation import Process
 
 RESENDS_MAX = 3
-choices = st.builds(Choice, st.just("model"), st.sampled_from([None, *TOPICS]),
-                    keys=st.sampled_from([frozenset(), *(frozenset([key.encode()]) for key in KEYS)]))
+choices = st.builds(
+    Choice,
+    st.just("model"),
+    st.sampled_from([None, *TOPICS]),
+    keys=st.sampled_from([frozenset(), *(frozenset([key.encode()]) for key in KEYS)]),
+)
 
 
 class Resends(Relays):
@@ -66,13 +70,22 @@ class Resends(Relays):
 
     def check(self) -> None:
         super().check()
-        self.ids = {self._id(record): number_of(record.value) for topic in TOPICS for records in self.log.all(topic)
-                    for record in records}
+        self.ids = {
+            self._id(record): number_of(record.value)
+            for topic in TOPICS
+            for records in self.log.all(topic)
+            for record in records
+        }
         stored = self._kept()
         assert stored <= self.ids.keys(), "an event is kept that the broker has not confirmed"
         waiting = self.ground.waiting()
-        assert not (gone := [number for id, number in self.ids.items() if id not in stored and number not in waiting
-                             and not self.events[number].exempt]), f"events {gone} are done, and not kept"
+        assert not (
+            gone := [
+                number
+                for id, number in self.ids.items()
+                if id not in stored and number not in waiting and not self.events[number].exempt
+            ]
+        ), f"events {gone} are done, and not kept"
         assert self._listed() <= stored
         for topic in TOPICS:
             for records in self.log.all(topic):
@@ -115,14 +128,14 @@ class Resends(Relays):
                 probed |= dict(zip(said.later, said.places, strict=True))
             elif (said.resend, id) not in judged and not said.overtaken and not self._lacks_probes(said, records, record):
                 named = {*said.later, *(other for other, place in probed.items() if said.probes and place > said.place)}
-                later = [other for other in order[order.index(id) + 1:] if self._must_follow(other, id)]
+                later = [other for other in order[order.index(id) + 1 :] if self._must_follow(other, id)]
                 assert named.issuperset(later), f"the copy of {self.ids[id]} could run after {[self.ids[o] for o in later]}"
             judged.add((said.resend, id * (not said.probe)))
 
     @staticmethod
     def _lacks_probes(said: resent.Resent, records: list[Any], copy: Any) -> bool:
         """A probe that the broker has refused was passed over, and the consumer notices that."""
-        before = (resent.find(one.headers) for one in records[:records.index(copy)] if one.key == copy.key)
+        before = (resent.find(one.headers) for one in records[: records.index(copy)] if one.key == copy.key)
         return len({one.probe for one in before if one and one.resend == said.resend} - {0}) < said.probes
 
     def _must_follow(self, other: str, id: str) -> bool:

@@ -17,6 +17,12 @@ LONGER = int(os.environ.get("MODELS_LONGER", "50"))
 def settings_for(examples: int, *, steps: int = 40) -> settings:
     phases = [Phase.generate, Phase.shrink] if LONG else [Phase.generate]  # to shrink a history takes minutes
     return settings(
-        max_examples=examples * LONGER if LONG else examples, stateful_step_count=steps, derandomize=not LONG, deadline=None,
-        database=None, phases=phases, suppress_health_check=list(HealthCheck), print_blob=False,
+        max_examples=examples * LONGER if LONG else examples,
+        stateful_step_count=steps,
+        derandomize=not LONG,
+        deadline=None,
+        database=None,
+        phases=phases,
+        suppress_health_check=list(HealthCheck),
+        print_blob=False,
     )

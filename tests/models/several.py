@@ -41,7 +41,8 @@ class After:
 
 
 afters = st.builds(
-    After, adds, st.sampled_from([0.0, 0.0, 0.0, 1.0, LEASE_S + 1.0, 11.0]), st.integers(0, 30), st.integers(1, 12))
+    After, adds, st.sampled_from([0.0, 0.0, 0.0, 1.0, LEASE_S + 1.0, 11.0]), st.integers(0, 30), st.integers(1, 12)
+)
 
 
 class Several(RuleBasedStateMachine):

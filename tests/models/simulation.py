@@ -178,14 +178,19 @@ class Simulation:
         enter(self._listening())
         random.seed(self.chance.random())
         for owner, name, value in (
-            (time, "sleep", self.wait), (threading.Event, "wait", lambda *arguments: self._wait_for(*arguments)),
+            (time, "sleep", self.wait),
+            (threading.Event, "wait", lambda *arguments: self._wait_for(*arguments)),
             (time, "thread_time", lambda: self._computing * self.clock.passed_s),
             (sqlite_connection, "BUSY_TIMEOUT_MS", 0),  # ``SimulatedConnection`` waits
-            (handler_thread, "threading", Threading), (maintenance, "threading", Threading),
-            (isolation, "threading", Threading), (monitor, "threading", Threading),
+            (handler_thread, "threading", Threading),
+            (maintenance, "threading", Threading),
+            (isolation, "threading", Threading),
+            (monitor, "threading", Threading),
             (database_clock.DatabaseClock, "start", lambda *_: None),  # no database here ends a transaction for its silence
-            (lease, "this_process", self._name), (member, "this_process", self._name),
-            (lease, "lives", self.lives), (inbox, "lives", self.lives),
+            (lease, "this_process", self._name),
+            (member, "this_process", self._name),
+            (lease, "lives", self.lives),
+            (inbox, "lives", self.lives),
         ):
             self._stack.callback(setattr, owner, name, getattr(owner, name))
             setattr(owner, name, value)

@@ -72,8 +72,13 @@ def late_key_retry() -> None:
         model.forward(LEASE_S + 1.0)
         go_on(model, lambda: not leases(model))
         model.send(key, fails=2, doomed=False)
-        go_on(model, lambda: any(epoch and not leased for _, epoch, leased, _ in leases(model, key))
-              and not any(process.writes for process in model.moving))
+        go_on(
+            model,
+            lambda: (
+                any(epoch and not leased for _, epoch, leased, _ in leases(model, key))
+                and not any(process.writes for process in model.moving)
+            ),
+        )
         model.ground.rows("update bothends_blocked_keys set epoch = :old returning 1", old=old)
         model.frozen.discard(late.name)
         late.step(300)
@@ -163,13 +168,16 @@ def test_a_resent_event_names_a_later_one_that_is_not_confirmed_yet() -> None:
     copy_follows_an_event_in_flight()
 
 
-@pytest.mark.parametrize(("name", "history", "said"), [
-    ("a copy does not name the events in flight", copy_follows_an_event_in_flight, "could run after"),
-    ("lanes are given up with batches in flight", relay_comes, "marks lane"),
-    ("a key that was free stays free", second_key_waits, "was published before"),
-    ("the key retry does not look whether it is done", late_key_retry, "took effect twice"),
-    ("a failed head keeps its lease", dead_head, "took effect before"),
-])
+@pytest.mark.parametrize(
+    ("name", "history", "said"),
+    [
+        ("a copy does not name the events in flight", copy_follows_an_event_in_flight, "could run after"),
+        ("lanes are given up with batches in flight", relay_comes, "marks lane"),
+        ("a key that was free stays free", second_key_waits, "was published before"),
+        ("the key retry does not look whether it is done", late_key_retry, "took effect twice"),
+        ("a failed head keeps its lease", dead_head, "took effect before"),
+    ],
+)
 def test_it_shows_what_no_history_of_one_does(
     name: str, history: Callable[[], None], said: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

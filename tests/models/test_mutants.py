@@ -20,8 +20,11 @@ from tests.models.workers import Workers
 
 @pytest.mark.parametrize(
     ("machine", "mutant"),
-    [(machine, mutant) for machine, some in ((Relays, OF_RELAYS), (Resends, OF_RESENDS), (Workers, OF_WORKERS))
-     for mutant in some],
+    [
+        (machine, mutant)
+        for machine, some in ((Relays, OF_RELAYS), (Resends, OF_RESENDS), (Workers, OF_WORKERS))
+        for mutant in some
+    ],
     ids=lambda value: str(value) if isinstance(value, Mutant) else value.__name__,
 )
 def test_the_mutant_is_caught(machine: Any, mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -106,7 +106,8 @@ def test_first_effects_are_in_order(steps):
         for member in members:
             member.turn()
     assert [[n for n in world.effects if n % KEYS == key] for key in range(KEYS)] == [
-        list(range(key, 12, KEYS)) for key in range(KEYS)]
+        list(range(key, 12, KEYS)) for key in range(KEYS)
+    ]
     assert world.server.state(PLACE).waiting == 0
 
 

@@ -30,9 +30,14 @@ def history(model: Any, **begin: Any) -> list[Any]:
     return seen
 
 
-@pytest.mark.parametrize(("machine", "begin"), [
-    (Workers, {"slots": 2, "workers": 2, "if_unknown": ""}), (Relays, {"relays": 2}),
-], ids=["workers", "relays"])
+@pytest.mark.parametrize(
+    ("machine", "begin"),
+    [
+        (Workers, {"slots": 2, "workers": 2, "if_unknown": ""}),
+        (Relays, {"relays": 2}),
+    ],
+    ids=["workers", "relays"],
+)
 def test_a_history_is_the_same_again(machine: Any, begin: dict[str, Any]) -> None:
     assert history(machine(), **begin) == history(machine(), **begin)
 

@@ -34,9 +34,13 @@ ACT = Actor("model")
 
 class Workers(Several):
     @initialize(
-        seed=st.integers(0, 2**16), then=st.sampled_from(["hold", "pass"]), batch=st.sampled_from([1, 3, 100]),
-        slots=st.sampled_from([1, 2]), workers=st.integers(1, PROCESSES_MAX),
-        if_unknown=st.sampled_from(["", "", "find", "repeat", "hold"]), events=adds,
+        seed=st.integers(0, 2**16),
+        then=st.sampled_from(["hold", "pass"]),
+        batch=st.sampled_from([1, 3, 100]),
+        slots=st.sampled_from([1, 2]),
+        workers=st.integers(1, PROCESSES_MAX),
+        if_unknown=st.sampled_from(["", "", "find", "repeat", "hold"]),
+        events=adds,
     )
     def begin(self, seed: int, then: Any, batch: int, slots: int, workers: int, if_unknown: str, events: Any) -> None:
         self.open(seed, (TOPIC,), PARTITIONS)
@@ -44,7 +48,8 @@ class Workers(Several):
         self.retry = Retry(ATTEMPTS, first_s=0.5, then=then, crashes=None)
         self.effects, self.if_unknown = bool(if_unknown), if_unknown
         self.service = service_of(
-            self.outside, effects=self.effects, if_unknown=if_unknown, retry=self.retry, batch_max=batch, concurrency=slots)
+            self.outside, effects=self.effects, if_unknown=if_unknown, retry=self.retry, batch_max=batch, concurrency=slots
+        )
         self.consumer = self.service.consumers["notes"]
         self.sent: dict[int, Sent] = {}
         self.wrongs: list[str] = []
@@ -66,8 +71,15 @@ class Workers(Several):
 
             # Here time passes in the midst of handlers: with a limit for transactions each message would have its own.
             worker = Worker(
-                self.consumer, self.store, self.broker, member=process.name, lease_s=LEASE_S, isolation=Isolation(), exit=leave,
-                transaction_s=math.inf)
+                self.consumer,
+                self.store,
+                self.broker,
+                member=process.name,
+                lease_s=LEASE_S,
+                isolation=Isolation(),
+                exit=leave,
+                transaction_s=math.inf,
+            )
             worker.run(process.stopping, process.stopping.__class__())
             leave(0)  # handlers that hang do not keep a process
 
@@ -106,8 +118,15 @@ class Workers(Several):
     def _publish(self, number: int, note: str) -> None:
         key = self.sent[number].key
         body = json.dumps({"key": key, "number": number, "note": note}).encode()
-        headers = {"ce_specversion": "1.0", "ce_id": f"e{number}", "ce_source": SOURCE, "ce_type": "model.noted",
-                   "ce_dataversion": "1", "ce_time": "2030-01-01T00:00:00Z", "content-type": "application/json"}
+        headers = {
+            "ce_specversion": "1.0",
+            "ce_id": f"e{number}",
+            "ce_source": SOURCE,
+            "ce_type": "model.noted",
+            "ce_dataversion": "1",
+            "ce_time": "2030-01-01T00:00:00Z",
+            "content-type": "application/json",
+        }
         self.log.append([Outgoing(TOPIC, key.encode(), body, [(n, v.encode()) for n, v in headers.items()])], 0.0)
 
     @precondition(lambda self: self.sent)
@@ -174,8 +193,12 @@ class Workers(Several):
                     self.after(replace(after, rounds=after.rounds + 10))
                     return
 
-    @rule(place=st.sampled_from(["after its write", "after its write", "at its start", "in the call"]), key=keys,
-          seconds=st.sampled_from([math.inf, math.inf, TIMEOUT_S, TIMEOUT_S + 0.5, 2 * TIMEOUT_S]), after=afters)
+    @rule(
+        place=st.sampled_from(["after its write", "after its write", "at its start", "in the call"]),
+        key=keys,
+        seconds=st.sampled_from([math.inf, math.inf, TIMEOUT_S, TIMEOUT_S + 0.5, 2 * TIMEOUT_S]),
+        after=afters,
+    )
     def a_handler_hangs(self, place: str, key: str, seconds: float, after: After) -> None:
         """Past its deadline. It returns just then, while its message runs again, long after that, or never."""
         self.outside.hang = place if self.effects or place != "in the call" else "after its write", seconds
@@ -193,7 +216,8 @@ class Workers(Several):
         """A key that is leased, and who has it; things go on until there is one."""
         for _ in range(60):
             for key, name in self.ground.rows(
-                    "select key, worker from bothends_blocked_keys where keyed and lease_until is not null order by key"):
+                "select key, worker from bothends_blocked_keys where keyed and lease_until is not null order by key"
+            ):
                 if (process := self.simulation.processes[name]) in self.moving:
                     return bytes(key).decode(), process
             for process in self.moving:
@@ -205,8 +229,8 @@ class Workers(Several):
     def _letters(self) -> list[tuple[int, int, str]]:
         """(id, event, reason) of open ones that are no conflicts."""
         rows = self.ground.rows(
-            "select id, message_id, reason from bothends_dead_letters where state = 'open' and reason <> 'conflict' "
-            "order by id")
+            "select id, message_id, reason from bothends_dead_letters where state = 'open' and reason <> 'conflict' order by id"
+        )
         return [(id, int(name[1:]), reason) for id, name, reason in rows]
 
     def _act(self, steps: Any) -> Any:
@@ -232,8 +256,12 @@ class Workers(Several):
             sent.failed, sent.discarded = 0, False
 
     @precondition(lambda self: self.nobody_writes)
-    @rule(which=st.integers(0, 9), heal=st.booleans(), verb=st.sampled_from(["redrive", "redrive", "edit", "discard"]),
-          after=afters)
+    @rule(
+        which=st.integers(0, 9),
+        heal=st.booleans(),
+        verb=st.sampled_from(["redrive", "redrive", "edit", "discard"]),
+        after=afters,
+    )
     def dead_letter(self, which: int, heal: bool, verb: str, after: After) -> None:
         found = self._letters()
         if not found:
@@ -260,8 +288,11 @@ class Workers(Several):
         if not found:
             return
         key, state = found[which % len(found)]
-        holding = {number for _, number, reason in self._letters()
-                   if reason != "skipped" and self.sent[number].key == bytes(key).decode()}
+        holding = {
+            number
+            for _, number, reason in self._letters()
+            if reason != "skipped" and self.sent[number].key == bytes(key).decode()
+        }
         head = self.ground.rows("select id, attempts from bothends_parked where key = :key order by position limit 1", key=key)
         if verb == "skip":
             for number in holding if state == "held" and holding else [int(id[1:]) for id, _ in head]:
@@ -281,7 +312,8 @@ class Workers(Several):
         assert not self.wrongs, self.wrongs[0]
         self.outside.count_late_runs()
         for id, number, note, receipt in self.ground.rows(
-                "select seq, number, note, receipt from model_effects where seq > :seen order by seq", seen=self.seen):
+            "select seq, number, note, receipt from model_effects where seq > :seen order by seq", seen=self.seen
+        ):
             self.seen = id
             self._check_effect(self.sent[number], note, receipt)
         self._check_positions()
@@ -313,7 +345,7 @@ class Workers(Several):
         known = {row[0] for row in self.ground.rows("select id from bothends_inbox")}
         stored = self.log.positions(GROUP, TOPIC)
         for number, records in enumerate(self.log.all(TOPIC)):
-            for record in records[:stored.get(number, 0)]:
+            for record in records[: stored.get(number, 0)]:
                 assert _id_of(record) in known, f"{record} is acknowledged, and is not in the inbox"
 
     # The end
@@ -335,12 +367,15 @@ class Workers(Several):
         missing = [sent for sent in self.sent.values() if sent.number not in self.done and not sent.discarded]
         parked = self.ground.rows("select id, attempts, reason from bothends_parked order by position")
         waiting = self.ground.rows("select key, state, next_at, worker from bothends_blocked_keys order by key")
-        conflicts = {int(row[0][1:]) for row in self.ground.rows(
-            "select message_id from bothends_dead_letters where reason = 'conflict'")}
+        conflicts = {
+            int(row[0][1:])
+            for row in self.ground.rows("select message_id from bothends_dead_letters where reason = 'conflict'")
+        }
         lag = sum(lag.high - lag.position for lag in self.broker.lag(GROUP, [TOPIC]))
         open_ = self.ground.rows(
             "select 'letter', message_id, state from bothends_dead_letters where state = 'redriven' union all "
-            "select 'effect', message_id, state from bothends_effects where state <> 'completed'")
+            "select 'effect', message_id, state from bothends_effects where state <> 'completed'"
+        )
         open_ = [row for row in open_ if not self.sent[int(row[1][1:])].discarded]
         if not missing and not parked and not waiting and not lag and not open_ and conflicts == self.conflicts:
             return ""

@@ -67,18 +67,31 @@ class Site:
         return {
             **{name: value for name, value in inherited.items() if not name.startswith("BOTHENDS_")},
             **{f"BOTHENDS_{name.upper()}": str(value) for name, value in settings.items()},
-            "PYTHONPATH": os.pathsep.join(filter(None, [inherited.get("PYTHONPATH"), str(ROOT)]))}
+            "PYTHONPATH": os.pathsep.join(filter(None, [inherited.get("PYTHONPATH"), str(ROOT)])),
+        }
 
     def start(
-        self, *consumers: str, through: Network | None = None, lease_s: float = 4.0, release: Release | None = None,
+        self,
+        *consumers: str,
+        through: Network | None = None,
+        lease_s: float = 4.0,
+        release: Release | None = None,
         **options: Any,
     ) -> Process:
         """Starts a process, and returns when it is ready. ``options`` are those of ``shop.Options``."""
         environment = self.environment(release, lease_s=lease_s, database_url=through.url if through else self.database)
         with (self.folder / "output").open("a") as output:
-            process = self._stack.enter_context(Process(
-                [sys.executable, "-m", "tests.ownership.shop", json.dumps({"consumers": consumers, **options})],
-                cwd=self.folder, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=output, text=True))
+            process = self._stack.enter_context(
+                Process(
+                    [sys.executable, "-m", "tests.ownership.shop", json.dumps({"consumers": consumers, **options})],
+                    cwd=self.folder,
+                    env=environment,
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    stderr=output,
+                    text=True,
+                )
+            )
         self._stack.callback(process.kill)
         self.until(lambda: not process.problems())
         return process

@@ -61,7 +61,8 @@ def _movable_clock(pg_database: str) -> None:
         for clock in ("clock_timestamp", "statement_timestamp", "transaction_timestamp", "now"):
             connection.execute(
                 f"create function moved.{clock}() returns timestamptz language sql as "
-                f"$$ select pg_catalog.{clock}() + last_value * interval '1 hour' from moved.hours $$")
+                f"$$ select pg_catalog.{clock}() + last_value * interval '1 hour' from moved.hours $$"
+            )
         connection.execute(f"alter database {connection.info.dbname} set search_path = public, moved, pg_catalog")
 
 
@@ -70,9 +71,14 @@ def test_a_jump_of_the_databases_clock_ends_no_session(site: Site) -> None:
     slow_handlers_in_two_workers_beside_a_relay(site)
     for hours in (5, -5):
         site.sql(f"select setval('moved.hours', {hours})")
-        site.until(lambda hours=hours: site.sql(
-            "select distinct round(extract(epoch from seen_at - pg_catalog.now()) / 3600) from bothends.consumers",
-        ) == [(hours,)])
+        site.until(
+            lambda hours=hours: (
+                site.sql(
+                    "select distinct round(extract(epoch from seen_at - pg_catalog.now()) / 3600) from bothends.consumers",
+                )
+                == [(hours,)]
+            )
+        )
         let_pass(5.0)  # more than a lease
     assert site.unlocked() == []
     site.open_gates(*BOTH)
@@ -95,7 +101,8 @@ def test_a_commit_that_is_always_too_slow_and_then_fails_is_charged(site: Site) 
         connection.execute(
             "create function refuse() returns trigger language plpgsql as $$ begin perform pg_sleep(6); raise 'no'; end $$;"
             "create constraint trigger refuse after insert on effects initially deferred for each row "
-            "execute function refuse()")
+            "execute function refuse()"
+        )
     site.start(*BOTH, timeout_s=1.0, lease_s=4.0)
     for consumer in BOTH:
         site.send(consumer)

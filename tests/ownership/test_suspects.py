@@ -9,10 +9,17 @@ from tests.waiting import HANG_S
 
 def status(site: Site) -> str:
     (site.folder / "seen.py").write_text(
-        "from tests.ownership import shop\nservice = shop.declare(shop.Options(['asking', 'sync']))\n")
+        "from tests.ownership import shop\nservice = shop.declare(shop.Options(['asking', 'sync']))\n"
+    )
     return subprocess.run(
-        [sys.executable, "-m", "bothends", "status", "seen"], cwd=site.folder, env=site.environment(), timeout=HANG_S,
-        stdout=subprocess.PIPE, text=True, check=True).stdout
+        [sys.executable, "-m", "bothends", "status", "seen"],
+        cwd=site.folder,
+        env=site.environment(),
+        timeout=HANG_S,
+        stdout=subprocess.PIPE,
+        text=True,
+        check=True,
+    ).stdout
 
 
 def test_a_slow_job_does_not_keep_other_consumers_waiting(site: Site) -> None:

@@ -18,7 +18,7 @@ from tests.cli.test_processes import Project
 from tests.waiting import HANG_S
 
 HERE = Path(__file__).parent
-WINDOWS = '''
+WINDOWS = """
 import tests.platforms.windows
 import sqlite3
 from dataclasses import dataclass
@@ -56,7 +56,7 @@ with Harness(shop) as harness:
     harness.settle()
 assert seen == ["o-2"], seen
 assert explore(shop, [OrderPlaced("o-3")], budget=10).runs > 3
-'''
+"""
 
 
 @pytest.fixture
@@ -101,6 +101,12 @@ def test_relays_and_workers_run_on_macos_and_do_not_take_one_another_for_dead(ma
 
 def test_events_are_added_and_the_test_kit_runs_on_windows(tmp_path: Path) -> None:
     done = subprocess.run(
-        [sys.executable, "-c", WINDOWS], cwd=tmp_path, capture_output=True, text=True, timeout=HANG_S, check=False,
-        env=os.environ | {"PYTHONPATH": str(HERE.parents[1])})
+        [sys.executable, "-c", WINDOWS],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=HANG_S,
+        check=False,
+        env=os.environ | {"PYTHONPATH": str(HERE.parents[1])},
+    )
     assert done.returncode == 0, done.stderr

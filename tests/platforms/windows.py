@@ -14,7 +14,6 @@ LENT = (asyncio, multiprocessing, subprocess, tempfile)
 """Imported before."""
 
 
-
 def _pair() -> tuple[socket.socket, socket.socket]:
     """As Python makes one there."""
     with socket.create_server(("127.0.0.1", 0)) as server:

@@ -25,6 +25,7 @@ class Running:
 
     def line_with(self, text: str) -> str:
         """The first whole line with ``text``. Fails at once if the process ends without one."""
+
         def lines() -> list[str]:
             return [line for line in self.said().split("\n")[:-1] if text in line]
 
@@ -44,9 +45,16 @@ def running(folder: Path, *arguments: str, **variables: str) -> Iterator[Running
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("BOTHENDS_", "PYTEST_"))}
     environment |= {"PYTHONUNBUFFERED": "1", "BOTHENDS_STOP_TIMEOUT_S": str(HANG_S), **variables}
     log = folder / f"{uuid4().hex}.log"
-    with log.open("wb") as out, subprocess.Popen(
-        [sys.executable, *arguments], cwd=folder, env=environment, stdout=out, stderr=out,
-    ) as process:
+    with (
+        log.open("wb") as out,
+        subprocess.Popen(
+            [sys.executable, *arguments],
+            cwd=folder,
+            env=environment,
+            stdout=out,
+            stderr=out,
+        ) as process,
+    ):
         try:
             yield Running(process, log)
         finally:

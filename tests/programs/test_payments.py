@@ -99,7 +99,12 @@ def prepare(folder: Path, gateway: str) -> None:
 def flow(folder: Path, gateway: str, database: str, token: str) -> dict[str, Any]:
     prepare(folder, gateway)
     done = subprocess.run(
-        [sys.executable, "-c", FLOW, token], cwd=folder, capture_output=True, text=True, timeout=HANG_S, check=False,
+        [sys.executable, "-c", FLOW, token],
+        cwd=folder,
+        capture_output=True,
+        text=True,
+        timeout=HANG_S,
+        check=False,
         env=os.environ | {"DATABASE_URL": database, "GATEWAY": gateway},
     )
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
@@ -109,21 +114,27 @@ def flow(folder: Path, gateway: str, database: str, token: str) -> dict[str, Any
 
 def test_an_order_is_charged_and_booked_once(tmp_path: Path, gateway: str, database: str) -> None:
     assert flow(tmp_path, gateway, database, "visa") == {
-        "confirmed": [[ORDER_ID, "r-1"]], "booked": [[ORDER_ID, "r-1"]], "dead": [],
+        "confirmed": [[ORDER_ID, "r-1"]],
+        "booked": [[ORDER_ID, "r-1"]],
+        "dead": [],
     }
     assert calls_of(gateway) == [f"charge-{ORDER_ID}"]
 
 
 def test_a_declined_card_is_a_dead_letter(tmp_path: Path, gateway: str, database: str) -> None:
     assert flow(tmp_path, gateway, database, "declined") == {
-        "confirmed": [], "booked": [], "dead": [["payments.charge", "card_declined"]],
+        "confirmed": [],
+        "booked": [],
+        "dead": [["payments.charge", "card_declined"]],
     }
     assert calls_of(gateway) == [f"charge-{ORDER_ID}"]
 
 
 def test_a_lost_answer_is_found_out_and_not_charged_again(tmp_path: Path, gateway: str, database: str) -> None:
     assert flow(tmp_path, gateway, database, "lost") == {
-        "confirmed": [[ORDER_ID, "r-1"]], "booked": [[ORDER_ID, "r-1"]], "dead": [],
+        "confirmed": [[ORDER_ID, "r-1"]],
+        "booked": [[ORDER_ID, "r-1"]],
+        "dead": [],
     }
     assert calls_of(gateway) == [f"charge-{ORDER_ID}"], "the second run asked, it did not call"
 
@@ -153,7 +164,11 @@ with Session(create_engine(os.environ["DATABASE_URL"])) as session:
 
 
 def test_a_death_between_the_gateway_and_the_commit_charges_once(
-    tmp_path: Path, gateway: str, pg_database: str, kafka_url: str, topic_prefix: str,
+    tmp_path: Path,
+    gateway: str,
+    pg_database: str,
+    kafka_url: str,
+    topic_prefix: str,
 ) -> None:
     """Real processes on PostgreSQL and Kafka: killed while the gateway has charged and not answered, and started again."""
     prepare(tmp_path, gateway)
@@ -167,11 +182,16 @@ def test_a_death_between_the_gateway_and_the_commit_charges_once(
     order = str(uuid4())
     url = pg_database.replace("postgresql://", "postgresql+psycopg://")
     subprocess.run(
-        [sys.executable, "-c", PLACE, "stuck", order], cwd=tmp_path, check=True, timeout=HANG_S,
+        [sys.executable, "-c", PLACE, "stuck", order],
+        cwd=tmp_path,
+        check=True,
+        timeout=HANG_S,
         env=os.environ | {"DATABASE_URL": url},
     )
     settings = {
-        "BOTHENDS_DATABASE_URL": pg_database, "BOTHENDS_BROKER_URL": kafka_url, "BOTHENDS_GROUP_PREFIX": topic_prefix[-20:],
+        "BOTHENDS_DATABASE_URL": pg_database,
+        "BOTHENDS_BROKER_URL": kafka_url,
+        "BOTHENDS_GROUP_PREFIX": topic_prefix[-20:],
     }
     key = f"charge-{order}"
     with running(tmp_path, "-m", "bothends", "run", "app", **settings) as first:

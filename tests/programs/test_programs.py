@@ -19,8 +19,15 @@ from tests.waiting import HANG_S
 
 HERE = Path(__file__).parent
 PROGRAMS = (
-    "drivers.py", "events.py", "fastapi_orders.py", "import_with_savepoints.py", "inventory.py", "models.py", "payments.py",
-    "test_inventory.py", "two_consumers.py",
+    "drivers.py",
+    "events.py",
+    "fastapi_orders.py",
+    "import_with_savepoints.py",
+    "inventory.py",
+    "models.py",
+    "payments.py",
+    "test_inventory.py",
+    "two_consumers.py",
 )
 
 
@@ -37,8 +44,14 @@ def run(project: Path, *arguments: str, stdin: str = "", **variables: str) -> st
     """Runs Python in the project; its output. The test fails with what it said."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("BOTHENDS_", "PYTEST_"))}
     done = subprocess.run(
-        [sys.executable, *arguments], cwd=project, input=stdin, env=environment | variables, text=True,
-        capture_output=True, timeout=HANG_S, check=False,
+        [sys.executable, *arguments],
+        cwd=project,
+        input=stdin,
+        env=environment | variables,
+        text=True,
+        capture_output=True,
+        timeout=HANG_S,
+        check=False,
     )
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
     return done.stdout
@@ -46,8 +59,18 @@ def run(project: Path, *arguments: str, stdin: str = "", **variables: str) -> st
 
 def test_the_tests_of_the_inventory(project: Path) -> None:
     said = run(
-        project, "-m", "pytest", "-q", "-c", os.devnull, "--rootdir", str(project), "-p", "no:cacheprovider",
-        "test_inventory.py", DATABASE_URL=f"sqlite+aiosqlite:///{project}/app.db",
+        project,
+        "-m",
+        "pytest",
+        "-q",
+        "-c",
+        os.devnull,
+        "--rootdir",
+        str(project),
+        "-p",
+        "no:cacheprovider",
+        "test_inventory.py",
+        DATABASE_URL=f"sqlite+aiosqlite:///{project}/app.db",
     )
     assert "4 passed" in said
 
@@ -73,8 +96,20 @@ def test_the_how_to_on_testing(project: Path) -> None:
     blocks = re.findall(r"```python\n(.*?)```", HOW_TO.read_text(), re.DOTALL)
     (project / "test_how_to.py").write_text(PRELUDE + "\n\n".join(blocks))
     said = run(
-        project, "-m", "pytest", "-q", "-c", os.devnull, "--rootdir", str(project), "-p", "no:cacheprovider",
-        "-o", "asyncio_mode=auto", "test_how_to.py", DATABASE_URL=f"sqlite+aiosqlite:///{project}/app.db",
+        project,
+        "-m",
+        "pytest",
+        "-q",
+        "-c",
+        os.devnull,
+        "--rootdir",
+        str(project),
+        "-p",
+        "no:cacheprovider",
+        "-o",
+        "asyncio_mode=auto",
+        "test_how_to.py",
+        DATABASE_URL=f"sqlite+aiosqlite:///{project}/app.db",
     )
     assert "5 passed" in said
 

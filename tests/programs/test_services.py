@@ -51,7 +51,11 @@ def publish(broker: Broker, *records: Outgoing) -> None:
 
 
 def test_an_api_publishes_what_it_has_committed(
-    project: Path, pg_database: str, kafka: Broker, kafka_url: str, topic_prefix: str,
+    project: Path,
+    pg_database: str,
+    kafka: Broker,
+    kafka_url: str,
+    topic_prefix: str,
 ) -> None:
     topic = f"{topic_prefix}orders.events"
     kafka.create_topic(topic, 2)
@@ -63,15 +67,24 @@ def test_an_api_publishes_what_it_has_committed(
             " quantity integer not null, amount numeric not null)"
         )
     api = running(
-        project, "-m", "uvicorn", "fastapi_orders:app", "--port", "0",
+        project,
+        "-m",
+        "uvicorn",
+        "fastapi_orders:app",
+        "--port",
+        "0",
         DATABASE_URL=pg_database.replace("postgresql://", "postgresql+asyncpg://"),
-        BOTHENDS_ORDERS_DATABASE_URL=pg_database, BOTHENDS_ORDERS_BROKER_URL=kafka_url, BOTHENDS_LEASE_S="60",
+        BOTHENDS_ORDERS_DATABASE_URL=pg_database,
+        BOTHENDS_ORDERS_BROKER_URL=kafka_url,
+        BOTHENDS_LEASE_S="60",
     )
     with api as process:
         # It says so when it listens; "startup complete" comes before that.
         (url,) = re.findall(r"http://\S+", process.line_with("Uvicorn running on"))
         request = urllib.request.Request(
-            f"{url}/orders", method="POST", headers={"Content-Type": "application/json"},
+            f"{url}/orders",
+            method="POST",
+            headers={"Content-Type": "application/json"},
             data=json.dumps({"customer": "anna", "sku": "brie", "quantity": 2, "amount": "29.00"}).encode(),
         )
         with urllib.request.urlopen(request, timeout=HANG_S) as answer:
@@ -86,7 +99,11 @@ def test_an_api_publishes_what_it_has_committed(
         assert "Application shutdown complete" in process.said()
     assert record.key == placed["order"].encode()
     assert json.loads(record.value or b"") == {
-        "order_id": placed["order"], "customer": "anna", "sku": "brie", "quantity": 2, "amount": "29.00",
+        "order_id": placed["order"],
+        "customer": "anna",
+        "sku": "brie",
+        "quantity": 2,
+        "amount": "29.00",
     }
     with psycopg.connect(pg_database) as connection:
         assert connection.execute("select id, amount from orders").fetchall() == [(UUID(placed["order"]), 29)]
@@ -102,14 +119,21 @@ def shipping_topics(kafka: Broker, topic_prefix: str) -> None:
 
 @pytest.mark.usefixtures("shipping_topics")
 def test_two_consumers_one_of_a_foreign_format(
-    project: Path, pg_database: str, kafka: Broker, kafka_url: str, topic_prefix: str,
+    project: Path,
+    pg_database: str,
+    kafka: Broker,
+    kafka_url: str,
+    topic_prefix: str,
 ) -> None:
     apply(open_store(pg_database))
     with psycopg.connect(pg_database) as connection:
         connection.execute("create table mails (order_id text, carrier text)")
         connection.execute("create table bookings (id text, order_id text)")
     ours = [
-        ("ce_id", b"e-1"), ("ce_source", b"shipping"), ("ce_type", b"shipment.sent"), ("ce_specversion", b"1.0"),
+        ("ce_id", b"e-1"),
+        ("ce_source", b"shipping"),
+        ("ce_type", b"shipment.sent"),
+        ("ce_specversion", b"1.0"),
         ("content-type", b"application/json"),
     ]
     body = b'{"order_id": "17", "carrier": "post"}'
@@ -117,11 +141,18 @@ def test_two_consumers_one_of_a_foreign_format(
     # Each one twice, as brokers do.
     records = [
         Outgoing(f"{topic_prefix}shipping.events", b"17", body, ours),
-        Outgoing(f"{topic_prefix}legacy.shipments", None, foreign, [])]
+        Outgoing(f"{topic_prefix}legacy.shipments", None, foreign, []),
+    ]
     publish(kafka, *records, *records)
     work = running(
-        project, "-m", "bothends", "work", "two_consumers", BOTHENDS_CRM_DATABASE_URL=pg_database,
-        BOTHENDS_CRM_BROKER_URL=kafka_url, BOTHENDS_GROUP_PREFIX=topic_prefix[-20:],
+        project,
+        "-m",
+        "bothends",
+        "work",
+        "two_consumers",
+        BOTHENDS_CRM_DATABASE_URL=pg_database,
+        BOTHENDS_CRM_BROKER_URL=kafka_url,
+        BOTHENDS_GROUP_PREFIX=topic_prefix[-20:],
     )
 
     def rows() -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:

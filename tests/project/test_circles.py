@@ -24,7 +24,9 @@ def test_a_circle_through_a_function_and_an_annotation_is_found(tmp_path, monkey
     package = tmp_path / "circling"
     package.mkdir()
     for name, text in {
-        "__init__": "", "a": "import circling.b", "b": "def late():\n    import circling.c",
+        "__init__": "",
+        "a": "import circling.b",
+        "b": "def late():\n    import circling.c",
         "c": "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    import circling.a",
     }.items():
         (package / f"{name}.py").write_text(f"{text}\n")

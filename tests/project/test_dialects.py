@@ -35,7 +35,8 @@ def questions(tree: ast.Module) -> Iterator[int]:
 
 def test_only_a_few_files_ask_which_database_it_is():
     asking = {
-        path.relative_to(PACKAGE).as_posix(): lines for path in PACKAGE.rglob("*.py")
+        path.relative_to(PACKAGE).as_posix(): lines
+        for path in PACKAGE.rglob("*.py")
         if path.relative_to(PACKAGE).parts[0] not in LEAVES and (lines := sorted(questions(ast.parse(path.read_text()))))
     }
     assert {name: lines for name, lines in asking.items() if name not in MAY_ASK} == {}, "ask store.dialect for a capability"

@@ -8,10 +8,13 @@ from tests.conftest import fresh_database
 from tests.waiting import HANG_S, until
 
 
-@pytest.mark.parametrize("server", [
-    pytest.param("postgresql", marks=pytest.mark.needs("postgresql")),
-    pytest.param("postgresql18", marks=pytest.mark.needs("postgresql18")),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "server",
+    [
+        pytest.param("postgresql", marks=pytest.mark.needs("postgresql")),
+        pytest.param("postgresql18", marks=pytest.mark.needs("postgresql18")),
+    ],
+)
 def test_a_fresh_database_is_empty_and_goes_whatever_is_left_in_it(request, server):
     server_url = request.getfixturevalue(f"{server}_url")
     with fresh_database(server_url) as url:
@@ -31,13 +34,18 @@ def test_a_fresh_database_is_empty_and_goes_whatever_is_left_in_it(request, serv
 
 def test_the_server_is_set_up_for_logical_decoding_and_many_sessions(postgresql_url):
     with psycopg.connect(postgresql_url) as connection:
-        settings = dict(connection.execute(
-            "select name, setting from pg_settings where name in "
-            "('wal_level', 'max_connections', 'max_prepared_transactions', 'fsync')"
-        ).fetchall())  # fmt: skip
+        settings = dict(
+            connection.execute(
+                "select name, setting from pg_settings where name in "
+                "('wal_level', 'max_connections', 'max_prepared_transactions', 'fsync')"
+            ).fetchall()
+        )
     assert settings == {
-        "wal_level": "logical", "max_connections": "200", "max_prepared_transactions": "20", "fsync": "on",
-    }  # fmt: skip
+        "wal_level": "logical",
+        "max_connections": "200",
+        "max_prepared_transactions": "20",
+        "fsync": "on",
+    }
 
 
 def test_the_broker_makes_topics_only_on_request(kafka_url, topic_prefix):

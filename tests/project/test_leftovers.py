@@ -61,8 +61,18 @@ def test_each_kind_fails_its_own_test_and_is_named(suite):
     result = suite.runpytest_subprocess("-q", "-rfE", "-o", f"filterwarnings={options['filterwarnings'][0]}")
     blamed = [line.split()[1].partition("::")[2] for line in result.outlines if line.startswith(("FAILED", "ERROR "))]
     assert sorted(blamed) == [
-        "TestUntidy::test_last", "test_error_in_a_thread", "test_process", "test_socket", "test_sqlite", "test_thread"]
-    result.stdout.fnmatch_lines([
-        "this test left the thread 'forgotten'", "this test left the process 'cat'",
-        "this test left a socket on 127.0.0.1:*", "this test left a connection to the SQLite file *",
-    ])
+        "TestUntidy::test_last",
+        "test_error_in_a_thread",
+        "test_process",
+        "test_socket",
+        "test_sqlite",
+        "test_thread",
+    ]
+    result.stdout.fnmatch_lines(
+        [
+            "this test left the thread 'forgotten'",
+            "this test left the process 'cat'",
+            "this test left a socket on 127.0.0.1:*",
+            "this test left a connection to the SQLite file *",
+        ]
+    )

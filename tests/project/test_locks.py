@@ -14,12 +14,19 @@ def makes_one(node):
 
 
 def test_at_most_seven_locks_conditions_and_events_each_named_on_the_page():
-    trees = [ast.parse(path.read_text()) for folder in ("worker", "handling")
-             for path in (ROOT / "src/bothends" / folder).rglob("*.py")]
+    trees = [
+        ast.parse(path.read_text())
+        for folder in ("worker", "handling")
+        for path in (ROOT / "src/bothends" / folder).rglob("*.py")
+    ]
     names = [
         f"{owner.name}.{ast.unparse(line.targets[0] if isinstance(line, ast.Assign) else line.target).removeprefix('self.')}"
-        for tree in trees for owner in tree.body if isinstance(owner, ast.ClassDef)
-        for line in ast.walk(owner) if isinstance(line, ast.Assign | ast.AnnAssign) and makes_one(line)]
+        for tree in trees
+        for owner in tree.body
+        if isinstance(owner, ast.ClassDef)
+        for line in ast.walk(owner)
+        if isinstance(line, ast.Assign | ast.AnnAssign) and makes_one(line)
+    ]
     assert 0 < len(names) == sum(map(makes_one, trees)) <= 7
     page = (ROOT / "docs/explanation/the-code.md").read_text()
     assert [name for name in names if f"| `{name}` |" not in page] == []

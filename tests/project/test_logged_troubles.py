@@ -8,8 +8,14 @@ import bothends
 SOURCE = Path(bothends.__file__).parent
 LOGGING = ("worker", "relay", "brokers", "handling", "runtime", "telemetry/outages.py")
 FINDING = (
-    "admin/failovers.py", "admin/health.py", "admin/missing.py", "admin/status.py", "admin/troubles.py", "stores/troubles.py",
-    "worker/troubles.py")
+    "admin/failovers.py",
+    "admin/health.py",
+    "admin/missing.py",
+    "admin/status.py",
+    "admin/troubles.py",
+    "stores/troubles.py",
+    "worker/troubles.py",
+)
 
 FINDINGS = {
     "broke": "worker_stopped relay_stopped",
@@ -46,10 +52,29 @@ FINDINGS = {
 }
 """The kinds of findings that show what a line tells, if it lasts."""
 PASSING = {
-    "batch_failed", "child_killed", "database_restored", "failures_repeated", "frozen_worker_ended", "handler_holds_sqlite",
-    "handler_still_running", "job_runs_missed", "member_name_taken", "not_drained", "pipeline_failed", "positions_not_stored",
-    "record_not_read", "redrive_interrupted", "redrive_refused", "relay_fenced", "reply_undeliverable", "request_expired",
-    "manifest_unreadable", "retry_topic_missing", "run_failed", "slot_recreated", "stopped",
+    "batch_failed",
+    "child_killed",
+    "database_restored",
+    "failures_repeated",
+    "frozen_worker_ended",
+    "handler_holds_sqlite",
+    "handler_still_running",
+    "job_runs_missed",
+    "member_name_taken",
+    "not_drained",
+    "pipeline_failed",
+    "positions_not_stored",
+    "record_not_read",
+    "redrive_interrupted",
+    "redrive_refused",
+    "relay_fenced",
+    "reply_undeliverable",
+    "request_expired",
+    "manifest_unreadable",
+    "retry_topic_missing",
+    "run_failed",
+    "slot_recreated",
+    "stopped",
 }
 """Warnings about one moment, after which the work goes on."""
 WARNINGS = {"group_used_from_another_address", "not_purged", "retry_mode_ignored", "workers_not_watched"}
@@ -64,10 +89,16 @@ def _nodes(places: tuple[str, ...]) -> list[ast.AST]:
 
 
 def test_each_error_and_each_lasting_warning_has_a_finding() -> None:
-    logged = {(node.func.attr, node.args[0].value) for node in _nodes(LOGGING)
-              if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.args
-              and node.func.attr in ("warning", "error", "critical") and isinstance(node.args[0], ast.Constant)
-              and ast.unparse(node.func.value).lower().endswith("log")}
+    logged = {
+        (node.func.attr, node.args[0].value)
+        for node in _nodes(LOGGING)
+        if isinstance(node, ast.Call)
+        and isinstance(node.func, ast.Attribute)
+        and node.args
+        and node.func.attr in ("warning", "error", "critical")
+        and isinstance(node.args[0], ast.Constant)
+        and ast.unparse(node.func.value).lower().endswith("log")
+    }
     assert {event for level, event in logged if level != "warning"} - set(FINDINGS) == set()
     assert {event for _, event in logged} == {*FINDINGS, *PASSING, *WARNINGS, *ONLY_LOGGED}
 
@@ -75,9 +106,13 @@ def test_each_error_and_each_lasting_warning_has_a_finding() -> None:
 def test_the_findings_exist_and_the_warnings_are_documented() -> None:
     texts = {node.value for node in _nodes(FINDING) if isinstance(node, ast.Constant)}
     assert {kind for kinds in FINDINGS.values() for kind in kinds.split()} - texts == set()
-    made = {argument.value for node in _nodes((*LOGGING, "admin/warnings.py")) if isinstance(node, ast.Call)
-            and ast.unparse(node.func) in ("Trouble", "HealthFinding") for argument in node.args
-            if isinstance(argument, ast.Constant)}
+    made = {
+        argument.value
+        for node in _nodes((*LOGGING, "admin/warnings.py"))
+        if isinstance(node, ast.Call) and ast.unparse(node.func) in ("Trouble", "HealthFinding")
+        for argument in node.args
+        if isinstance(argument, ast.Constant)
+    }
     assert WARNINGS - made == set()
     page = (Path(__file__).parents[2] / "docs/how-to/operate.md").read_text()
     assert [event for event in WARNINGS | ONLY_LOGGED if f"`{event}`" not in page] == []

@@ -62,5 +62,6 @@ def test_a_violation_fails_its_own_test_and_names_both_threads(suite):
     suite.makepyfile(test_all=TESTS)
     result = suite.runpytest_subprocess("-q", "-rE")
     result.assert_outcomes(passed=2, errors=1)
-    result.stdout.fnmatch_lines([
-        "the thread 'bothends-b_0' used a SqliteConnection of the thread 'bothends-a_0':", "ERROR *::test_planted*"])
+    result.stdout.fnmatch_lines(
+        ["the thread 'bothends-b_0' used a SqliteConnection of the thread 'bothends-a_0':", "ERROR *::test_planted*"]
+    )

@@ -51,8 +51,9 @@ def test_kafka_in_docker_is_set_up_like_kafka_from_maven():
         name: value for name, value in properties.items() if name not in addresses
     }
     assert addresses <= compose.keys()
-    version = re.search(r"<artifactId>kafka_2.13</artifactId>\s*<version>(.+)</version>",
-                        (ROOT / "scripts/kafka/pom.xml").read_text())[1]  # fmt: skip
+    version = re.search(
+        r"<artifactId>kafka_2.13</artifactId>\s*<version>(.+)</version>", (ROOT / "scripts/kafka/pom.xml").read_text()
+    )[1]
     assert f"image: apache/kafka:{version}\n" in (ROOT / "compose.yaml").read_text()
 
 

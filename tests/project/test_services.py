@@ -218,9 +218,14 @@ def rabbitmq(tmp_path, monkeypatch, path):
     return node
 
 
-@pytest.mark.parametrize(("micromamba", "why"), [
-    (None, "micromamba is not installed"), (f"{INSTALLS}echo the disk is full; exit 1", "the disk is full"),
-], ids=["missing", "failing"])
+@pytest.mark.parametrize(
+    ("micromamba", "why"),
+    [
+        (None, "micromamba is not installed"),
+        (f"{INSTALLS}echo the disk is full; exit 1", "the disk is full"),
+    ],
+    ids=["missing", "failing"],
+)
 def test_rabbitmq_is_debians_where_version_4_cannot_be_installed(rabbitmq, path, capsys, micromamba, why):
     if micromamba:
         program(path / "micromamba", micromamba)

@@ -8,12 +8,16 @@ import pytest
 
 TESTS = Path(__file__).parents[1]
 MAY_READ_THE_CLOCK = {
-    "waiting.py", "suite/leftovers.py",
+    "waiting.py",
+    "suite/leftovers.py",
     "asking/bank.py",  # for `make prove`
-    "brokers/test_kafka_coordinator.py", "brokers/test_stored_groups.py",  # to give the product a clock that is ahead
+    "brokers/test_kafka_coordinator.py",
+    "brokers/test_stored_groups.py",  # to give the product a clock that is ahead
     "explorer/test_determinism.py",  # compares the explorer's clock with the real one
-    "explorer/blind/proving_a.py", "explorer/blind/proving_b.py",  # they run without `waiting.py`, and detect hangs as it does
-    "admin/test_stuck.py", "worker/test_suspects_exclusive.py",  # the clock is simulated
+    "explorer/blind/proving_a.py",
+    "explorer/blind/proving_b.py",  # they run without `waiting.py`, and detect hangs as it does
+    "admin/test_stuck.py",
+    "worker/test_suspects_exclusive.py",  # the clock is simulated
 }
 SKIPS = {"skip", "skipif", "xfail", "importorskip", "flaky"}
 WAITS = {"wait", "join", "result", "communicate"}
@@ -42,11 +46,15 @@ def expects_within_a_limit(node):
     return any(isinstance(limit, ast.Constant) and limit.value for limit in (*call.args, *(one.value for one in call.keywords)))
 
 
-@pytest.mark.parametrize(("rule", "example", "exempt"), [
-    (reads_the_clock, "began = time.monotonic()", MAY_READ_THE_CLOCK),
-    (skips, "pytest.mark.skipif(True)", set()),
-    (expects_within_a_limit, "assert done.wait(timeout=2)", set()),
-], ids=["reads the clock", "skips", "has a time limit of its own"])
+@pytest.mark.parametrize(
+    ("rule", "example", "exempt"),
+    [
+        (reads_the_clock, "began = time.monotonic()", MAY_READ_THE_CLOCK),
+        (skips, "pytest.mark.skipif(True)", set()),
+        (expects_within_a_limit, "assert done.wait(timeout=2)", set()),
+    ],
+    ids=["reads the clock", "skips", "has a time limit of its own"],
+)
 def test_no_test(rule, example, exempt):
     assert any(map(rule, ast.walk(ast.parse(example))))
     found = [f"{name}:{node.lineno}" for name, tree in sources() if name not in exempt for node in ast.walk(tree) if rule(node)]

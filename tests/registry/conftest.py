@@ -35,7 +35,9 @@ def paid(codec: str, topic: str, *, methods: tuple[str, ...] = ("CARD", "CASH"),
     values = " ".join(f"value {{name: '{name}' number: {number}}}" for number, name in enumerate(methods))
     more = f"field {{name: 'vat' number: 5 type: {'TYPE_INT64' if vat is int else 'TYPE_STRING'}}}" if vat else ""
     pool = descriptor_pool.DescriptorPool()
-    pool.Add(text_format.Parse(f"""
+    pool.Add(
+        text_format.Parse(
+            f"""
         name: 'paid.proto' package: 'shop' syntax: 'proto3' enum_type {{name: 'Method' {values}}}
         message_type {{name: 'Line'
             field {{name: 'price' number: 1 type: TYPE_STRING}} field {{name: 'pieces' number: 2 type: TYPE_INT64}}}}
@@ -44,7 +46,10 @@ def paid(codec: str, topic: str, *, methods: tuple[str, ...] = ("CARD", "CASH"),
             field {{name: 'method' number: 2 type: TYPE_ENUM type_name: '.shop.Method'}}
             field {{name: 'lines' number: 3 label: LABEL_REPEATED type: TYPE_MESSAGE type_name: '.shop.Line'}}
             field {{name: 'note' number: 4 type: TYPE_STRING oneof_index: 0 proto3_optional: true}} {more}}}
-    """, descriptor_pb2.FileDescriptorProto()))
+    """,
+            descriptor_pb2.FileDescriptorProto(),
+        )
+    )
     message = message_factory.GetMessageClass(pool.FindMessageTypeByName("shop.Paid"))
     cls = make_dataclass("Paid", fields + ([("vat", vat, vat())] if vat else []))
     return event("order.placed", key="order", topic=topic, codec=message if codec == "protobuf" else codec)(cls)
@@ -86,8 +91,13 @@ class Forwarding(BaseHTTPRequestHandler):
         proxy, body = self.server, self.rfile.read(int(self.headers.get("Content-Length", 0)))
         proxy.logins.append(self.headers["Authorization"])
         assert proxy.open.wait(HANG_S)
-        answer = httpx.Response(status, text="no") if (status := proxy.status) else proxy.api.request(
-            self.command, self.path, content=body, headers={"Content-Type": self.headers["Content-Type"]})
+        answer = (
+            httpx.Response(status, text="no")
+            if (status := proxy.status)
+            else proxy.api.request(
+                self.command, self.path, content=body, headers={"Content-Type": self.headers["Content-Type"]}
+            )
+        )
         self.send_response_only(answer.status_code)
         self.end_headers()
         self.wfile.write(answer.content)

@@ -121,11 +121,20 @@ def test_a_schema_in_a_senders_header_is_not_used(desk: Desk, registry_url: str,
 
 def test_logical_types_of_other_producers_arrive_exactly(desk: Desk, registry_url: str, topic: str) -> None:
     cls = event("order.placed", codec="avro")(make_dataclass("E", [("total", Decimal), ("at", datetime)]))
-    write = AvroSerializer(SchemaRegistryClient({"url": registry_url, "timeout": HANG_S}), json.dumps({
-        "type": "record", "name": "Other", "fields": [
-            {"name": "at", "type": {"type": "long", "logicalType": "timestamp-micros"}},
-            {"name": "total", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}}],
-    }), conf=BY_TOPIC)
+    write = AvroSerializer(
+        SchemaRegistryClient({"url": registry_url, "timeout": HANG_S}),
+        json.dumps(
+            {
+                "type": "record",
+                "name": "Other",
+                "fields": [
+                    {"name": "at", "type": {"type": "long", "logicalType": "timestamp-micros"}},
+                    {"name": "total", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
+                ],
+            }
+        ),
+        conf=BY_TOPIC,
+    )
     sent, seen = cls(Decimal("0.10"), datetime(2026, 1, 1, 0, 0, 0, 7, UTC)), restarted(desk, cls, registry_url)
     desk.deliver(desk.record("1", version=1, body=write(vars(sent), SerializationContext(topic, MessageField.VALUE))))
     assert seen == [sent]
@@ -159,7 +168,12 @@ def test_without_an_id_a_topic_waits_in_order_at_no_cost(rig: Rig, proxy: Proxy,
 
 @pytest.mark.parametrize("is_async", [False, True])
 async def test_a_worker_waits_out_an_outage(
-    desk: Desk, proxy: Proxy, topic: str, is_async: bool, caplog: Any, monkeypatch: pytest.MonkeyPatch,
+    desk: Desk,
+    proxy: Proxy,
+    topic: str,
+    is_async: bool,
+    caplog: Any,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("bothends.telemetry.outages.APART_S", 0.0)
     cls, broker, attempts = paid("avro", topic), open_broker(f"memory://{topic}"), []
@@ -212,8 +226,9 @@ def test_a_missing_or_different_schema_is_never_guessed(desk: Desk, registry_url
     other = register(registry_url, paid("avro", topic, methods=("BIZUM", "CARD")))  # would read CASH as CARD
     restarted(desk, cls, registry_url)
     assert desk.deliver(record(desk, cls(*VALUES), 2**31 - 1), record(desk, cls(*VALUES), other, "2")) == ["dead"] * 2
-    for (reason, attempts, error), said in zip(desk.rows("reason, attempts, error", "dead_letters", "id"), ("no", "another"),
-                                               strict=True):
+    for (reason, attempts, error), said in zip(
+        desk.rows("reason, attempts, error", "dead_letters", "id"), ("no", "another"), strict=True
+    ):
         assert (reason, attempts, f"has {said} schema" in error) == ("schema", 0, True)
 
 
@@ -227,7 +242,10 @@ def test_a_retry_fetches_a_schema_that_was_not_stored(desk: Desk, registry_url: 
 
 @pytest.mark.parametrize("codec", CODECS)
 def test_a_new_enum_value_is_dead_and_its_dead_letter_needs_no_registry(
-    desk: Desk, registry_url: str, topic: str, codec: str,
+    desk: Desk,
+    registry_url: str,
+    topic: str,
+    codec: str,
 ) -> None:
     newer = paid(codec, topic, methods=("CARD", "CASH", "BIZUM"))
     sent = newer("o1", "BIZUM", [], "")
@@ -237,9 +255,12 @@ def test_a_new_enum_value_is_dead_and_its_dead_letter_needs_no_registry(
     [(reason, body, headers)] = desk.rows("reason, body, headers", "dead_letters")
     assert (reason, bytes(body)) == ("schema", first.value)
     restarted(desk, newer, "")
-    stored, edited, damaged = desk.read(*(
-        msgspec.structs.replace(first, value=value, headers=unpack_headers(bytes(headers)))
-        for value in (first.value, msgspec.json.encode(sent), first.value[:5] + b"\xff" * 9)))
+    stored, edited, damaged = desk.read(
+        *(
+            msgspec.structs.replace(first, value=value, headers=unpack_headers(bytes(headers)))
+            for value in (first.value, msgspec.json.encode(sent), first.value[:5] + b"\xff" * 9)
+        )
+    )
     assert (stored.event, edited.event, damaged.problem.reason) == (sent, sent, "undecodable")
 
 
@@ -253,11 +274,14 @@ def test_add_and_the_test_kit_need_no_registry(codec: str) -> None:
         assert h.settle().published(cls) == seen == [cls(*VALUES)]
 
 
-@pytest.mark.parametrize(("codec", "kind", "value", "error", "said"), [
-    ("avro", Any, 1, ConfigError, "x.value has no Avro type"),
-    ("protobuf", int, 1, ConfigError, "a class that protoc generated"),
-    (describe(paid("protobuf", "t")).codec, int, 1, ConfigError, "has no field 'value'"),
-])
+@pytest.mark.parametrize(
+    ("codec", "kind", "value", "error", "said"),
+    [
+        ("avro", Any, 1, ConfigError, "x.value has no Avro type"),
+        ("protobuf", int, 1, ConfigError, "a class that protoc generated"),
+        (describe(paid("protobuf", "t")).codec, int, 1, ConfigError, "has no field 'value'"),
+    ],
+)
 def test_what_a_format_cannot_carry_is_refused(codec: Any, kind: Any, value: Any, error: Any, said: str) -> None:
     with pytest.raises(error, match=said):
         outbox_row(event("x", codec=codec)(make_dataclass("E", [("value", kind)]))(value), source="s", default_topic="t")
@@ -275,19 +299,32 @@ def test_a_default_that_protobuf_would_turn_into_zero_is_refused() -> None:
     for field in (("vat", int, 21), ("vat", int | None, None), ("method", Literal["CARD", "CASH"], "CASH")):
         with pytest.raises(ConfigError, match="optional"):
             format_of(describe(declare(make_dataclass("E", [field]))))
-    format_of(describe(declare(make_dataclass("E", [
-        ("vat", int, 0), ("method", str, "CARD"), ("note", str, "none"), ("lines", tuple[Line, ...], ())]))))
+    format_of(
+        describe(
+            declare(
+                make_dataclass(
+                    "E", [("vat", int, 0), ("method", str, "CARD"), ("note", str, "none"), ("lines", tuple[Line, ...], ())]
+                )
+            )
+        )
+    )
 
 
 def test_renumbered_values_of_a_protobuf_enum_are_a_break() -> None:
-    old, appended, inserted = (format_of(describe(paid("protobuf", "t", methods=methods))).contract for methods in (
-        ("CARD", "CASH"), ("CARD", "CASH", "BIZUM"), ("CARD", "BIZUM", "CASH")))  # the last would read CASH as BIZUM
+    old, appended, inserted = (
+        format_of(describe(paid("protobuf", "t", methods=methods))).contract
+        for methods in (("CARD", "CASH"), ("CARD", "CASH", "BIZUM"), ("CARD", "BIZUM", "CASH"))
+    )  # the last would read CASH as BIZUM
     assert breaks(old, appended, Compat.BACKWARD, 1) == []
     assert "changed the numbers of `method`" in "".join(breaks(old, inserted, Compat.BACKWARD, 1))
 
 
 async def test_each_format_travels_over_kafka(
-    kafka_url: str, registry_url: str, topic_prefix: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+    kafka_url: str,
+    registry_url: str,
+    topic_prefix: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("BOTHENDS_REGISTRY_URL", registry_url)
     monkeypatch.setenv("BOTHENDS_GROUP_PREFIX", topic_prefix[-20:])
@@ -336,9 +373,20 @@ def test_maps_unions_times_and_bytes_arrive(desk: Desk, registry_url: str, topic
     for file in files.file:
         pool.Add(file)
     message = message_factory.GetMessageClass(pool.FindMessageTypeByName("a.b.Rich"))
-    cls = event("order.placed", topic=topic, codec=message if codec == "protobuf" else codec)(make_dataclass("Rich", [
-        ("lines", dict[str, Line]), ("at", datetime), ("raw", bytes), ("kinds", list[Literal["A", "B"]]),
-        ("vat", int | None, 21), ("card", str | None, None), ("credit", Line | None, None)]))
+    cls = event("order.placed", topic=topic, codec=message if codec == "protobuf" else codec)(
+        make_dataclass(
+            "Rich",
+            [
+                ("lines", dict[str, Line]),
+                ("at", datetime),
+                ("raw", bytes),
+                ("kinds", list[Literal["A", "B"]]),
+                ("vat", int | None, 21),
+                ("card", str | None, None),
+                ("credit", Line | None, None),
+            ],
+        )
+    )
     if codec == "protobuf":
         assert compiled(format_of(describe(cls)).text, tmp_path) == files
     line = Line(Decimal("0.10"), -1)
@@ -361,7 +409,14 @@ def contract(cls: Any, folder: Path, compat: Compat) -> Contract:
 @pytest.mark.parametrize("compat", list(Compat))
 @pytest.mark.parametrize("before", [None, str], ids=["new optional field", "other type"])
 def test_contracts_and_the_registry_give_the_same_verdict(
-    api: httpx.Client, registry_url: str, topic: str, tmp_path: Path, monkeypatch: Any, codec: str, compat: Compat, before: Any,
+    api: httpx.Client,
+    registry_url: str,
+    topic: str,
+    tmp_path: Path,
+    monkeypatch: Any,
+    codec: str,
+    compat: Compat,
+    before: Any,
 ) -> None:
     monkeypatch.setenv("BOTHENDS_REGISTRY_URL", registry_url)
     old, new = paid(codec, topic, vat=before), paid(codec, topic, vat=int)
@@ -409,13 +464,23 @@ def test_a_schemas_id_may_be_in_a_header(desk: Desk, registry_url: str, topic: s
     """The tests' registry has no GUIDs, so the path for one is led to the schema's id."""
     cls, guid, exchange = paid(codec, topic), uuid4(), Registry._exchange
     schema_id, seen = register(registry_url, cls), restarted(desk, cls, registry_url)
-    monkeypatch.setattr(Registry, "_exchange", lambda self, path, request: exchange(
-        self, path.replace(f"/schemas/guids/{guid}", f"/schemas/ids/{schema_id}"), request))
-    ids = [SchemaId(format_of(describe(cls)).kind, schema_id, str(one), [1] if codec == "protobuf" else None)
-           for one in (guid, uuid4())]
-    body = record(desk, cls(*VALUES), schema_id).value[len(ids[0].id_to_bytes()):]
-    ends = desk.deliver(*(
-        desk.record(str(n), str(n), version=1, body=body, headers=[("__value_schema_id", header)])
-        for n, header in enumerate((ids[0].id_to_bytes(), ids[0].guid_to_bytes(), ids[1].guid_to_bytes()))))
+    monkeypatch.setattr(
+        Registry,
+        "_exchange",
+        lambda self, path, request: exchange(
+            self, path.replace(f"/schemas/guids/{guid}", f"/schemas/ids/{schema_id}"), request
+        ),
+    )
+    ids = [
+        SchemaId(format_of(describe(cls)).kind, schema_id, str(one), [1] if codec == "protobuf" else None)
+        for one in (guid, uuid4())
+    ]
+    body = record(desk, cls(*VALUES), schema_id).value[len(ids[0].id_to_bytes()) :]
+    ends = desk.deliver(
+        *(
+            desk.record(str(n), str(n), version=1, body=body, headers=[("__value_schema_id", header)])
+            for n, header in enumerate((ids[0].id_to_bytes(), ids[0].guid_to_bytes(), ids[1].guid_to_bytes()))
+        )
+    )
     assert ends == ["processed", "processed", "dead" if codec == "avro" else "processed"]
     assert seen == [cls(*VALUES)] * ends.count("processed")

@@ -152,8 +152,14 @@ class Rig:
         """The statement that adds one event."""
         self._count += 1
         row: dict[str, Any] = {
-            "id": f"e{self._count}-{uuid.uuid4().hex[:8]}", "source": "test", "type": "thing.happened", "topic": topic,
-            "key": key, "body": body, "content_type": "application/json", "time": "2026-01-01T00:00:00Z",
+            "id": f"e{self._count}-{uuid.uuid4().hex[:8]}",
+            "source": "test",
+            "type": "thing.happened",
+            "topic": topic,
+            "key": key,
+            "body": body,
+            "content_type": "application/json",
+            "time": "2026-01-01T00:00:00Z",
         } | columns
         if self.sqlite:
             row["key_lane"] = None if key is None else lane(key)
@@ -161,7 +167,8 @@ class Rig:
         if "due_in_s" in row:
             del values["due_in_s"]
             values["deliver_at"] = (
-                "(julianday('now') - 2440587.5) * 86400.0 + :due_in_s" if self.sqlite
+                "(julianday('now') - 2440587.5) * 86400.0 + :due_in_s"
+                if self.sqlite
                 else "clock_timestamp() + make_interval(secs => :due_in_s)"
             )
         return Sql(f"insert into {self.table('outbox')} ({', '.join(values)}) values ({', '.join(values.values())})", row)
@@ -232,7 +239,8 @@ class Rig:
                 "with c as (select l.lane, p.hwm, p.snapshot from bothends.relay_lanes l left join lateral (select hwm, "
                 "snapshot from bothends.relay_progress p where (p.lanes >> l.lane) & 1 <> 0 order by id desc limit 1) p "
                 "on true) select count(*) from bothends.outbox o join c on c.lane = bothends.lane(o.key, o.seq) where "
-                "c.hwm is null or o.seq > c.hwm or not pg_visible_in_snapshot(o.xid, c.snapshot)")[0][0]
+                "c.hwm is null or o.seq > c.hwm or not pg_visible_in_snapshot(o.xid, c.snapshot)"
+            )[0][0]
         beside = sum(self.sql(f"select count(*) from {self.table(name)}")[0][0] for name in ("held", "delayed"))
         return not waiting and not beside
 
@@ -272,10 +280,13 @@ def _emptied(store: Store) -> None:
     connection.execute(Sql("truncate bothends.outbox, bothends.held, bothends.delayed, bothends.relay_progress", rows=False))
     connection.execute(Sql("delete from bothends.relays", rows=False))
     connection.execute(Sql("delete from bothends.audit", rows=False))
-    connection.execute(Sql(
-        "update bothends.relay_log set ready = false, slot = '', position = null, published = ''", rows=False))
-    in_use = Sql("select pg_terminate_backend(active_pid) from pg_replication_slots "
-                 "where database = current_database() and (active or temporary)")
+    connection.execute(
+        Sql("update bothends.relay_log set ready = false, slot = '', position = null, published = ''", rows=False)
+    )
+    in_use = Sql(
+        "select pg_terminate_backend(active_pid) from pg_replication_slots "
+        "where database = current_database() and (active or temporary)"
+    )
     until(lambda: not connection.execute(in_use).rows)  # the server gives a slot up a moment after its relay has stopped
     for messages in (False, True):
         slots = SlotSteps(store.schema, messages=messages)
@@ -341,9 +352,13 @@ def polling_rig(request: pytest.FixtureRequest) -> Rig:
     return found
 
 
-@pytest.fixture(params=[
-    pytest.param("pg", marks=pytest.mark.needs("postgresql")),
-    pytest.param("pg_log", marks=pytest.mark.needs("postgresql")), "sqlite"])
+@pytest.fixture(
+    params=[
+        pytest.param("pg", marks=pytest.mark.needs("postgresql")),
+        pytest.param("pg_log", marks=pytest.mark.needs("postgresql")),
+        "sqlite",
+    ]
+)
 def rig(request: pytest.FixtureRequest) -> Rig:
     """Each world in turn."""
     found: Rig = request.getfixturevalue(request.param)

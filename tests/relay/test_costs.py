@@ -33,7 +33,10 @@ def fill(rig: Rig, rows: int, body: int = 100) -> None:
     rig.sql(
         "with i as (insert into bothends.outbox (id, source, type, topic, key, body, time) select 'b' || g, 's', 't', "
         "'big', ('k' || g % 500)::bytea, convert_to(repeat('x', :body), 'UTF8'), '2026-01-01T00:00:00Z' "
-        "from generate_series(1, :rows) g returning 1) select count(*) from i", rows=rows, body=body)
+        "from generate_series(1, :rows) g returning 1) select count(*) from i",
+        rows=rows,
+        body=body,
+    )
 
 
 def test_a_full_page_costs_two_statements(pg: Rig, statements: Counter[str]) -> None:
@@ -105,6 +108,7 @@ def test_a_page_of_large_bodies_is_cut_and_nothing_behind_the_cut_is_lost(rig: R
 
 def test_an_idle_relay_asks_little(pg: Rig, statements: Counter[str]) -> None:
     """With the longest pause between polls it is leases and a look beside the stream, a few statements a second."""
+
     def renewals() -> int:
         return sum(n for text, n in statements.copy().items() if text.startswith('update "bothends".relays'))
 

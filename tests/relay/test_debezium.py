@@ -46,8 +46,10 @@ def beat(database: str) -> None:
 def confirm(database: str) -> None:
     """Moves the slot to the end of the log, as Debezium does when Kafka has everything."""
     end = sql(database, "select pg_current_wal_insert_lsn()::text")
-    until(lambda: sql(database, f"select end_lsn >= '{end}' from pg_replication_slot_advance('{slot_of(database)}', '{end}')"),
-          meanwhile=lambda: sql(database, "select pg_logical_emit_message(true, 'flush', '')"))
+    until(
+        lambda: sql(database, f"select end_lsn >= '{end}' from pg_replication_slot_advance('{slot_of(database)}', '{end}')"),
+        meanwhile=lambda: sql(database, "select pg_logical_emit_message(true, 'flush', '')"),
+    )
 
 
 def status(database: str) -> dict[str, Any]:
@@ -66,11 +68,14 @@ def add(database: str, *types: str, **options: Any) -> None:
             Service("shop", debezium=True).outbox.add(db, {}, type=type, **options)
 
 
-@pytest.mark.parametrize(("what", "options", "said"), [
-    ({}, {"type": "t", "delay": timedelta(seconds=1)}, "delay: Debezium"),
-    ({}, {"type": "t", "deliver_at": datetime(2030, 1, 1, tzinfo=UTC)}, "deliver_at: Debezium"),
-    (Measured(1), {}, "has codec=, but Debezium"),
-])
+@pytest.mark.parametrize(
+    ("what", "options", "said"),
+    [
+        ({}, {"type": "t", "delay": timedelta(seconds=1)}, "delay: Debezium"),
+        ({}, {"type": "t", "deliver_at": datetime(2030, 1, 1, tzinfo=UTC)}, "deliver_at: Debezium"),
+        (Measured(1), {}, "has codec=, but Debezium"),
+    ],
+)
 def test_what_needs_a_relay_is_refused(database: str, what: object, options: dict[str, Any], said: str) -> None:
     with psycopg.connect(database) as db:
         outbox = Service("shop", debezium=True).outbox
@@ -120,8 +125,11 @@ def test_health_needs_no_relay_but_a_debezium_that_confirms(database: str) -> No
     with psycopg.connect(database) as db:
         Service("shop", debezium=True).outbox.add(db, {}, type="t")
     assert findings(database) == []
-    sql(database, f"update bothends.meta set value = regexp_replace(value, '^\\S+', "
-                  f"(extract(epoch from now()) - {LATE_S})::text) where name = 'debezium'")
+    sql(
+        database,
+        f"update bothends.meta set value = regexp_replace(value, '^\\S+', "
+        f"(extract(epoch from now()) - {LATE_S})::text) where name = 'debezium'",
+    )
     beat(database)  # it is connected, but Kafka takes nothing
     assert findings(database) == ["debezium_late"]
     confirm(database)
@@ -130,7 +138,10 @@ def test_health_needs_no_relay_but_a_debezium_that_confirms(database: str) -> No
 
 
 def test_what_waits_for_debezium_is_not_shown_as_nothing(
-    database: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str],
+    database: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     add(database, "a", "b")
     (tmp_path / "debezium_shop.py").write_text(f"from bothends import Service\nshop = Service('shop', database={database!r})")
@@ -155,9 +166,12 @@ def test_what_waits_for_debezium_is_not_shown_as_nothing(
 def test_a_role_that_may_not_read_the_table_gets_no_number(database: str) -> None:
     add(database, "a")
     role = slot_of(database)
-    sql(database, f"create role {role}; grant usage on schema bothends to {role}; grant select on all sequences in schema "
-                  f"bothends to {role}; grant select on all tables in schema bothends to {role}; "
-                  f"revoke all on bothends.debezium_outbox from {role}")
+    sql(
+        database,
+        f"create role {role}; grant usage on schema bothends to {role}; grant select on all sequences in schema "
+        f"bothends to {role}; grant select on all tables in schema bothends to {role}; "
+        f"revoke all on bothends.debezium_outbox from {role}",
+    )
     try:
         outbox = status(f"{database}?options=-crole%3D{role}")
     finally:
@@ -200,10 +214,15 @@ def test_an_event_that_stops_debezium_can_be_left_out(database: str) -> None:
     add(database, "kept.first", "refused", "kept.last")
     sql(database, "delete from bothends.debezium_outbox where type = 'refused'")
     follow(database, "again.sql")
-    log = sql(database, f"select string_agg(data, '') from pg_logical_slot_peek_binary_changes('{slot_of(database)}', null, "
-                        f"null, 'proto_version', '1', 'publication_names', 'bothends_debezium')")
+    log = sql(
+        database,
+        f"select string_agg(data, '') from pg_logical_slot_peek_binary_changes('{slot_of(database)}', null, "
+        f"null, 'proto_version', '1', 'publication_names', 'bothends_debezium')",
+    )
     assert [type for type in (b"kept.first", b"refused", b"kept.last") if type.hex().encode() in log] == [
-        b"kept.first", b"kept.last"]
+        b"kept.first",
+        b"kept.last",
+    ]
 
 
 def test_a_header_may_mention_the_header_of_codecs(database: str) -> None:
@@ -211,9 +230,16 @@ def test_a_header_may_mention_the_header_of_codecs(database: str) -> None:
     assert waiting(database) == 1
 
 
-@pytest.mark.parametrize("headers", [
-    [], [("ce_subject", b"")], [(PACKED, b"text")], [(PACKED, b"\x91\x92\xa1\xff\xc4\x00")], [(PACKED, b"\x91" * 100_000)],
-])
+@pytest.mark.parametrize(
+    "headers",
+    [
+        [],
+        [("ce_subject", b"")],
+        [(PACKED, b"text")],
+        [(PACKED, b"\x91\x92\xa1\xff\xc4\x00")],
+        [(PACKED, b"\x91" * 100_000)],
+    ],
+)
 def test_records_of_other_programs_stay_as_they_are(headers: list[tuple[str, bytes]]) -> None:
     record = Record(RecordPosition("t", 0, 0), None, b"", headers, -1)
     assert unpacked(record) is record

@@ -67,9 +67,18 @@ class Site:
             outbox.add(db, Counted(KEYS[0], 0), topic=self.topic)
             db.rollback()
             for key, ids in self.added.items():
-                ids.append(outbox.add(
-                    db, Counted(key, 0), topic=self.topic, id=f"{key} {len(ids)}", headers=HEADERS, subject='ä "\\',
-                    correlation_id="process", traceparent=TRACE))
+                ids.append(
+                    outbox.add(
+                        db,
+                        Counted(key, 0),
+                        topic=self.topic,
+                        id=f"{key} {len(ids)}",
+                        headers=HEADERS,
+                        subject='ä "\\',
+                        correlation_id="process",
+                        traceparent=TRACE,
+                    )
+                )
                 ids += outbox.add_many(db, [(Counted(key, n), {"topic": self.topic}) for n in (1, 2)])
 
     def wait_for_all(self, said: Callable[[], object] | None = None) -> None:
@@ -82,13 +91,20 @@ class Site:
     def debezium(self) -> Iterator[Callable[[], str]]:
         """Runs Kafka Connect, and kills it at the end. Yields a function that returns its log."""
         url, log = urlsplit(self.database), self.folder / "connect.log"
-        sql(self.database, f"grant usage on schema bothends to {self.role}; grant select on bothends.debezium_outbox "
-                           f"to {self.role}; grant execute on function bothends.debezium_beat to {self.role}")
+        sql(
+            self.database,
+            f"grant usage on schema bothends to {self.role}; grant select on bothends.debezium_outbox "
+            f"to {self.role}; grant execute on function bothends.debezium_beat to {self.role}",
+        )
         (page,) = [block.text for block in BLOCKS if block.language == "properties"]
         own = {
-            "database.hostname": url.hostname, "database.port": url.port or 5432, "database.user": self.role,
-            "database.dbname": url.path[1:], "heartbeat.interval.ms": 200,
-            "slot.name": slot_of(self.database), "topic.heartbeat.prefix": f"{self.prefix}beat",
+            "database.hostname": url.hostname,
+            "database.port": url.port or 5432,
+            "database.user": self.role,
+            "database.dbname": url.path[1:],
+            "heartbeat.interval.ms": 200,
+            "slot.name": slot_of(self.database),
+            "topic.heartbeat.prefix": f"{self.prefix}beat",
             "status.update.interval.ms": 200,
         }
         (self.folder / "connector.properties").write_text(page + "".join(f"{name}={value}\n" for name, value in own.items()))
@@ -96,11 +112,20 @@ class Site:
             f"bootstrap.servers={self.kafka_url.removeprefix('kafka://')}\noffset.storage.file.filename=offsets\n"
             "key.converter=org.apache.kafka.connect.json.JsonConverter\n"
             "value.converter=org.apache.kafka.connect.json.JsonConverter\n"
-            "offset.flush.interval.ms=500\nlisteners=http://127.0.0.1:0\nplugin.discovery=service_load\n")
+            "offset.flush.interval.ms=500\nlisteners=http://127.0.0.1:0\nplugin.discovery=service_load\n"
+        )
         java = [
-            "java", "-Xmx400m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-            "-cp", f"{fetching.jars('debezium')}/libs/*", "org.apache.kafka.connect.cli.ConnectStandalone",
-            "connect.properties", "connector.properties"]
+            "java",
+            "-Xmx400m",
+            "-XX:TieredStopAtLevel=1",
+            "-XX:+UseSerialGC",
+            "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+            "-cp",
+            f"{fetching.jars('debezium')}/libs/*",
+            "org.apache.kafka.connect.cli.ConnectStandalone",
+            "connect.properties",
+            "connector.properties",
+        ]
         with log.open("wb") as out, subprocess.Popen(java, cwd=self.folder, stdout=out, stderr=out) as process:
             try:
                 yield lambda: log.read_text(errors="replace")
@@ -146,9 +171,15 @@ def check_handled(site: Site) -> None:
         assert len({message.partition for message in messages}) == 1
         for n, message in enumerate(messages):
             assert (message.source, message.version, message.content_type, message.extensions, message.causation_id) == (
-                "shop", 2, "application/json", {}, None)
+                "shop",
+                2,
+                "application/json",
+                {},
+                None,
+            )
             assert (list(message.headers), message.subject, message.correlation_id, message.traceparent) == (
-                ([], None, None, None) if n % 3 else (HEADERS, 'ä "\\', "process", TRACE))
+                ([], None, None, None) if n % 3 else (HEADERS, 'ä "\\', "process", TRACE)
+            )
     assert len(site.handled) == sum(map(len, site.added.values()))
 
 

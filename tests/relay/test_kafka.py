@@ -42,10 +42,12 @@ INSERT = (
 )
 
 
-@pytest.fixture(params=[
-    pytest.param("postgresql_url", marks=pytest.mark.needs("postgresql"), id="15"),
-    pytest.param("postgresql18_url", marks=pytest.mark.needs("postgresql18"), id="18"),
-])
+@pytest.fixture(
+    params=[
+        pytest.param("postgresql_url", marks=pytest.mark.needs("postgresql"), id="15"),
+        pytest.param("postgresql18_url", marks=pytest.mark.needs("postgresql18"), id="18"),
+    ]
+)
 def store(request: pytest.FixtureRequest) -> Iterator[Store]:
     """One for each test: what a killed relay has not recorded, the relay of the next test would publish again."""
     with fresh_database(request.getfixturevalue(request.param)) as url:
@@ -61,10 +63,15 @@ class Kafka:
         self.url, self.topic = url, topic
         self.broker = open_broker(url)
         self.broker.create_topic(topic, PARTITIONS)
-        self._reader = Consumer({
-            "bootstrap.servers": url.removeprefix("kafka://"), "group.id": topic, "enable.auto.commit": False,
-            "auto.offset.reset": "earliest", "fetch.wait.max.ms": 50,
-        })
+        self._reader = Consumer(
+            {
+                "bootstrap.servers": url.removeprefix("kafka://"),
+                "group.id": topic,
+                "enable.auto.commit": False,
+                "auto.offset.reset": "earliest",
+                "fetch.wait.max.ms": 50,
+            }
+        )
         self._reader.assign([TopicPartition(topic, number, 0) for number in range(PARTITIONS)])
         self._records: list[tuple[bytes, bytes]] = []
 
@@ -184,13 +191,15 @@ def expired(store: Store, name: str) -> bool:
     """Ends a relay's lease, as time would. Returns whether another relay has removed its registration."""
     with psycopg.connect(store.url, autocommit=True) as connection:
         return not connection.execute(
-            "update bothends.relays set lease_until = clock_timestamp() - interval '1 s' where name = %s", [name]).rowcount
+            "update bothends.relays set lease_until = clock_timestamp() - interval '1 s' where name = %s", [name]
+        ).rowcount
 
 
 def owners(store: Store) -> dict[str, int]:
     with psycopg.connect(store.url, autocommit=True) as connection:
         found = connection.execute(
-            "select r.name, count(*) from bothends.relay_lanes l join bothends.relays r on r.id = l.relay group by 1")
+            "select r.name, count(*) from bothends.relay_lanes l join bothends.relays r on r.id = l.relay group by 1"
+        )
         return {str(name): int(lanes) for name, lanes in found.fetchall()}
 
 
@@ -238,9 +247,7 @@ def test_kafka_refuses_one_large_event_and_the_others_arrive(store: Store, kafka
         until(lambda: any(isinstance(event, DeadLettered) for event in seen))
         until(lambda: sum(event.records for event in seen if isinstance(event, Published)) == 58)
     found = kafka.all_by_key()
-    assert found == {
-        b"key %d" % n: [m for m in (n, n + 20, n + 40) if m not in (30, 50)] for n in range(20)
-    }
+    assert found == {b"key %d" % n: [m for m in (n, n + 20, n + 40) if m not in (30, 50)] for n in range(20)}
     with psycopg.connect(store.url, autocommit=True) as connection:
         held = connection.execute("select length(body), state, reason from bothends.held order by seq").fetchall()
     assert held[0] == (1_500_000, "dead", "too_large")
@@ -252,8 +259,11 @@ def test_an_event_above_the_topics_own_limit_is_to_blame_and_not_the_broker(
     store: Store, kafka: Kafka, topic_prefix: str
 ) -> None:
     """The broker's rejection ends a gapless client, which says so before it says which record it was."""
-    resource = ConfigResource(ResourceType.TOPIC, kafka.topic, incremental_configs=[
-        ConfigEntry("max.message.bytes", "2000", incremental_operation=AlterConfigOpType.SET)])
+    resource = ConfigResource(
+        ResourceType.TOPIC,
+        kafka.topic,
+        incremental_configs=[ConfigEntry("max.message.bytes", "2000", incremental_operation=AlterConfigOpType.SET)],
+    )
     admin = AdminClient({"bootstrap.servers": kafka.broker.url.removeprefix("kafka://")})
     admin.incremental_alter_configs([resource])[resource].result(HANG_S)
     until(lambda: admin.describe_configs([resource])[resource].result(HANG_S)["max.message.bytes"].value == "2000")
@@ -288,7 +298,10 @@ def test_a_topic_that_kafka_does_not_have_holds_only_its_own(store: Store, kafka
 
 @pytest.mark.needs("kafka")
 def test_a_failure_whose_report_waits_for_a_missing_topic_holds_back_no_other_topic(
-    store: Store, kafka: Kafka, topic_prefix: str, monkeypatch: pytest.MonkeyPatch,
+    store: Store,
+    kafka: Kafka,
+    topic_prefix: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The first batch has an event that fails at once, and one that the client keeps for seconds. The second batch is refused
     because of that failure, whose report the relay does not wait for."""

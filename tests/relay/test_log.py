@@ -41,12 +41,17 @@ def polled(running: Running, because: str = "", *, since: int = 0) -> bool:
     """Whether it has polled for that reason after its first ``since`` events, for however short a time."""
     return any(
         isinstance(event, SourceChanged) and event.source == "poll" and because in event.reason
-        for event in running.events[since:])
+        for event in running.events[since:]
+    )
 
 
 def slots(rig: Rig) -> list[tuple[str, int | None]]:
-    return [(name, pid) for name, pid in rig.sql(
-        "select slot_name::text, active_pid from pg_replication_slots where database = current_database()")]
+    return [
+        (name, pid)
+        for name, pid in rig.sql(
+            "select slot_name::text, active_pid from pg_replication_slots where database = current_database()"
+        )
+    ]
 
 
 def free_slot(rig: Rig) -> str:
@@ -120,12 +125,16 @@ def writing(rig: Rig) -> Iterator[Writer]:
 
 
 def end_sender(rig: Rig, wait_s: float = HANG_S) -> None:
-    rig.sql("select pg_terminate_backend(active_pid, :wait_ms) from pg_replication_slots where database = current_database() "
-            "and active_pid is not null", wait_ms=int(wait_s * 1000))
+    rig.sql(
+        "select pg_terminate_backend(active_pid, :wait_ms) from pg_replication_slots where database = current_database() "
+        "and active_pid is not null",
+        wait_ms=int(wait_s * 1000),
+    )
 
 
 def drop_slot(rig: Rig) -> None:
     """As an operator would: the relay comes back at once, so it may take a few tries."""
+
     def dropped() -> bool:
         end_sender(rig, 0)
         with contextlib.suppress(psycopg.errors.ObjectInUse):
@@ -278,7 +287,8 @@ def test_beside_a_relay_that_was_told_to_poll_all_poll(pg_log: Rig) -> None:
 
 
 def test_a_connection_that_ends_while_lanes_are_claimed_wakes_nobody(
-    pg_log: Rig, monkeypatch: pytest.MonkeyPatch,
+    pg_log: Rig,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """What is at its end is readable for ever: the relay turned round and round until it gave the claim up."""
     turns, plain = Counter[float](), WalSource.wait
@@ -333,9 +343,7 @@ def bulky(pg_log: Rig, other: Connection) -> Iterator[None]:
 
 @pytest.mark.usefixtures("bulky")
 @pytest.mark.parametrize("told", ["poll", "message", "auto"])
-def test_a_slot_that_was_left_behind_is_dropped_by_those_who_do_not_read_it(
-    pg_log: Rig, other: Connection, told: str
-) -> None:
+def test_a_slot_that_was_left_behind_is_dropped_by_those_who_do_not_read_it(pg_log: Rig, other: Connection, told: str) -> None:
     """From wal to poll: nobody else would watch what it keeps."""
     steps = LogSteps(pg_log.store.schema)
     slot, retained = run(steps.unwanted(), other)
@@ -377,7 +385,7 @@ def test_a_slot_that_was_left_behind_stays_within_the_budget_or_while_somebody_w
 @pytest.mark.usefixtures("bulky")
 def test_the_slot_on_record_is_another_database_s_in_a_copy(pg_log: Rig, other: Connection, pg_database: str) -> None:
     """A copy that was made with its database names the slot of the first one: it is not to be dropped from there."""
-    (slot, _), = slots(pg_log)
+    ((slot, _),) = slots(pg_log)
     copy = open_store(pg_database)
     apply(copy)
     connection = copy.connect(name="test")
@@ -504,9 +512,13 @@ def test_a_stand_by_that_may_not_drop_a_slot_goes_on_standing_by(
 def test_a_large_transaction_is_read_in_pages(pg_log: Rig, other: Connection) -> None:
     pg_log.broker.create_topic("t", 1)
     reading(pg_log, batch_max=100)
-    other.execute(Sql(
-        "insert into bothends.outbox (id, source, type, topic, key, body, time) select 'big' || n, 's', 't', 't', 'k', "
-        "convert_to(n::text, 'UTF8'), '2026-01-01T00:00:00Z' from generate_series(1, 5000) n", rows=False))
+    other.execute(
+        Sql(
+            "insert into bothends.outbox (id, source, type, topic, key, body, time) select 'big' || n, 's', 't', 't', 'k', "
+            "convert_to(n::text, 'UTF8'), '2026-01-01T00:00:00Z' from generate_series(1, 5000) n",
+            rows=False,
+        )
+    )
     pg_log.until(pg_log.drained)
     assert pg_log.bodies("t") == [b"%d" % n for n in range(1, 5001)]
     assert max(len(batch) for batch in pg_log.broker.sent) <= 100
@@ -566,13 +578,17 @@ PUBLICATION = "bothends_outbox"
 CHANGES = {
     "its table taken out and put back": [
         f"alter publication {PUBLICATION} drop table bothends.outbox",
-        f"alter publication {PUBLICATION} add table bothends.outbox"],
+        f"alter publication {PUBLICATION} add table bothends.outbox",
+    ],
     "inserts left out": [
         f"alter publication {PUBLICATION} set (publish = 'update')",
-        f"alter publication {PUBLICATION} set (publish = 'insert')"],
+        f"alter publication {PUBLICATION} set (publish = 'insert')",
+    ],
     "dropped and made again": [
-        f"drop publication {PUBLICATION}", f"create publication {PUBLICATION} for table bothends.outbox with "
-        "(publish = 'insert', publish_via_partition_root = true)"],
+        f"drop publication {PUBLICATION}",
+        f"create publication {PUBLICATION} for table bothends.outbox with "
+        "(publish = 'insert', publish_via_partition_root = true)",
+    ],
 }
 
 
@@ -596,16 +612,20 @@ def test_a_publication_that_was_changed_hides_nothing(pg_log: Rig, what: str, ru
     firsts = list(dict.fromkeys(pg_log.bodies("t")))
     # What comes after it may have been read before anybody knew: late is all that it is then.
     assert (sorted(str(body) for body in firsts) if running else [str(body) for body in firsts]) == [
-        str(b"%d" % n) for n in range(4)]
+        str(b"%d" % n) for n in range(4)
+    ]
     pg_log.until(lambda: source(reader) == "wal")
 
 
-@pytest.mark.parametrize("definition", [
-    "for table bothends.relays with (publish = 'insert', publish_via_partition_root = true)",
-    "for table bothends.outbox with (publish = 'insert')",
-    "for table bothends.outbox with (publish = 'update', publish_via_partition_root = true)",
-    "for table bothends.outbox where (version > 5) with (publish = 'insert', publish_via_partition_root = true)",
-])
+@pytest.mark.parametrize(
+    "definition",
+    [
+        "for table bothends.relays with (publish = 'insert', publish_via_partition_root = true)",
+        "for table bothends.outbox with (publish = 'insert')",
+        "for table bothends.outbox with (publish = 'update', publish_via_partition_root = true)",
+        "for table bothends.outbox where (version > 5) with (publish = 'insert', publish_via_partition_root = true)",
+    ],
+)
 def test_a_publication_that_does_not_show_the_outbox_is_not_read(pg_log: Rig, definition: str) -> None:
     pg_log.broker.create_topic("t", 1)
     pg_log.sql(f"do $$ begin create publication {PUBLICATION} {definition}; end $$")

@@ -41,9 +41,21 @@ def reading(rig: Rig, **settings: Any) -> Running:
 
 def emit(rig: Rig, topic: str, key: bytes | None, body: bytes | None, **columns: Any) -> Sql:
     values: dict[str, Any] = {
-        "id": uuid.uuid4().hex, "source": "test", "type": "thing.happened", "topic": topic, "key": key, "body": body,
-        "content_type": "application/json", "time": "2026-01-01T00:00:00.000000Z", "version": 1, "attributes": {},
-        "headers": [], "deliver_at": None, "delay_s": None, "strict": False, "given_id": False,
+        "id": uuid.uuid4().hex,
+        "source": "test",
+        "type": "thing.happened",
+        "topic": topic,
+        "key": key,
+        "body": body,
+        "content_type": "application/json",
+        "time": "2026-01-01T00:00:00.000000Z",
+        "version": 1,
+        "attributes": {},
+        "headers": [],
+        "deliver_at": None,
+        "delay_s": None,
+        "strict": False,
+        "given_id": False,
     }
     content = pack([OutboxRow(**values | columns)])
     return Sql("select pg_logical_emit_message(true, :prefix, :content)", {"prefix": prefix("bothends"), "content": content})
@@ -80,8 +92,7 @@ def test_all_that_an_event_has_arrives(rig: Rig) -> None:
     reading(rig)
     headers = [("tenant", b"\xff\x00"), ("tenant", b"two")]
     rig.connection.begin()
-    rig.connection.execute(emit(
-        rig, "t", b"k", b'{"a": 1}', version=3, attributes={"subject": "s"}, headers=headers))
+    rig.connection.execute(emit(rig, "t", b"k", b'{"a": 1}', version=3, attributes={"subject": "s"}, headers=headers))
     rig.connection.execute(emit(rig, "t", None, None, content_type=None))
     rig.connection.commit()
     rig.until(lambda: len(rig.records("t")) == 2)
@@ -314,9 +325,12 @@ def test_a_message_of_more_events_than_anybody_packs_is_none_of_ours(rig: Rig) -
     """A message is handed over whole: one that is larger than the client's queue kept its relay for ever."""
     reading(rig)
     one = OutboxRow("e", "s", "y", "t", b"k", b"b", None, "2026-01-01T00:00:00Z", 1, {}, [], None, None, False, False)
-    rig.connection.execute(Sql(
-        "select pg_logical_emit_message(false, :prefix, :content)",
-        {"prefix": prefix("bothends"), "content": pack([one] * (EVENTS_MAX + 1))}))
+    rig.connection.execute(
+        Sql(
+            "select pg_logical_emit_message(false, :prefix, :content)",
+            {"prefix": prefix("bothends"), "content": pack([one] * (EVENTS_MAX + 1))},
+        )
+    )
     say(rig, "t", b"k", b"1")
     rig.until(lambda: arrived(rig, b"1"))
     rig.until(lambda: [row[1:] for row in rig.held()] == [("dead", 0, "unreadable")])
@@ -351,10 +365,16 @@ def test_a_page_that_finds_no_room_is_tried_again_now_and_then(rig: Rig, monkeyp
     running.stop()
 
 
-@pytest.mark.parametrize("columns", [
-    {"key": NOISE}, {"topic": "missing" + NOISE.hex()}, {"id": NOISE.hex()},
-    {"source": NOISE.hex()},
-], ids=lambda columns: str(*columns))
+@pytest.mark.parametrize(
+    "columns",
+    [
+        {"key": NOISE},
+        {"topic": "missing" + NOISE.hex()},
+        {"id": NOISE.hex()},
+        {"source": NOISE.hex()},
+    ],
+    ids=lambda columns: str(*columns),
+)
 def test_a_message_that_no_index_could_hold_is_none_of_ours(rig: Rig, columns: dict[str, Any]) -> None:
     """Its topic is unavailable, so it would be held, but its columns are too long: the relay would start again for ever."""
     rig.broker.judge = lambda r: refuse(Blame.TOPIC) if r.topic.startswith("missing") else None

@@ -108,13 +108,17 @@ class Machine(RuleBasedStateMachine):
     def poll(self) -> None:
         now, stream = self.snapshot(), self.stream
         before, target = Snapshot.parse(stream.snapshot), Snapshot.parse(stream.target or now)
-        late = [(0, seq) for seq, xid in self.rows()
-                if seq <= stream.hwm and seq > stream.after and not before.sees(xid) and target.sees(xid)]
+        late = [
+            (0, seq)
+            for seq, xid in self.rows()
+            if seq <= stream.hwm and seq > stream.after and not before.sees(xid) and target.sees(xid)
+        ]
         new = [(0, seq) for seq, xid in self.rows() if seq > stream.hwm and target.sees(xid)]
         late_full, new_full = len(late) >= LIMIT, len(new) >= LIMIT
         late, new = late[:LIMIT], new[:LIMIT]
         self.stream, with_new = advance(
-            stream, late, new, late_full=late_full, new_full=new_full, now=now, last=self.seq, seq=SEQ)
+            stream, late, new, late_full=late_full, new_full=new_full, now=now, last=self.seq, seq=SEQ
+        )
         self.caught_up = not late_full and not new_full
         self.done += [row[SEQ] for row in late + (new if with_new else [])]
         if self.stream.target is None:
@@ -126,8 +130,7 @@ class Machine(RuleBasedStateMachine):
         """Its snapshot is the log's: what has committed by now is seen by it, visible or not."""
         self.slot, self.position = len(self.log), None
         running = [t.xid for t in self.open]
-        self.seam = Snapshot.parse(
-            f"{min(running, default=self.xid + 1)}:{self.xid + 1}:{','.join(map(str, sorted(running)))}")
+        self.seam = Snapshot.parse(f"{min(running, default=self.xid + 1)}:{self.xid + 1}:{','.join(map(str, sorted(running)))}")
 
     @precondition(lambda self: not self.reading and self.slot is not None)
     @rule()
@@ -161,9 +164,8 @@ class Machine(RuleBasedStateMachine):
     @rule(transactions=st.integers(0, 3), stores=st.booleans())
     def take(self, transactions: int, stores: bool) -> None:
         self.pass_markers(stores)
-        for transaction in self.log[self.at:self.at + transactions]:
-            self.done += [seq for seq in transaction.seqs
-                          if self.covers is None or not self.covers(seq, transaction.xid, None)]
+        for transaction in self.log[self.at : self.at + transactions]:
+            self.done += [seq for seq in transaction.seqs if self.covers is None or not self.covers(seq, transaction.xid, None)]
             self.at += 1
             self.pass_markers(stores)
         if stores:
@@ -276,7 +278,9 @@ def _slot_of_nobody(m: Machine) -> None:
 
 
 HISTORIES = {
-    TrustsLaterSnapshots: _hidden_commit, TrustsFullPages: _full_page, StoresTooEarly: _early_marker,
+    TrustsLaterSnapshots: _hidden_commit,
+    TrustsFullPages: _full_page,
+    StoresTooEarly: _early_marker,
     KeepsWhatNobodyKnows: _slot_of_nobody,
 }
 

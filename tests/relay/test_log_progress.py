@@ -103,6 +103,7 @@ def test_a_new_slot_that_waits_for_the_broker_keeps_to_its_budget(pg_log: Rig, m
 
 def test_what_is_due_goes_while_pages_of_the_log_are_on_their_way(pg_log: Rig) -> None:
     """Under load there always are some."""
+
     def sent(body: bytes) -> bool:
         return any(record.value == body for batch in pg_log.broker.sent for record in batch)
 

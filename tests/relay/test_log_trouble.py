@@ -29,8 +29,9 @@ from tests.waiting import until
 pytestmark = pytest.mark.needs("postgresql")
 
 
-@pytest.mark.parametrize(("status", "lost"), [
-    ("reserved", False), ("extended", False), ("unreserved", False), ("lost", True), (None, False)])
+@pytest.mark.parametrize(
+    ("status", "lost"), [("reserved", False), ("extended", False), ("unreserved", False), ("lost", True), (None, False)]
+)
 def test_a_slot_is_lost_when_its_log_is_removed_not_before(status: str | None, lost: bool) -> None:
     """'unreserved' may be removed at the next checkpoint. Messages in it were thrown away while they could be read."""
     steps: Any = SlotSteps("bothends", messages=True).facts("be_m", ["message"])
@@ -105,7 +106,8 @@ def test_what_goes_out_beside_the_stream_does_not_keep_it_waiting(pg_log: Rig) -
     pg_log.sql(
         "insert into bothends.held (seq, lane, id, source, type, topic, key, body, time, version, state) select g, "
         "bothends.lane('k', 0), g::text, 's', 'y', 't', 'k', 'b', '2026-01-01T00:00:00Z', 1, 'behind' "
-        "from generate_series(1, 10) g returning seq")
+        "from generate_series(1, 10) g returning seq"
+    )
     pg_log.broker.silent.set()
     running = pg_log.start()
     pg_log.until(lambda: [len(batch) for batch in pg_log.broker.sent] == [10])

@@ -32,19 +32,31 @@ def execute(url: str, text: str) -> None:
 
 
 def stand_in(url: str, *statements: str) -> None:
-    execute(url, ";".join([
-        "create schema if not exists stand_in", "grant usage on schema stand_in to public", *statements,
-        f"alter database {urlsplit(url).path[1:]} set search_path = stand_in, pg_catalog, public"]))
+    execute(
+        url,
+        ";".join(
+            [
+                "create schema if not exists stand_in",
+                "grant usage on schema stand_in to public",
+                *statements,
+                f"alter database {urlsplit(url).path[1:]} set search_path = stand_in, pg_catalog, public",
+            ]
+        ),
+    )
 
 
 def setting(name: str, value: str) -> str:
-    return ("create function stand_in.current_setting(name text) returns text language sql "
-            f"return case name when '{name}' then '{value}' else pg_catalog.current_setting(name) end")
+    return (
+        "create function stand_in.current_setting(name text) returns text language sql "
+        f"return case name when '{name}' then '{value}' else pg_catalog.current_setting(name) end"
+    )
 
 
 def refusing(function: str, returns: str = "pg_lsn") -> str:
-    return (f"create function stand_in.{function}() returns {returns} language plpgsql as $$ begin "
-            "raise object_not_in_prerequisite_state using message = 'wal_level must be set to ''logical'''; end $$")
+    return (
+        f"create function stand_in.{function}() returns {returns} language plpgsql as $$ begin "
+        "raise object_not_in_prerequisite_state using message = 'wal_level must be set to ''logical'''; end $$"
+    )
 
 
 def risks(url: str) -> set[tuple[str, str]]:
@@ -72,8 +84,13 @@ def url(pg_database: str) -> str:
 def role(url: str) -> Iterator[str]:
     """The URL for a role that may use our tables, and does not own them."""
     name = f"r{uuid.uuid4().hex[:12]}"
-    execute(url, f"create role {name} login replication; " + "".join(
-        f"grant all on {what} bothends to {name};" for what in ("schema", "all tables in schema", "all sequences in schema")))
+    execute(
+        url,
+        f"create role {name} login replication; "
+        + "".join(
+            f"grant all on {what} bothends to {name};" for what in ("schema", "all tables in schema", "all sequences in schema")
+        ),
+    )
     yield url.replace("//postgres@", f"//{name}@")
     execute(url, f"drop owned by {name}; drop role {name}")
 
@@ -126,8 +143,10 @@ def test_a_failover_that_no_relay_notices_loses_no_event(rig_of: Rigs) -> None:
 
 
 def test_on_rds_the_log_is_read_by_a_role_that_lacks_the_attribute(url: str, rig_of: Rigs) -> None:
-    stand_in(url, "create view stand_in.pg_roles as select oid, rolname, false rolreplication, false rolsuper "
-                  "from pg_catalog.pg_roles")
+    stand_in(
+        url,
+        "create view stand_in.pg_roles as select oid, rolname, false rolreplication, false rolsuper from pg_catalog.pg_roles",
+    )
     rig = rig_of(open_store(url), "auto")
     relay = publish_one(rig)
     rig.until(lambda: any(one.source == "wal" or "REPLICATION" in one.reason for one in relay.saw(SourceChanged)))
@@ -135,8 +154,11 @@ def test_on_rds_the_log_is_read_by_a_role_that_lacks_the_attribute(url: str, rig
 
 
 def test_on_neon_fsync_is_off_by_design(url: str) -> None:
-    stand_in(url, "create view stand_in.pg_settings as select name, case when name in ('fsync', 'full_page_writes') then 'off' "
-                  "else reset_val end reset_val from pg_catalog.pg_settings")
+    stand_in(
+        url,
+        "create view stand_in.pg_settings as select name, case when name in ('fsync', 'full_page_writes') then 'off' "
+        "else reset_val end reset_val from pg_catalog.pg_settings",
+    )
     assert risks(url) == {("error", "fsync"), ("warning", "full-page-writes")}
     execute(url, f"alter database {urlsplit(url).path[1:]} set neon.timeline_id = '0123abcd'")
     assert risks(url) == set()
@@ -180,8 +202,11 @@ def test_a_schema_with_dollars_ends_no_quote(pg_database: str, name: str) -> Non
         slots = store.relay.log(messages=False).slots
         run(slots.publish(), connection)
         assert run(slots.published(), connection)
-        execute(pg_database, f'insert into "{name}".relay_progress (id, relay, lanes, hwm, snapshot) values '
-                             "(70000, 0, -1, 0, pg_current_snapshot()), (140000, 0, -1, 0, pg_current_snapshot())")
+        execute(
+            pg_database,
+            f'insert into "{name}".relay_progress (id, relay, lanes, hwm, snapshot) values '
+            "(70000, 0, -1, 0, pg_current_snapshot()), (140000, 0, -1, 0, pg_current_snapshot())",
+        )
         assert run(store.relay.rows.free(), connection) == ["relay_progress_1"]
 
 
@@ -190,11 +215,17 @@ def test_a_schema_that_postgresql_reserves_is_refused() -> None:
         open_store("postgresql://", "pg_events")
 
 
-@pytest.mark.parametrize(("given", "read"), [
-    ("?ssl=require", "?sslmode=require"), ("?ssl=verify_full&sslrootcert=/a%20b", "?sslmode=verify-full&sslrootcert=/a%20b"),
-    ("?ssl=True&timeout=7", "?sslmode=require&connect_timeout=7"), ("?prepared_statement_cache_size=0", ""),
-    ("?sslmode=verify-full&ssl=disable", "?sslmode=verify-full&ssl=disable"), ("?timeout_s=1", "?timeout_s=1"),
-])
+@pytest.mark.parametrize(
+    ("given", "read"),
+    [
+        ("?ssl=require", "?sslmode=require"),
+        ("?ssl=verify_full&sslrootcert=/a%20b", "?sslmode=verify-full&sslrootcert=/a%20b"),
+        ("?ssl=True&timeout=7", "?sslmode=require&connect_timeout=7"),
+        ("?prepared_statement_cache_size=0", ""),
+        ("?sslmode=verify-full&ssl=disable", "?sslmode=verify-full&ssl=disable"),
+        ("?timeout_s=1", "?timeout_s=1"),
+    ],
+)
 def test_parameters_of_other_drivers_get_the_names_of_libpq(given: str, read: str) -> None:
     for rewrite in (dsn, normal_database):
         assert rewrite(f"postgresql+asyncpg://u:a?ssl=b@h/shop{given}") == f"postgresql://u:a?ssl=b@h/shop{read}"

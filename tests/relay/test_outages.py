@@ -20,7 +20,9 @@ from tests.waiting import HANG_S
 def end_relays(rig: Rig, name: str = "bothends relay") -> int:
     found = rig.sql(
         "select pg_terminate_backend(pid) from pg_stat_activity where datname = current_database() and "
-        "application_name = :name", name=name)
+        "application_name = :name",
+        name=name,
+    )
     return len(found)
 
 
@@ -89,24 +91,28 @@ def test_names_of_one_database_agree() -> None:
     assert database_of("sqlite:///a/../b.db") == database_of("sqlite:///b.db")
 
 
-@pytest.mark.parametrize("url", [
-    "postgresql://u:p@a:1,b:5432/shop?target_session_attrs=read-write", "postgresql://b,a:1/shop",
-    "postgresql:///shop?host=a,b&port=1,5432", "postgresql://u@/?host=a,b&port=1,&dbname=shop",
-])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "postgresql://u:p@a:1,b:5432/shop?target_session_attrs=read-write",
+        "postgresql://b,a:1/shop",
+        "postgresql:///shop?host=a,b&port=1,5432",
+        "postgresql://u@/?host=a,b&port=1,&dbname=shop",
+    ],
+)
 def test_names_of_one_database_with_several_hosts_agree(url: str) -> None:
     assert database_of(url) == postgresql_of("a,b", "1,5432", "shop") != database_of("postgresql://a:1/shop")
     assert database_of("postgresql://[::1]:1,[::2]:2/shop") == postgresql_of("::2,localhost", "2,1", "shop")
 
 
-def test_a_relay_with_several_hosts_works_on_the_one_that_answers(
-    pg_log: Rig, rig_of: Callable[..., Rig]
-) -> None:
+def test_a_relay_with_several_hosts_works_on_the_one_that_answers(pg_log: Rig, rig_of: Callable[..., Rig]) -> None:
     """As for a failover: the first host is down. Rows are read from the log, over the second connection."""
     parts = urlsplit(pg_log.store.url)
     with reserved_port() as down:
         several = parts._replace(
             netloc=f"{parts.username}:secret@127.0.0.1:{down},{parts.hostname}:{parts.port}",
-            query="target_session_attrs=read-write").geturl()
+            query="target_session_attrs=read-write",
+        ).geturl()
         rig = rig_of(open_store(several), "wal")
         rig.broker.create_topic("t", 1)
         relay = rig.start()

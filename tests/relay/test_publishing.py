@@ -118,7 +118,9 @@ def test_a_row_of_somebody_else_that_cannot_be_read_stops_nobody(rig: Rig) -> No
     rig.until(lambda: len(rig.records("t")) == 8)
     rig.until(lambda: len(rig.held()) == 2)
     assert [(body, state, reason) for body, state, _, reason in rig.held()] == [
-        (b"3", "dead", "unreadable"), (b"5", "dead", "unreadable")]
+        (b"3", "dead", "unreadable"),
+        (b"5", "dead", "unreadable"),
+    ]
     assert b'{"truncated' in rig.bodies("t")
 
 

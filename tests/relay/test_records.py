@@ -15,26 +15,63 @@ names = st.sampled_from(["subject", "correlationid", "causationid", "traceparent
 
 
 def row(
-    id: str, source: str, type: str, key: bytes | None, content: str | None, version: int, attributes: dict[str, str],
+    id: str,
+    source: str,
+    type: str,
+    key: bytes | None,
+    content: str | None,
+    version: int,
+    attributes: dict[str, str],
     headers: list[tuple[str, bytes]],
 ) -> tuple[Any, ...]:
     return (
-        0, 1, 0, id.encode(), source, type, "topic", key, b"body", content, b"2026-01-01T00:00:00Z", version,
-        pack_attributes(attributes), pack_headers(headers),
+        0,
+        1,
+        0,
+        id.encode(),
+        source,
+        type,
+        "topic",
+        key,
+        b"body",
+        content,
+        b"2026-01-01T00:00:00Z",
+        version,
+        pack_attributes(attributes),
+        pack_headers(headers),
     )
 
 
 @given(
-    texts, texts, texts, keys, st.none() | texts, st.integers(1, 2**31 - 1), st.dictionaries(names, texts),
+    texts,
+    texts,
+    texts,
+    keys,
+    st.none() | texts,
+    st.integers(1, 2**31 - 1),
+    st.dictionaries(names, texts),
     st.lists(st.tuples(texts, st.binary(max_size=8)), max_size=4),
 )
 def test_the_hot_path_makes_what_the_codec_makes(
-    id: str, source: str, type: str, key: bytes | None, content: str | None, version: int, attributes: dict[str, str],
+    id: str,
+    source: str,
+    type: str,
+    key: bytes | None,
+    content: str | None,
+    version: int,
+    attributes: dict[str, str],
     headers: list[tuple[str, bytes]],
 ) -> None:
     (record,) = outgoing([row(id, source, type, key, content, version, attributes, headers)])
     assert record.headers == to_headers(
-        id, source, type, "2026-01-01T00:00:00Z", version, key, content, pack_attributes(attributes),
+        id,
+        source,
+        type,
+        "2026-01-01T00:00:00Z",
+        version,
+        key,
+        content,
+        pack_attributes(attributes),
         pack_headers(headers),
     )
     assert (record.topic, record.key, record.value) == ("topic", key, b"body")

@@ -40,7 +40,9 @@ def test_one_oversized_event_among_ten_takes_nobody_along(rig: Rig) -> None:
     rig.until(lambda: len(rig.records("t")) == 8)
     rig.until(lambda: len(rig.held()) == 2)
     assert [(state, attempts, reason) for _, state, attempts, reason in rig.held()] == [
-        ("dead", 1, "too_large"), ("behind", 0, "")]
+        ("dead", 1, "too_large"),
+        ("behind", 0, ""),
+    ]
     assert relay.saw(Rejected) == [Rejected("t", "too_large", 1)]
     assert relay.saw(DeadLettered) == [DeadLettered("t", "too_large", True)]
 
@@ -123,8 +125,7 @@ def _ask(rig: Rig, request: str) -> None:
     rig.sql(f"update {rig.table('held')} set owner_request = :request where state = 'dead' returning seq", request=request)
 
 
-@pytest.mark.parametrize(
-    ("request_", "left"), [("retry", []), ("skip", [(BAD, "dead", 3, "policy")]), ("discard", [])])
+@pytest.mark.parametrize(("request_", "left"), [("retry", []), ("skip", [(BAD, "dead", 3, "policy")]), ("discard", [])])
 def test_operators_requests_are_carried_out_by_the_owner(
     rig: Rig, request_: str, left: list[tuple[bytes, str, int, str]]
 ) -> None:
@@ -215,8 +216,9 @@ def test_a_row_too_long_to_wait_is_dead_and_keeps_nobody(rig: Rig, due_in_s: flo
     rig.add("t", b"k", b"short")
     rig.add("u" * 2_000, b"k", b"nowhere", **columns)
     rig.start()
-    rig.until(lambda: sorted(row[:2] for row in rig.held()) == [
-        (b"long", "dead"), (b"nowhere", "dead"), (b"short", "unavailable")])
+    rig.until(
+        lambda: sorted(row[:2] for row in rig.held()) == [(b"long", "dead"), (b"nowhere", "dead"), (b"short", "unavailable")]
+    )
     assert {(row[3], row[2]) for row in rig.held() if row[1] == "dead"} == {("invalid", 0)}
     error = rig.sql(f"select error from {rig.table('held')} where length(key) = 6000")[0][0]
     assert "its key has 6,000 bytes" in error
@@ -269,8 +271,10 @@ def test_an_operators_retry_waits_for_what_is_before_it(rig: Rig) -> None:
     rig.start(publish=Retry(attempts=None, first_s=0.02, factor=1.0, then="hold"))
     rig.until(lambda: [row[1] for row in rig.held()] == ["retrying", "retrying", "behind"])
     refused.discard(b"2")
-    rig.sql(f"update {rig.table('held')} set owner_request = 'retry' where seq = (select max(seq) from {rig.table('held')} "
-            "where state = 'retrying') returning seq")
+    rig.sql(
+        f"update {rig.table('held')} set owner_request = 'retry' where seq = (select max(seq) from {rig.table('held')} "
+        "where state = 'retrying') returning seq"
+    )
     tries = rig.held()[0][2]
     rig.until(lambda: rig.held()[0][2] > tries + 3)
     assert rig.bodies("t") == []
@@ -360,4 +364,8 @@ def test_each_applications_policy_holds_for_its_own_events_alone(rig: Rig) -> No
     rig.until(lambda: len(rig.records("t")) == 2)
     found = rig.sql(f"select source, attempts, passed from {rig.table('held')} where state = 'dead' order by seq")
     assert [(source, attempts, bool(passed)) for source, attempts, passed in found] == [
-        ("shop", 1, True), ("till", 2, True), ("bank", 3, False), ("nobody", 4, False)]
+        ("shop", 1, True),
+        ("till", 2, True),
+        ("bank", 3, False),
+        ("nobody", 4, False),
+    ]

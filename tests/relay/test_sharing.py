@@ -86,7 +86,7 @@ async def test_a_role_for_which_no_trigger_fires_frees_lanes_all_the_same(withou
 
 @pytest.mark.needs("postgresql")
 async def test_a_role_for_which_no_trigger_fires_is_refused_where_it_may_not_change_that(
-    without_triggers: Callable[[str], Rig]
+    without_triggers: Callable[[str], Rig],
 ) -> None:
     rig = without_triggers("nosuperuser")
     error = rig.start().failure()
@@ -241,9 +241,7 @@ def test_held_keys_move_with_their_lanes(polling_rig: Rig) -> None:
     assert 0 <= lane(b"k") < 64
 
 
-def test_a_relay_that_is_fenced_again_and_again_pauses_longer_each_time(
-    sqlite: Rig, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_relay_that_is_fenced_again_and_again_pauses_longer_each_time(sqlite: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     def fenced(*_: object) -> None:
         raise FencedOff
 

@@ -62,16 +62,23 @@ def test_of_each_key_the_lowest_row_has_its_turn_and_no_other(rig: Rig, seed: in
     def retry() -> None:
         for seq in some(1):
             delay_s = chance.choice([None, 0.0, 60.0])
-            assert run(steps.held.retry(
-                me, seq, attempts=1, delay_s=delay_s, passed=delay_s is None and chance.random() < 0.5, reason="", error=""),
-                rig.connection)
+            assert run(
+                steps.held.retry(
+                    me, seq, attempts=1, delay_s=delay_s, passed=delay_s is None and chance.random() < 0.5, reason="", error=""
+                ),
+                rig.connection,
+            )
 
     def grant() -> None:
         for seq in some(1, passed=True):
             assert run(steps.held.grant(me, seq, chance.choice(["retry", "skip", "discard"])), rig.connection)
 
     acts = [
-        hold, hold, come_due, retry, grant,
+        hold,
+        hold,
+        come_due,
+        retry,
+        grant,
         lambda: run(steps.held.release(me, some()), rig.connection),
         lambda: run(steps.held.suspect(me, some(), "r", "e"), rig.connection),
         lambda: run(steps.held.get_behind(me, some()), rig.connection),

@@ -66,10 +66,7 @@ class UnrulyPublisher:
     def send(self, batch: int, records: Sequence[Outgoing]) -> None:
         self._broker.sent.append(list(records))
         self._pending += len(records)
-        failures = {
-            index: error for index, record in enumerate(records)
-            if (error := self._broker.judge(record)) is not None
-        }
+        failures = {index: error for index, record in enumerate(records) if (error := self._broker.judge(record)) is not None}
         for index, record in enumerate(records):
             if index not in failures and record.topic in self._broker.away:
                 failures[index] = refuse(Blame.TOPIC, "unknown_topic")

@@ -57,4 +57,5 @@ def has_history() -> bool:
     """Returns whether this is a clone that has the commit of every release."""
     return all(
         subprocess.run(["git", "cat-file", "-e", f"{release}^{{commit}}"], cwd=ROOT, capture_output=True).returncode == 0
-        for release in RELEASES)
+        for release in RELEASES
+    )

@@ -47,10 +47,18 @@ def test_a_name_gives_that_one(folder: Path) -> None:
 
 
 def test_included_modules_register_their_handlers(folder: Path) -> None:
-    write(folder, "inc_app", 'from bothends import Service\nshop = Service("shop", include=["inc_handlers"])\n'
-          'stock = shop.consumer("stock", topic="t")\n')
-    write(folder, "inc_handlers", "from dataclasses import dataclass\nfrom bothends import event\nfrom inc_app import stock\n"
-          "@event('a')\n@dataclass\nclass A:\n    x: int\n@stock.handle(A)\ndef handle(a): ...\n")
+    write(
+        folder,
+        "inc_app",
+        'from bothends import Service\nshop = Service("shop", include=["inc_handlers"])\n'
+        'stock = shop.consumer("stock", topic="t")\n',
+    )
+    write(
+        folder,
+        "inc_handlers",
+        "from dataclasses import dataclass\nfrom bothends import event\nfrom inc_app import stock\n"
+        "@event('a')\n@dataclass\nclass A:\n    x: int\n@stock.handle(A)\ndef handle(a): ...\n",
+    )
     app = load("inc_app")
     assert [consumer.name for consumer in app.consumers()] == ["shop.stock"]
     assert app.consumers(names=["stock"]) == app.consumers("shop", ["shop.stock"])
@@ -58,11 +66,18 @@ def test_included_modules_register_their_handlers(folder: Path) -> None:
     assert [consumer.name for consumer in prefixed.consumers(names=["blue.shop.stock"])] == ["shop.stock"]
 
 
-@pytest.mark.parametrize(("name", "says"), [
-    ("not_there", "no module 'not_there'"), ("pack.not_there", "no module"), ("two_c:nope", "it has orders, stock, also"),
-    ("two_c:__name__", "no Service named"), ("a-b", "not a module's name"), ("", "not a module's name"),
-    (".two_c", "not a module"),
-])
+@pytest.mark.parametrize(
+    ("name", "says"),
+    [
+        ("not_there", "no module 'not_there'"),
+        ("pack.not_there", "no module"),
+        ("two_c:nope", "it has orders, stock, also"),
+        ("two_c:__name__", "no Service named"),
+        ("a-b", "not a module's name"),
+        ("", "not a module's name"),
+        (".two_c", "not a module"),
+    ],
+)
 def test_what_is_not_there_is_named(folder: Path, name: str, says: str) -> None:
     write(folder, "two_c", TWO)
     with pytest.raises(ConfigError) as caught:
@@ -118,34 +133,48 @@ def test_one_service_or_all_are_chosen(folder: Path) -> None:
 
 
 def test_one_outbox_per_database_and_schema(folder: Path) -> None:
-    write(folder, "boxes", """
+    write(
+        folder,
+        "boxes",
+        """
 from bothends import Service
 a = Service("a", database="postgres://h/d")
 b = Service("b", database="postgresql+asyncpg://h/d")
 c = Service("c", database="postgresql://h/d", schema="other")
-""")
+""",
+    )
     assert [(box.name, box.url, box.schema) for box in load("boxes").outboxes()] == [
-        ("a+b", "postgresql://h/d", "bothends"), ("c", "postgresql://h/d", "other")]
+        ("a+b", "postgresql://h/d", "bothends"),
+        ("c", "postgresql://h/d", "other"),
+    ]
     assert [box.name for box in load("boxes").outboxes("b")] == ["b"]
 
 
 def test_services_of_one_outbox_may_differ_in_their_policy(folder: Path) -> None:
-    write(folder, "policies", """
+    write(
+        folder,
+        "policies",
+        """
 from bothends import Retry, Service
 a = Service("a", database="sqlite:///x.db", publish=Retry(attempts=3))
 b = Service("b", database="sqlite:///x.db")
-""")
+""",
+    )
     [outbox] = load("policies").outboxes()
     assert [service.publish.attempts for service in outbox.services] == [3, 10]
 
 
 def test_services_of_one_outbox_have_one_source(folder: Path) -> None:
-    write(folder, "sources", """
+    write(
+        folder,
+        "sources",
+        """
 from bothends import Service
 a = Service("a", database="postgresql://h/d", relay_source="wal")
 b = Service("b", database="postgresql://h/d")
 c = Service("c", database="sqlite:///x.db")
-""")
+""",
+    )
     app = load("sources", {"relay_source": "poll"})
     assert [(box.name, box.source) for box in app.outboxes()] == [("a+b", "poll"), ("c", "poll")]
     with pytest.raises(ConfigError, match=r"a, b share one outbox but differ in relay_source \(auto, wal\)"):

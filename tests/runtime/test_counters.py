@@ -31,7 +31,10 @@ def test_counts_are_what_came_since_the_last_line(caplog: pytest.LogCaptureFixtu
     counters.observe(events.Published(7))
     counters.flush()
     assert said(caplog, "consumer", "processed", "duplicate", "dead", "published") == [
-        ("counts", None, None, None, None, 7), ("counts", "a.b", 5, 1, None, None), ("counts", "a.c", None, None, 1, None)]
+        ("counts", None, None, None, None, 7),
+        ("counts", "a.b", 5, 1, None, None),
+        ("counts", "a.c", None, None, 1, None),
+    ]
     counters.flush()
     assert said(caplog) == []
 
@@ -41,7 +44,9 @@ def test_what_a_relay_reads_is_said_with_the_reason(caplog: pytest.LogCaptureFix
     counters.observe(events.SourceChanged(7, "wal", ""))
     counters.observe(events.SourceChanged(7, "poll", "the slot was dropped"))
     assert said(caplog, "source", "reason", "relay") == [
-        ("relay_source", "wal", None, None), ("relay_source", "poll", "the slot was dropped", None)]
+        ("relay_source", "wal", None, None),
+        ("relay_source", "poll", "the slot was dropped", None),
+    ]
 
 
 def test_news_is_logged_at_once(caplog: pytest.LogCaptureFixture) -> None:
@@ -50,8 +55,10 @@ def test_news_is_logged_at_once(caplog: pytest.LogCaptureFixture) -> None:
     counters.observe(events.TopicBack("orders"))
     counters.observe(events.DeadLettered("orders", "too_large", True))
     assert said(caplog, "topic", "reason", "consumer") == [
-        ("topic_unavailable", "orders", "missing", None), ("topic_available", "orders", None, None),
-        ("event_dead", "orders", "too_large", None)]
+        ("topic_unavailable", "orders", "missing", None),
+        ("topic_available", "orders", None, None),
+        ("event_dead", "orders", "too_large", None),
+    ]
 
 
 def test_each_message_that_dies_has_a_line_with_its_id(caplog: pytest.LogCaptureFixture) -> None:
@@ -68,7 +75,9 @@ def test_runs_that_failed_alike_are_counted_although_no_other_follows(caplog: py
     counters.flush()
     counters.flush()
     assert said(caplog, "id", "fingerprint", "more_since") == [
-        ("run_failed", "17", "f1", None), ("failures_repeated", None, "f1", 2)]
+        ("run_failed", "17", "f1", None),
+        ("failures_repeated", None, "f1", 2),
+    ]
 
 
 def test_a_failure_is_logged_once_and_then_counted(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -80,7 +89,9 @@ def test_a_failure_is_logged_once_and_then_counted(caplog: pytest.LogCaptureFixt
         counters.observe(parked)
     counters.observe(parked._replace(outcome="dead", attempts=5))
     assert [(r.levelname, r.event, r.attempt, len(r.error)) for r in caplog.records] == [  # type: ignore[attr-defined]
-        ("WARNING", "run_failed", 1, 412), ("ERROR", "message_dead", 5, 412)]
+        ("WARNING", "run_failed", 1, 412),
+        ("ERROR", "message_dead", 5, 412),
+    ]
     caplog.clear()
     counters.observe(parked._replace(outcome="apart"))
     assert [row[0] for row in said(caplog)] == ["batch_failed"]

@@ -10,11 +10,14 @@ import pytest
 from bothends.runtime.child import GC_DEFAULT, GC_THRESHOLDS
 
 
-@pytest.mark.parametrize(("before", "after", "frozen"), [
-    (GC_DEFAULT, GC_THRESHOLDS, True),
-    ((1234, 5, 6), (1234, 5, 6), False),
-    ((0, 10, 10), (0, 10, 10), False),
-])
+@pytest.mark.parametrize(
+    ("before", "after", "frozen"),
+    [
+        (GC_DEFAULT, GC_THRESHOLDS, True),
+        ((1234, 5, 6), (1234, 5, 6), False),
+        ((0, 10, 10), (0, 10, 10), False),
+    ],
+)
 def test_thresholds(before: tuple[int, ...], after: tuple[int, ...], frozen: bool) -> None:
     script = (
         f"import gc; from bothends.runtime.child import settle_memory; gc.set_threshold{before}; settle_memory(); "

@@ -76,8 +76,14 @@ async def errors_of(url: str, error: Callable[[], Exception]) -> list[str]:
     with closing(open_broker(broker_url)) as broker:
         broker.create_topic("shop.events", 1)
         attributes = {"specversion": b"1.0", "id": b"1", "source": b"test", "type": b"order.placed"}
-        publish(broker, [Outgoing(
-            "shop.events", b"1", json.dumps({"order_id": "1"}).encode(), [(f"ce_{k}", v) for k, v in attributes.items()])])
+        publish(
+            broker,
+            [
+                Outgoing(
+                    "shop.events", b"1", json.dumps({"order_id": "1"}).encode(), [(f"ce_{k}", v) for k, v in attributes.items()]
+                )
+            ],
+        )
         async with running(service, relay=False):
             return await asyncio.to_thread(until, dead)
 

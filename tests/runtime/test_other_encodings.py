@@ -32,8 +32,12 @@ class Changed:
 
 def record(id: str, order: str, version: int, type: str = "order.changed") -> Outgoing:
     attributes = {"specversion": "1.0", "id": id, "source": "Zoë€", "type": type}
-    return Outgoing("shop.events", b"k", json.dumps({"order": order, "version": version}).encode(),
-                    [(f"ce_{name}", value.encode(errors="surrogatepass")) for name, value in attributes.items()])
+    return Outgoing(
+        "shop.events",
+        b"k",
+        json.dumps({"order": order, "version": version}).encode(),
+        [(f"ce_{name}", value.encode(errors="surrogatepass")) for name, value in attributes.items()],
+    )
 
 
 @pytest.mark.parametrize("database", ["latin1_database", "pg_database"])
@@ -59,14 +63,31 @@ async def test_messages_with_any_characters_are_handled_once_or_dead(request: py
 
         for topic in ("shop.events", "shop.paid"):
             broker.create_topic(topic, 1)
-        publish(broker, [
-            record("€1", "€", 1), record("€1", "€", 1), record("&#8364;1", "€", 2), record("€2", "€", 3),
-            record("€3", "ж", 1), record("other", "€", 1, "unknown€"), record("a\0", "a", 1), record("a\ud800", "a", 1),
-            record("nul", "a\0", 1), record("surrogate", "a\ud800", 1), record("last", "a", 1)])
+        publish(
+            broker,
+            [
+                record("€1", "€", 1),
+                record("€1", "€", 1),
+                record("&#8364;1", "€", 2),
+                record("€2", "€", 3),
+                record("€3", "ж", 1),
+                record("other", "€", 1, "unknown€"),
+                record("a\0", "a", 1),
+                record("a\ud800", "a", 1),
+                record("nul", "a\0", 1),
+                record("surrogate", "a\ud800", 1),
+                record("last", "a", 1),
+            ],
+        )
         refused = ["€3"] if database == "latin1_database" else []
         async with running(service):
-            await asyncio.to_thread(until, lambda: len(log_of(broker, "shop.paid")) == 5 - len(refused) and rows(
-                "select count(*) from {s}.dead_letters") == [(4 + len(refused),)])
+            await asyncio.to_thread(
+                until,
+                lambda: (
+                    len(log_of(broker, "shop.paid")) == 5 - len(refused)
+                    and rows("select count(*) from {s}.dead_letters") == [(4 + len(refused),)]
+                ),
+            )
         dead = rows("select message_id, source from {s}.dead_letters where message_id <> ''")
         assert sorted(dead) == [(id, "Zoë€") for id in ("nul", "surrogate", *refused)]
         causes = {dict(one.headers)["ce_causationid"].decode() for one in log_of(broker, "shop.paid")}

@@ -17,7 +17,7 @@ from tests.waiting import HANG_S
 ROOT = Path(__file__).parents[2]
 SUPERVISED = "tests.runtime.supervised"
 
-APP = '''
+APP = """
 from dataclasses import dataclass
 from bothends import Service, event
 
@@ -32,7 +32,7 @@ stock = shop.consumer("stock", owner="us", start="latest")
 @stock.handle(OrderPlaced)
 def deduct(order: OrderPlaced) -> None:
     pass
-'''
+"""
 
 PREPARED = f"""
 import asyncio, json, sys
@@ -57,8 +57,13 @@ print(json.dumps(sorted(set(sys.modules) - before)))
 
 def modules_after(code: str, *arguments: str, cwd: Path, **environ: str) -> set[str]:
     done = subprocess.run(
-        [sys.executable, "-c", code, *arguments], cwd=cwd, capture_output=True, text=True, timeout=HANG_S,
-        env={**os.environ, "BOTHENDS_RUNTIME_DIR": str(cwd), **environ})
+        [sys.executable, "-c", code, *arguments],
+        cwd=cwd,
+        capture_output=True,
+        text=True,
+        timeout=HANG_S,
+        env={**os.environ, "BOTHENDS_RUNTIME_DIR": str(cwd), **environ},
+    )
     assert done.returncode == 0, done.stderr
     return set(json.loads(done.stdout.splitlines()[-1]))
 
@@ -67,9 +72,24 @@ def test_the_module_of_a_supervisor_command_brings_nothing_that_it_does_not_need
     """A supervisor that was killed must be back in a moment, on a busy machine as well."""
     code = "import json, sys; from bothends.cli.commands import build; build(['work']); print(json.dumps(list(sys.modules)))"
     loaded = modules_after(code, cwd=tmp_path)
-    for heavy in ("rich", "asyncio", "psycopg", "sqlalchemy", "confluent_kafka", "pydantic", "ssl", "importlib.metadata",
-                  "bothends.admin", "bothends.cli.dead", "bothends.demo", "bothends.relay", "bothends.worker",
-                  "bothends.app", "bothends.service", "bothends.stores"):
+    for heavy in (
+        "rich",
+        "asyncio",
+        "psycopg",
+        "sqlalchemy",
+        "confluent_kafka",
+        "pydantic",
+        "ssl",
+        "importlib.metadata",
+        "bothends.admin",
+        "bothends.cli.dead",
+        "bothends.demo",
+        "bothends.relay",
+        "bothends.worker",
+        "bothends.app",
+        "bothends.service",
+        "bothends.stores",
+    ):
         assert heavy not in loaded, heavy
 
 
@@ -77,7 +97,10 @@ def test_the_first_child_is_on_its_way_before_the_command_line_is_read(tmp_path:
     code = "import json, sys; import bothends.cli; print(json.dumps(list(sys.modules)))"
     loaded = modules_after(code, cwd=tmp_path)
     assert {name for name in loaded if name.startswith(("typer", "click", "msgspec", "bothends."))} == {
-        "bothends.cli", "bothends.runtime", "bothends.runtime.spawning"}
+        "bothends.cli",
+        "bothends.runtime",
+        "bothends.runtime.spawning",
+    }
 
 
 def test_a_child_imports_relay_and_worker_before_it_waits_for_its_task(tmp_path: Path) -> None:
@@ -85,21 +108,36 @@ def test_a_child_imports_relay_and_worker_before_it_waits_for_its_task(tmp_path:
     assert {"bothends.app", "bothends.relay", "bothends.worker"} <= modules_after(code, cwd=tmp_path)
 
 
-@pytest.mark.parametrize(("check", "answer"), [
-    ({"relays": False, "workers": True}, WORKS), ({"relays": True, "workers": True}, WORKS),
-    ({"relays": True, "workers": False}, IDLE), ({"relays": False, "workers": True, "consumers": ["stokc"]}, CANNOT),
-    ({"relays": True, "workers": True, "service": "shoop"}, CANNOT),
-])
+@pytest.mark.parametrize(
+    ("check", "answer"),
+    [
+        ({"relays": False, "workers": True}, WORKS),
+        ({"relays": True, "workers": True}, WORKS),
+        ({"relays": True, "workers": False}, IDLE),
+        ({"relays": False, "workers": True, "consumers": ["stokc"]}, CANNOT),
+        ({"relays": True, "workers": True, "service": "shoop"}, CANNOT),
+    ],
+)
 def test_it_says_whether_the_application_has_what_is_wanted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, check: dict[str, object], answer: bytes,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    check: dict[str, object],
+    answer: bytes,
 ) -> None:
     (tmp_path / "app.py").write_text(APP)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("bothends.runtime.spawning._ANSWER_S", HANG_S)
     flags = {"database_url": f"sqlite:///{tmp_path / 'db'}", "broker_url": f"embedded:///{tmp_path / 'log'}"}
     with standing_by(["bothends.runtime.child"]) as early:
-        early[0].prepare({"app": "app", "flags": flags, "log_format": "json", "log_level": "info",
-                          "check": {"service": None, "consumers": [], **check}})
+        early[0].prepare(
+            {
+                "app": "app",
+                "flags": flags,
+                "log_format": "json",
+                "log_level": "info",
+                "check": {"service": None, "consumers": [], **check},
+            }
+        )
         assert early[0].answer() == answer
 
 
@@ -118,13 +156,22 @@ def test_a_relays_child_does_without_the_drivers_that_the_application_does_not_n
 
 @pytest.mark.parametrize("role", ["relay", "work"])
 def test_what_stands_by_has_imported_what_its_work_needs(
-    tmp_path: Path, role: str, pg_database: str, kafka_url: str, topic_prefix: str,
+    tmp_path: Path,
+    role: str,
+    pg_database: str,
+    kafka_url: str,
+    topic_prefix: str,
 ) -> None:
     (tmp_path / "app.py").write_text(APP.replace("standby-orders", f"{topic_prefix}orders"))
     apply(open_store(pg_database))
     late = modules_after(
-        PREPARED, role, cwd=tmp_path, BOTHENDS_DATABASE_URL=pg_database, BOTHENDS_BROKER_URL=kafka_url,
-        BOTHENDS_GROUP_PREFIX=topic_prefix[-20:])
+        PREPARED,
+        role,
+        cwd=tmp_path,
+        BOTHENDS_DATABASE_URL=pg_database,
+        BOTHENDS_BROKER_URL=kafka_url,
+        BOTHENDS_GROUP_PREFIX=topic_prefix[-20:],
+    )
     assert {name for name in late if name.startswith(("bothends", "psycopg", "confluent"))} == set()
 
 

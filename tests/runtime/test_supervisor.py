@@ -54,12 +54,21 @@ class Family:
     def start(self, *tasks: dict[str, object], stop: float = 60, silence: float = 60, spares: int = 0) -> None:
         given = {
             "tasks": [{"log": str(self.folder / f"{n}.log"), **task} for n, task in enumerate(tasks)],
-            "stop": stop, "silence": silence, "spares": spares, "now": self._now_s, "clock": str(self._clock)}
+            "stop": stop,
+            "silence": silence,
+            "spares": spares,
+            "now": self._now_s,
+            "clock": str(self._clock),
+        }
         with (self.folder / "lines").open("w") as lines:
             root = Path(__file__).parents[2]
             self.parent = subprocess.Popen(
-                [sys.executable, "-c", PARENT, json.dumps(given)], stderr=lines, text=True, cwd=root,
-                env={**os.environ, "PYTHONPATH": os.pathsep.join([str(root), os.environ.get("PYTHONPATH", "")])})
+                [sys.executable, "-c", PARENT, json.dumps(given)],
+                stderr=lines,
+                text=True,
+                cwd=root,
+                env={**os.environ, "PYTHONPATH": os.pathsep.join([str(root), os.environ.get("PYTHONPATH", "")])},
+            )
 
     def move_clock(self, seconds: float) -> None:
         self._now_s += seconds

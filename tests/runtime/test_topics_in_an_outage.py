@@ -35,9 +35,14 @@ service = Service("shop")
 def reserve(placed: OrderPlaced, ctx: Context) -> None: ...
 """
 BROKERS = [
-    "postgresql://shop@127.0.0.1:{}/shop", "redis://127.0.0.1:{}", "kafka://127.0.0.1:{}", "amqp://guest:guest@127.0.0.1:{}",
-    "mqtt://127.0.0.1:{}", "sqs://test:test@127.0.0.1:{}?region=us-east-1&account=000000000000&tls=false",
-    "pubsub://127.0.0.1:{}/shop?emulator=true", "servicebus://test:dummy@127.0.0.1:{}?tls=false",
+    "postgresql://shop@127.0.0.1:{}/shop",
+    "redis://127.0.0.1:{}",
+    "kafka://127.0.0.1:{}",
+    "amqp://guest:guest@127.0.0.1:{}",
+    "mqtt://127.0.0.1:{}",
+    "sqs://test:test@127.0.0.1:{}?region=us-east-1&account=000000000000&tls=false",
+    "pubsub://127.0.0.1:{}/shop?emulator=true",
+    "servicebus://test:dummy@127.0.0.1:{}?tls=false",
 ]
 
 
@@ -49,14 +54,26 @@ def test_the_process_reports_the_outage_and_stops_when_told(tmp_path, broker):
     with socket.socket() as refusing, log.open("w") as output:
         refusing.bind(("127.0.0.1", 0))
         url = broker.format(refusing.getsockname()[1])
-        variables = {"BOTHENDS_BROKER_URL": url, "BOTHENDS_DATABASE_URL": url if url.startswith("postgresql") else database,
-                     "BOTHENDS_CREATE_TOPICS": "true", "BOTHENDS_RUNTIME_DIR": str(tmp_path / "run"),
-                     "AWS_EC2_METADATA_DISABLED": "true", "NO_GCE_CHECK": "true"}
-        with subprocess.Popen([sys.executable, "-m", "bothends", "work", "--app", "shop"], cwd=tmp_path,
-                              env=os.environ | variables, stdout=output, stderr=output) as process:
+        variables = {
+            "BOTHENDS_BROKER_URL": url,
+            "BOTHENDS_DATABASE_URL": url if url.startswith("postgresql") else database,
+            "BOTHENDS_CREATE_TOPICS": "true",
+            "BOTHENDS_RUNTIME_DIR": str(tmp_path / "run"),
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "NO_GCE_CHECK": "true",
+        }
+        with subprocess.Popen(
+            [sys.executable, "-m", "bothends", "work", "--app", "shop"],
+            cwd=tmp_path,
+            env=os.environ | variables,
+            stdout=output,
+            stderr=output,
+        ) as process:
             try:
-                until(lambda: process.poll() is not None or any(
-                    word in log.read_text() for word in ("outage_began", '"broke"')), said=log.read_text)
+                until(
+                    lambda: process.poll() is not None or any(word in log.read_text() for word in ("outage_began", '"broke"')),
+                    said=log.read_text,
+                )
             finally:
                 process.send_signal(signal.SIGTERM)
             status = process.wait(HANG_S)
@@ -64,8 +81,9 @@ def test_the_process_reports_the_outage_and_stops_when_told(tmp_path, broker):
     assert (status, "outage_began" in said, "create_topics" in said, '"broke"' in said) == (0, True, True, False), said
 
 
-@pytest.mark.parametrize(("blame", "reason"), [
-    (Blame.BROKER, "unreachable"), (Blame.TOPIC, "slow_metadata"), (Blame.TOPIC, "no_leader")])
+@pytest.mark.parametrize(
+    ("blame", "reason"), [(Blame.BROKER, "unreachable"), (Blame.TOPIC, "slow_metadata"), (Blame.TOPIC, "no_leader")]
+)
 def test_work_begins_when_the_broker_is_back(monkeypatch, blame, reason):
     monkeypatch.setattr("bothends.runtime.topic_maker._AGAIN_S", 0.0)
     stop, ready, happened = threading.Event(), threading.Event(), []

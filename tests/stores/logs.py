@@ -26,7 +26,9 @@ class Log:
         """The rows of the messages that were not read before."""
         found = self._connection.execute(
             "select data from pg_logical_slot_get_binary_changes(%s, null, null, 'proto_version', '1', "
-            "'publication_names', %s, 'messages', 'true')", [self._slot, self._slot]).fetchall()
+            "'publication_names', %s, 'messages', 'true')",
+            [self._slot, self._slot],
+        ).fetchall()
         rows = []
         for (data,) in found:
             if bytes(data[:1]) == b"M":  # kind, flags, position, prefix, length

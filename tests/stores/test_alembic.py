@@ -12,7 +12,7 @@ from alembic.config import Config
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 
-ENV = '''
+ENV = """
 import sqlalchemy as sa
 from alembic import context
 {imported}
@@ -23,7 +23,7 @@ with sa.create_engine({url!r}).connect() as connection:
     context.configure(connection=connection, target_metadata=metadata, include_schemas=True{chosen})
     with context.begin_transaction():
         context.run_migrations()
-'''
+"""
 
 
 def revision(folder: Path, url: str, *, imported: str = "", chosen: str = "") -> str:
@@ -58,7 +58,8 @@ def test_autogenerate_leaves_the_tables_of_bothends_alone(
     unfiltered = revision(tmp_path / "without", for_sqlalchemy)
     assert unfiltered.partition("def downgrade")[0].count("drop_table") > 5, "the danger is gone: so may the filter"
     written = revision(
-        tmp_path / "with", for_sqlalchemy,
+        tmp_path / "with",
+        for_sqlalchemy,
         imported="from functools import partial\nfrom bothends.integrations.alembic import include_name",
         chosen=", include_name=" + ("include_name" if schema == "bothends" else f"partial(include_name, schema={schema!r})"),
     )

@@ -98,7 +98,12 @@ def message() -> str:
 
 def effects(store: Store, message: str, worker: str = "w1", lease_s: float = LEASE_S) -> Effects:
     return Effects(
-        store.effects, consumer=1, consumer_name="payments.charge", source="orders", message_id=message, worker=worker,
+        store.effects,
+        consumer=1,
+        consumer_name="payments.charge",
+        source="orders",
+        message_id=message,
+        worker=worker,
         lease_s=lease_s,
     )
 
@@ -128,7 +133,13 @@ class Steps:
 
 
 def once(
-    e: Effects, c: Any, call: Callable[[str], Any], if_unknown: Any = "hold", key: str | None = None, *, name: str = "charge",
+    e: Effects,
+    c: Any,
+    call: Callable[[str], Any],
+    if_unknown: Any = "hold",
+    key: str | None = None,
+    *,
+    name: str = "charge",
     result: Any = Receipt,
 ) -> Any:
     return run(e.once(name, call, result=result, key=key, if_unknown=if_unknown), Steps(c))

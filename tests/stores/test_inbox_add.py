@@ -102,8 +102,10 @@ def url(request: pytest.FixtureRequest, service: Service) -> str:
 @pytest.fixture
 def engine(url: str) -> Iterator[Engine]:
     made = create_engine(
-        url.replace("postgresql:", "postgresql+psycopg:"), pool_timeout=HANG_S,
-        connect_args={"timeout": HANG_S} if url.startswith("sqlite") else {})
+        url.replace("postgresql:", "postgresql+psycopg:"),
+        pool_timeout=HANG_S,
+        connect_args={"timeout": HANG_S} if url.startswith("sqlite") else {},
+    )
     yield made
     made.dispose()
 
@@ -165,9 +167,17 @@ def test_a_worker_with_a_group_prefix_and_a_loop_have_one_inbox(engine: Engine, 
         assert service.inbox.add(connection, "invoices", id="m1")
     store, consumer = open_store(url), service.consumer("invoices", topic="orders")
     with closing(store.connect()) as own:
-        registered = run(store.inbox.register(
-            name=f"eu-{consumer.name}", service=service.name, owner="", start_at="latest", topics=["orders"],
-            find=partial(row_of, consumer, "eu-", "")), own)
+        registered = run(
+            store.inbox.register(
+                name=f"eu-{consumer.name}",
+                service=service.name,
+                owner="",
+                start_at="latest",
+                topics=["orders"],
+                find=partial(row_of, consumer, "eu-", ""),
+            ),
+            own,
+        )
         assert run(store.inbox.known(registered.id, [("", "m1")]), own)
     assert (registered.group, registered.start_at) == (f"eu-{consumer.name}", "latest")
     with engine.begin() as connection:
@@ -183,16 +193,32 @@ def test_a_purge_removes_a_row_only_after_its_own_time(engine: Engine, url: str,
             service.inbox.add(connection, "invoices", id=id, keep=keep)
         connection.execute(text(f"update {store.admin.table('inbox')} set expires = expires - 86400"))
     with closing(store.connect()) as own:
-        purge(own, store.admin, {f"{service.name}.invoices": 0.0}, resolve(service, {"purge_grace_s": 0}),
-              retentions=[Retention(service.name, service.source, 1e6, 1e6)], purged=Purged())
+        purge(
+            own,
+            store.admin,
+            {f"{service.name}.invoices": 0.0},
+            resolve(service, {"purge_grace_s": 0}),
+            retentions=[Retention(service.name, service.source, 1e6, 1e6)],
+            purged=Purged(),
+        )
     assert [service.inbox.state("invoices", id=id) for id in keeps] == ["unseen", "processed", "processed"]
 
 
-@pytest.mark.parametrize(("options", "error"), [
-    ({"id": ""}, InvalidEvent), ({"id": None}, InvalidEvent), ({"id": "a" * 256}, InvalidEvent), ({"id": "a\0"}, InvalidEvent),
-    ({"source": None}, InvalidEvent), ({"result": "a" * 2**20}, InvalidEvent), ({"result": float("nan")}, InvalidEvent),
-    ({"keep": timedelta(0)}, ConfigError), ({"consumer": "two words"}, ConfigError), ({}, NoTransaction),
-])
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"id": ""}, InvalidEvent),
+        ({"id": None}, InvalidEvent),
+        ({"id": "a" * 256}, InvalidEvent),
+        ({"id": "a\0"}, InvalidEvent),
+        ({"source": None}, InvalidEvent),
+        ({"result": "a" * 2**20}, InvalidEvent),
+        ({"result": float("nan")}, InvalidEvent),
+        ({"keep": timedelta(0)}, ConfigError),
+        ({"consumer": "two words"}, ConfigError),
+        ({}, NoTransaction),
+    ],
+)
 def test_bad_input_is_refused_before_any_sql(service: Service, options: dict[str, Any], error: type[Exception]) -> None:
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as connection, pytest.raises(error):
         service.inbox.add(connection, **{"consumer": "invoices", "id": "m1"} | options)

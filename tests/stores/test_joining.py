@@ -140,8 +140,12 @@ def test_an_engine_is_no_handle(engine: Engine, service: Service) -> None:
 
 def test_a_savepoint_without_a_real_begin_is_refused(sqlite_url: str, service: Service) -> None:
     engine = create_engine(plain(sqlite_url, "pysqlite"))
-    with Session(engine) as session, session.begin(), session.begin_nested(), \
-            pytest.raises(UnsafeSavepoint, match="explicit_begin"):
+    with (
+        Session(engine) as session,
+        session.begin(),
+        session.begin_nested(),
+        pytest.raises(UnsafeSavepoint, match="explicit_begin"),
+    ):
         service.outbox.add(session, {}, type="t")
     engine.dispose()
 
@@ -379,7 +383,7 @@ def test_a_handlers_context_is_the_same_as_emit(service: Service) -> None:
 
     context: Context[Any] = Context(Scope(), message=Message("1", "s", "t"))  # type: ignore[arg-type]
     assert service.outbox.add(context, {"n": 1}, type="t", key=None, subject="s") == "derived"
-    (emitted, arguments), = Scope.emitted
+    ((emitted, arguments),) = Scope.emitted
     assert emitted == {"n": 1}
     assert (arguments["type"], arguments["key"], arguments["subject"]) == ("t", None, "s")
     with pytest.raises(TypeError, match=r"outbox\.add\("):
@@ -400,12 +404,15 @@ async def test_missing_tables_are_explained(postgresql_url: str, service: Servic
     lite.close()
 
 
-@pytest.mark.parametrize("hosts", [
-    "host=127.0.0.1:{1}&host={0.hostname}:{0.port}", "host=127.0.0.1,{0.hostname}&port={1},{0.port}",
-], ids=["with their ports", "ports apart"])
-def test_a_session_with_several_hosts_wakes_the_relay(
-    pg15_url: str, service: Service, runtime_dir: str, hosts: str
-) -> None:
+@pytest.mark.parametrize(
+    "hosts",
+    [
+        "host=127.0.0.1:{1}&host={0.hostname}:{0.port}",
+        "host=127.0.0.1,{0.hostname}&port={1},{0.port}",
+    ],
+    ids=["with their ports", "ports apart"],
+)
+def test_a_session_with_several_hosts_wakes_the_relay(pg15_url: str, service: Service, runtime_dir: str, hosts: str) -> None:
     """As drivers take them for a failover; what rings fails no commit."""
     parts = urlsplit(pg15_url)
     with reserved_port() as down:

@@ -62,11 +62,22 @@ async def held(request: pytest.FixtureRequest, pg15_url: str) -> AsyncIterator[H
 
 texts = st.text(st.characters(exclude_categories=["Cs", "Cc"]), min_size=1, max_size=40)
 outbox_rows = st.builds(
-    OutboxRow, id=texts, source=texts, type=texts, topic=texts, key=st.none() | st.binary(max_size=40),
-    body=st.none() | st.binary(max_size=200), content_type=st.none() | texts, time=texts,
-    version=st.integers(1, 2**31 - 1), attributes=st.dictionaries(texts, texts, max_size=3),
-    headers=st.lists(st.tuples(texts, st.binary(max_size=20)), max_size=3), deliver_at=st.none(), delay_s=st.none(),
-    strict=st.booleans(), given_id=st.just(False),
+    OutboxRow,
+    id=texts,
+    source=texts,
+    type=texts,
+    topic=texts,
+    key=st.none() | st.binary(max_size=40),
+    body=st.none() | st.binary(max_size=200),
+    content_type=st.none() | texts,
+    time=texts,
+    version=st.integers(1, 2**31 - 1),
+    attributes=st.dictionaries(texts, texts, max_size=3),
+    headers=st.lists(st.tuples(texts, st.binary(max_size=20)), max_size=3),
+    deliver_at=st.none(),
+    delay_s=st.none(),
+    strict=st.booleans(),
+    given_id=st.just(False),
 )
 
 
@@ -75,7 +86,16 @@ def test_every_event_comes_back(made: OutboxRow) -> None:
     (row,) = unpack(pack([made]))
     id, source, type, topic, key, body, content_type, time, version, attributes, headers = row
     assert (id.decode(), source, type, topic, key, body, content_type, time.decode(), version) == (
-        made.id, made.source, made.type, made.topic, made.key, made.body, made.content_type, made.time, made.version)
+        made.id,
+        made.source,
+        made.type,
+        made.topic,
+        made.key,
+        made.body,
+        made.content_type,
+        made.time,
+        made.version,
+    )
     assert unpack_attributes(attributes) == made.attributes
     assert unpack_headers(headers) == made.headers
     [record] = outgoing([(0, 1, 0, *row)])  # it is what a relay publishes
@@ -91,12 +111,28 @@ def test_other_bytes_are_a_value_error(content: bytes) -> None:
 ROW: list[Any] = [b"id", "source", "type", "topic", None, None, None, b"time", 1, None, None]
 
 
-@pytest.mark.parametrize("values", [
-    ROW[:-1], [*ROW, None], ["id", *ROW[1:]], [b"id", b"source", *ROW[2:]], [*ROW[:4], "key", *ROW[5:]],
-    [*ROW[:7], "time", *ROW[8:]], [*ROW[:8], 0, *ROW[9:]], [*ROW[:8], 2**31, *ROW[9:]], [*ROW[:8], True, *ROW[9:]],
-    [b"\xff", *ROW[1:]], [b"\0", *ROW[1:]], [b"id", "a\0", *ROW[2:]], [*ROW[:6], "\0", *ROW[7:]], [*ROW[:7], b"\0", *ROW[8:]],
-    [*ROW[:9], "\0", None], {"id": 1}, None,
-])
+@pytest.mark.parametrize(
+    "values",
+    [
+        ROW[:-1],
+        [*ROW, None],
+        ["id", *ROW[1:]],
+        [b"id", b"source", *ROW[2:]],
+        [*ROW[:4], "key", *ROW[5:]],
+        [*ROW[:7], "time", *ROW[8:]],
+        [*ROW[:8], 0, *ROW[9:]],
+        [*ROW[:8], 2**31, *ROW[9:]],
+        [*ROW[:8], True, *ROW[9:]],
+        [b"\xff", *ROW[1:]],
+        [b"\0", *ROW[1:]],
+        [b"id", "a\0", *ROW[2:]],
+        [*ROW[:6], "\0", *ROW[7:]],
+        [*ROW[:7], b"\0", *ROW[8:]],
+        [*ROW[:9], "\0", None],
+        {"id": 1},
+        None,
+    ],
+)
 def test_what_is_no_row_is_a_value_error(values: Any) -> None:
     with pytest.raises(ValueError):
         unpack(msgspec.msgpack.encode([ROW, values]))
@@ -130,8 +166,7 @@ async def test_a_message_commits_with_the_state_and_nothing_is_stored(
     id = uuid.uuid4().hex
     await held.execute(f"insert into business (id) values ('{id}')")
     raw, headers = bytes(range(256)) * 3_500, [("trace", b"\x00\xff"), ("ø", "👅".encode()), ("trace", b"")]
-    first = await held.add(
-        by_message, {"k\0": "👅"}, type="wörd.👅", key="é👅", headers=headers, subject="it's", version=7)
+    first = await held.add(by_message, {"k\0": "👅"}, type="wörd.👅", key="é👅", headers=headers, subject="it's", version=7)
     second = await held.add(by_message, raw, type="bulk", key="", content_type="application/x-thing", topic="other")
     third = await held.add(by_message, Tombstone("gone", key="%s $1 :key ?"))
     assert log.ids == []
@@ -223,8 +258,12 @@ def test_messages_of_transactions_come_in_the_order_of_their_commits(pg15_url: s
 def test_strict_keys_wait_for_each_other_and_for_rows(pg15_url: str, log: Log, by_message: Service) -> None:
     stored = Service(by_message.name, relay_source="poll")
     for other in (by_message, stored):
-        with closing(psycopg.connect(pg15_url)) as first, closing(psycopg.connect(pg15_url)) as second, \
-                closing(psycopg.connect(pg15_url, autocommit=True)) as eye, ThreadPoolExecutor(1) as pool:
+        with (
+            closing(psycopg.connect(pg15_url)) as first,
+            closing(psycopg.connect(pg15_url)) as second,
+            closing(psycopg.connect(pg15_url, autocommit=True)) as eye,
+            ThreadPoolExecutor(1) as pool,
+        ):
             by_message.outbox.add(first, Changed("1"))
             by_message.outbox.add(second, Changed("2"))  # another key waits for nobody
             waiting = pool.submit(other.outbox.add, second, Changed("1"))

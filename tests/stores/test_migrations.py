@@ -22,14 +22,25 @@ OWN = {"meta"}
 SAMPLES: dict[str, str] = {"inbox.state": "'k'"}
 """SQL by table and column. A processed inbox row is written by workers alone."""
 BY_TYPE = {
-    "boolean": "true", "bytea": "'\\x00ff'", "blob": "x'00ff'", "text": "'text ü'", "timestamp with time zone": "now()",
-    "pg_snapshot": "pg_current_snapshot()", "xid8": "pg_current_xact_id()", "pg_lsn": "'0/1'",
+    "boolean": "true",
+    "bytea": "'\\x00ff'",
+    "blob": "x'00ff'",
+    "text": "'text ü'",
+    "timestamp with time zone": "now()",
+    "pg_snapshot": "pg_current_snapshot()",
+    "xid8": "pg_current_xact_id()",
+    "pg_lsn": "'0/1'",
 }
 Rows = dict[str, list[tuple[Any, ...]]]
 
 
-@pytest.fixture(params=["sqlite", pytest.param("pg_database", marks=pytest.mark.needs("postgresql")),
-                        pytest.param("pg18_database", marks=pytest.mark.needs("postgresql18"))])
+@pytest.fixture(
+    params=[
+        "sqlite",
+        pytest.param("pg_database", marks=pytest.mark.needs("postgresql")),
+        pytest.param("pg18_database", marks=pytest.mark.needs("postgresql18")),
+    ]
+)
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
     if request.param == "sqlite":
         return open_store(f"sqlite:///{tmp_path}/own.db")
@@ -39,12 +50,16 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
 def columns(store: Store, connection: Connection) -> dict[str, list[tuple[str, str]]]:
     """Name and type of each column that can be written, by table. Tables that are parts of others are left out."""
     if store.dialect.name == "sqlite":
-        text = ("select t.name, c.name, lower(c.type) from sqlite_master t, pragma_table_xinfo(t.name) c "
-                "where t.type = 'table' and t.name like 'bothends\\_%' escape '\\' and c.hidden = 0 order by t.rowid, c.cid")
+        text = (
+            "select t.name, c.name, lower(c.type) from sqlite_master t, pragma_table_xinfo(t.name) c "
+            "where t.type = 'table' and t.name like 'bothends\\_%' escape '\\' and c.hidden = 0 order by t.rowid, c.cid"
+        )
     else:
-        text = ("select relname, attname, format_type(atttypid, null) from pg_class c join pg_attribute on attrelid = c.oid "
-                "where relnamespace = 'bothends'::regnamespace and relkind in ('r', 'p') and not relispartition and attnum > 0 "
-                "and not attisdropped order by c.oid, attnum")
+        text = (
+            "select relname, attname, format_type(atttypid, null) from pg_class c join pg_attribute on attrelid = c.oid "
+            "where relnamespace = 'bothends'::regnamespace and relkind in ('r', 'p') and not relispartition and attnum > 0 "
+            "and not attisdropped order by c.oid, attnum"
+        )
     found: dict[str, list[tuple[str, str]]] = {}
     for table, column, type_ in connection.execute(Sql(text)).rows:
         found.setdefault(table.removeprefix("bothends_"), []).append((column, type_))
@@ -120,11 +135,14 @@ def test_a_later_migration_that_keeps_everything_passes(store: Store, later: Cal
     there_and_back(store, len(migrations(store.dialect.name)))
 
 
-@pytest.mark.parametrize(("up", "down"), [
-    ("delete from {audit};", "select 1;"),
-    ("alter table {audit} drop column detail;", "alter table {audit} add column detail text not null default '';"),
-    ("select 1;", "update {audit} set reason = '';"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("up", "down"),
+    [
+        ("delete from {audit};", "select 1;"),
+        ("alter table {audit} drop column detail;", "alter table {audit} add column detail text not null default '';"),
+        ("select 1;", "update {audit} set reason = '';"),
+    ],
+)
 def test_a_later_migration_that_loses_something_is_caught(
     store: Store, later: Callable[[str, str], None], up: str, down: str
 ) -> None:

@@ -16,8 +16,10 @@ from tests.stores.handles import POSTGRESQL, SQLITE, Held, HeldAsync
 
 Opened = tuple[Held, Look]
 EVERY = [
-    *[pytest.param(("pg15_url", opener), id=name, marks=pytest.mark.needs("postgresql"))
-      for name, opener in POSTGRESQL.items()],
+    *[
+        pytest.param(("pg15_url", opener), id=name, marks=pytest.mark.needs("postgresql"))
+        for name, opener in POSTGRESQL.items()
+    ],
     *[pytest.param(("sqlite_url", opener), id=name) for name, opener in SQLITE.items()],
 ]
 
@@ -130,9 +132,15 @@ async def test_a_refused_event_leaves_the_transaction_as_it_was(opened: Opened, 
     id, insert = business()
     await held.execute(insert)
     refused: list[tuple[Any, dict[str, Any]]] = [
-        ({"n": float("nan")}, {"type": "a"}), ({"n": "\ud800"}, {"type": "a"}), ({}, {"type": "a", "topic": "a\0b"}),
-        ({}, {"type": "a", "key": "k" * 1_001}), (b"x" * 900_001, {"type": "a"}), ({}, {}),
-        ({}, {"type": "a", "headers": [("ce_id", b"")]}), ({}, {"type": "a\0"}), ({}, {"type": "a", "id": "\0"}),
+        ({"n": float("nan")}, {"type": "a"}),
+        ({"n": "\ud800"}, {"type": "a"}),
+        ({}, {"type": "a", "topic": "a\0b"}),
+        ({}, {"type": "a", "key": "k" * 1_001}),
+        (b"x" * 900_001, {"type": "a"}),
+        ({}, {}),
+        ({}, {"type": "a", "headers": [("ce_id", b"")]}),
+        ({}, {"type": "a\0"}),
+        ({}, {"type": "a", "id": "\0"}),
     ]
     for event, options in refused:
         with pytest.raises(InvalidEvent):
@@ -173,7 +181,13 @@ async def test_many_events_in_their_order_and_one_transaction(opened: Opened, se
     assert look.column("type") == ["order.created"] * 3 + ["raw", "order.created", "late", "later"]
     assert [None if key is None else bytes(key) for key in look.column("key")] == [b"0", b"1", b"2", None, b"9", None, None]
     assert [None if body is None else bytes(body) for body in look.column("body")] == [
-        b'{"n":0}', b'{"n":1}', b'{"n":2}', b"\x00\xff", None, b'{"n":5}', b'{"n":6}',
+        b'{"n":0}',
+        b'{"n":1}',
+        b'{"n":2}',
+        b"\x00\xff",
+        None,
+        b'{"n":5}',
+        b'{"n":6}',
     ]
     assert look.column("version") == [1, 1, 1, 1, 1, 2, 1]
     assert [due is not None for due in look.column("deliver_at")] == [False] * 5 + [True] * 2

@@ -28,16 +28,20 @@ Connection = psycopg.Connection[Any]
 
 
 @pytest.fixture(
-    params=[pytest.param("pg15_url", marks=pytest.mark.needs("postgresql")),
-            pytest.param("pg18_url", marks=pytest.mark.needs("postgresql18"))],
+    params=[
+        pytest.param("pg15_url", marks=pytest.mark.needs("postgresql")),
+        pytest.param("pg18_url", marks=pytest.mark.needs("postgresql18")),
+    ],
 )
 def url(request: pytest.FixtureRequest) -> str:
     return str(request.getfixturevalue(request.param))
 
 
 @pytest.fixture(
-    params=[pytest.param("postgresql", marks=pytest.mark.needs("postgresql")),
-            pytest.param("postgresql18", marks=pytest.mark.needs("postgresql18"))],
+    params=[
+        pytest.param("postgresql", marks=pytest.mark.needs("postgresql")),
+        pytest.param("postgresql18", marks=pytest.mark.needs("postgresql18")),
+    ],
 )
 def own_url(request: pytest.FixtureRequest) -> Iterator[str]:
     """A database whose outbox has one user, so that its sequence can be set."""
@@ -87,8 +91,12 @@ def test_a_rolled_back_id_is_free(url: str, service: Service, look: Callable[[st
 def test_a_second_open_transaction_waits_for_the_first(
     url: str, service: Service, look: Callable[[str], Look], end: str
 ) -> None:
-    with closing(psycopg.connect(url)) as first, closing(psycopg.connect(url)) as second, \
-            waiting(url, second) as wait, ThreadPoolExecutor(1) as pool:
+    with (
+        closing(psycopg.connect(url)) as first,
+        closing(psycopg.connect(url)) as second,
+        waiting(url, second) as wait,
+        ThreadPoolExecutor(1) as pool,
+    ):
         add(service, first, "a")
         result = pool.submit(add, service, second, "a")
         wait()
@@ -130,8 +138,12 @@ def set_sequence(connection: Connection, value: int) -> None:
 def test_across_the_border_of_two_children_the_second_waits_too(
     own_url: str, service: Service, look: Callable[[str], Look], end: str
 ) -> None:
-    with closing(psycopg.connect(own_url)) as first, closing(psycopg.connect(own_url)) as second, \
-            waiting(own_url, second) as wait, ThreadPoolExecutor(1) as pool:
+    with (
+        closing(psycopg.connect(own_url)) as first,
+        closing(psycopg.connect(own_url)) as second,
+        waiting(own_url, second) as wait,
+        ThreadPoolExecutor(1) as pool,
+    ):
         set_sequence(first, CHILD - 3)
         first.commit()
         add(service, first, "a")  # the last value but one of its child
@@ -195,8 +207,12 @@ def test_with_an_old_snapshot_an_unseen_id_is_found(
 
 
 def test_a_prepared_transaction_holds_its_ids_across_the_border(own_url: str, service: Service) -> None:
-    with closing(psycopg.connect(own_url)) as first, closing(psycopg.connect(own_url)) as second, \
-            waiting(own_url, second) as wait, ThreadPoolExecutor(1) as pool:
+    with (
+        closing(psycopg.connect(own_url)) as first,
+        closing(psycopg.connect(own_url)) as second,
+        waiting(own_url, second) as wait,
+        ThreadPoolExecutor(1) as pool,
+    ):
         set_sequence(first, 2 * CHILD - 3)
         first.commit()
         first.tpc_begin(first.xid(1, service.source, "branch"))
@@ -248,8 +264,13 @@ def test_a_given_id_is_remembered_for_one_time_on_every_store(
         forget()
         with pytest.raises(DuplicateEventId):
             add_once()
-        connection.execute(store.admin.sql("update {s}.given_ids set given_at = {ago:age_s} where source = :source",
-                                           age_s=7 * 86_400.0 + 1, source=service.source))
+        connection.execute(
+            store.admin.sql(
+                "update {s}.given_ids set given_at = {ago:age_s} where source = :source",
+                age_s=7 * 86_400.0 + 1,
+                source=service.source,
+            )
+        )
         assert forget() == {"given ids": 1}
         add_once()
     finally:
@@ -260,9 +281,7 @@ def handle_for(url: str) -> Any:
     return sqlite3.connect(path_of(url)) if url.startswith("sqlite") else psycopg.connect(url)
 
 
-def test_sqlite_a_second_writer_waits_and_is_refused(
-    sqlite_url: str, service: Service, look: Callable[[str], Look]
-) -> None:
+def test_sqlite_a_second_writer_waits_and_is_refused(sqlite_url: str, service: Service, look: Callable[[str], Look]) -> None:
     connect = lambda: closing(sqlite3.connect(path_of(sqlite_url), check_same_thread=False, timeout=HANG_S))  # noqa: E731
     with connect() as first, connect() as second, ThreadPoolExecutor(1) as pool:
         service.outbox.add(first, {}, type="t", id="a")

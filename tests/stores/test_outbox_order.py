@@ -54,8 +54,12 @@ def blocked(eye: psycopg.Connection[Any], pid: int) -> None:
 def test_strict_transactions_of_one_key_wait_for_each_other(
     pg15_url: str, service: Service, look: Callable[[str], Look], level: IsolationLevel | None
 ) -> None:
-    with closing(psycopg.connect(pg15_url)) as first, closing(psycopg.connect(pg15_url)) as second, \
-            closing(psycopg.connect(pg15_url, autocommit=True)) as eye, ThreadPoolExecutor(1) as pool:
+    with (
+        closing(psycopg.connect(pg15_url)) as first,
+        closing(psycopg.connect(pg15_url)) as second,
+        closing(psycopg.connect(pg15_url, autocommit=True)) as eye,
+        ThreadPoolExecutor(1) as pool,
+    ):
         first.isolation_level = second.isolation_level = level
         a = service.outbox.add(first, Changed("1"))
         other = service.outbox.add(second, Changed("2"))  # another key: at once
@@ -125,7 +129,9 @@ def test_a_delay_means_the_same_in_every_time_zone(url: str, service: Service, l
         source = f"{service.source}-{zone.replace('/', '').replace('+', '').lower()}"
         before_s = time.time()
         subprocess.run(
-            [sys.executable, "-c", ADD_IN_ANOTHER_ZONE, url, source], check=True, env={**os.environ, "TZ": zone},
+            [sys.executable, "-c", ADD_IN_ANOTHER_ZONE, url, source],
+            check=True,
+            env={**os.environ, "TZ": zone},
             timeout=HANG_S,
         )
         seen = look(url)
@@ -244,16 +250,17 @@ class Counting:
         return result
 
 
-def test_many_rows_are_few_statements_and_keep_their_order(
-    url: str, service: Service, look: Callable[[str], Look]
-) -> None:
+def test_many_rows_are_few_statements_and_keep_their_order(url: str, service: Service, look: Callable[[str], Look]) -> None:
     def make(n: int, **options: Any) -> OutboxRow:
         return outbox_row({"n": n}, source=service.source, default_topic="a", type="t", **options)
 
     added = [make(n, key=f"k{n % 7}", headers=[("n", str(n).encode())] if n % 3 else ()) for n in range(900)]
-    added += [make(900, delay=timedelta(hours=1)), make(901, subject="s"),
-               outbox_row(Changed("1", 902), source=service.source, default_topic="a"),
-               outbox_row(Changed("2", 903), source=service.source, default_topic="a")]
+    added += [
+        make(900, delay=timedelta(hours=1)),
+        make(901, subject="s"),
+        outbox_row(Changed("1", 902), source=service.source, default_topic="a"),
+        outbox_row(Changed("2", 903), source=service.source, default_topic="a"),
+    ]
     store = open_store(url)
     connection = store.connect()
     counting = Counting(connection)

@@ -59,7 +59,8 @@ def server() -> Iterator[Server]:
         made = Server(15, folder, "guarded", wal_level="logical")
         made.up()
         (made.data / "pg_hba.conf").write_text(
-            "host all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n")
+            "host all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n"
+        )
         with psycopg.connect(made.url, autocommit=True) as admin:
             admin.execute("create role shop login superuser password 'first'; select pg_reload_conf()")
         until(lambda: refuses(made.url.replace("postgres@", "shop:wrong@")))
@@ -131,11 +132,13 @@ def test_processes_wait_while_the_function_fails_and_go_on_with_a_new_password(v
     (folder / "shop.py").write_text(APP)
     (folder / "bothends.toml").write_text(
         f'app = "shop"\ndatabase_url = "{vault.url}"\nbroker_url = "embedded:///events.db"\ncreate_topics = true\n'
-        'relay_source = "wal"\n')
+        'relay_source = "wal"\n'
+    )
     bothends("schema", "apply")
     import shop
 
     with closing(psycopg.connect(vault.admin_url)) as admin:
+
         def handled(order: str) -> None:
             with admin.transaction():
                 shop.shop.outbox.add(admin, shop.Placed(order))
@@ -160,5 +163,11 @@ def test_processes_wait_while_the_function_fails_and_go_on_with_a_new_password(v
 
 
 def test_every_command_logs_in_with_the_function(vault: Vault, bothends: Cli) -> None:  # noqa: F811
-    run_every_command(bothends, vault.url, "embedded:///events.db", admin_database_url=vault.admin_url,
-                      adding_database_url=vault.admin_url, for_admin=("check", "demo"))
+    run_every_command(
+        bothends,
+        vault.url,
+        "embedded:///events.db",
+        admin_database_url=vault.admin_url,
+        adding_database_url=vault.admin_url,
+        for_admin=("check", "demo"),
+    )

@@ -24,12 +24,21 @@ from tests.waiting import until
 
 FIELDS = slice(3, 14)
 texts = st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"]), max_size=40)
-rows = st.fixed_dictionaries({
-    "source": texts, "type": texts, "topic": texts, "key": st.none() | st.binary(max_size=40),
-    "body": st.none() | st.binary(max_size=300), "content_type": st.none() | texts,
-    "time": st.just("2026-01-01T00:00:00.000000Z") | texts, "version": st.integers(1, 2**31 - 1),
-    "attributes": st.none() | texts, "headers": st.none() | st.binary(max_size=40), "due_in_s": st.none() | st.just(3600),
-})
+rows = st.fixed_dictionaries(
+    {
+        "source": texts,
+        "type": texts,
+        "topic": texts,
+        "key": st.none() | st.binary(max_size=40),
+        "body": st.none() | st.binary(max_size=300),
+        "content_type": st.none() | texts,
+        "time": st.just("2026-01-01T00:00:00.000000Z") | texts,
+        "version": st.integers(1, 2**31 - 1),
+        "attributes": st.none() | texts,
+        "headers": st.none() | st.binary(max_size=40),
+        "due_in_s": st.none() | st.just(3600),
+    }
+)
 
 
 def patient(url: str) -> Replication:
@@ -69,8 +78,9 @@ class Both:
             names = ", ".join(values)
             marks = ", ".join(f":{name}" for name in values)
             later = "null" if due is None else f"clock_timestamp() + interval '{due} s'"
-            self.writer.execute(Sql(
-                f"insert into bothends.outbox ({names}, deliver_at) values ({marks}, {later})", values, rows=False))
+            self.writer.execute(
+                Sql(f"insert into bothends.outbox ({names}, deliver_at) values ({marks}, {later})", values, rows=False)
+            )
         self.writer.commit()
 
     def streamed(self, count: int, limit: int = 1000) -> list[tuple[Any, ...]]:
@@ -117,6 +127,7 @@ def test_a_row_of_the_log_is_the_row_of_the_table(both: Both, batches: list[list
 
 
 # Without a server
+
 
 def _value(value: bytes | None) -> bytes:
     return b"n" if value is None else b"b" + struct.pack(">i", len(value)) + value

@@ -68,10 +68,14 @@ def test_a_check_that_fails_lets_nothing_through(connection: PostgresqlConnectio
     assert notes(connection) == ["b"]
 
 
-@pytest.mark.parametrize(("text", "error"), [
-    ("select 1 / :n::int", psycopg.errors.DivisionByZero), ("selec :n", psycopg.errors.SyntaxError),
-    ("select :n::int from missing", psycopg.errors.UndefinedTable),
-])
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("select 1 / :n::int", psycopg.errors.DivisionByZero),
+        ("selec :n", psycopg.errors.SyntaxError),
+        ("select :n::int from missing", psycopg.errors.UndefinedTable),
+    ],
+)
 def test_what_fails_first_is_raised_and_the_connection_goes_on(
     connection: PostgresqlConnection, text: str, error: type[Exception]
 ) -> None:
@@ -156,8 +160,9 @@ def test_texts_arrive_as_they_are(connection: PostgresqlConnection, values: list
 @settings(max_examples=30, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(st.binary(max_size=40), max_size=8), st.lists(st.booleans(), max_size=8))
 def test_bytes_and_booleans_too(connection: PostgresqlConnection, values: list[bytes], flags: list[bool]) -> None:
-    found = connection.execute(Sql(
-        "select :values::bytea[], :flags::boolean[]", {"values": byteas(values), "flags": booleans(flags)}))
+    found = connection.execute(
+        Sql("select :values::bytea[], :flags::boolean[]", {"values": byteas(values), "flags": booleans(flags)})
+    )
     assert [bytes(value) for value in found.rows[0][0]] == values
     assert found.rows[0][1] == flags
 

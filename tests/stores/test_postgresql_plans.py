@@ -17,28 +17,39 @@ FIELDS = "id, source, type, topic, key, body, time, version"
 EVENTS = "'id' || g, 's', 't', 'topic', decode(md5((g % 500)::text), 'hex'), 'b'::bytea, '', 1 from generate_series(1, 20000) g"
 
 
-@pytest.fixture(scope="module", params=["", "analyze bothends.held", "analyze"],
-                ids=["without statistics", "with statistics of one table", "with statistics"])
+@pytest.fixture(
+    scope="module",
+    params=["", "analyze bothends.held", "analyze"],
+    ids=["without statistics", "with statistics of one table", "with statistics"],
+)
 def full(postgresql_url: str, request: pytest.FixtureRequest) -> Iterator[tuple[Store, psycopg.Connection[Any]]]:
     with fresh_database(postgresql_url) as url, psycopg.connect(url, autocommit=True) as db:
         store = open_store(url)
         apply(store)
         db.execute("alter table bothends.held disable trigger user")
         db.execute(f"insert into bothends.held (seq, lane, state, {FIELDS}) select g, 3, 'behind', {EVENTS}")
-        db.execute(f"insert into bothends.delayed (seq, lane, deliver_at, {FIELDS}) "
-                   f"select g, g % 64, now() + interval '1 hour', {EVENTS}")
-        db.execute("insert into bothends.blocked_keys (consumer, topic, keyed, key, next_at) select 1, 't', true, "
-                   "decode(md5(g::text), 'hex'), now() + interval '1 hour' from generate_series(1, 20000) g")
+        db.execute(
+            f"insert into bothends.delayed (seq, lane, deliver_at, {FIELDS}) "
+            f"select g, g % 64, now() + interval '1 hour', {EVENTS}"
+        )
+        db.execute(
+            "insert into bothends.blocked_keys (consumer, topic, keyed, key, next_at) select 1, 't', true, "
+            "decode(md5(g::text), 'hex'), now() + interval '1 hour' from generate_series(1, 20000) g"
+        )
         if request.param:
             db.execute(request.param)
         yield store, db
 
 
-@pytest.mark.parametrize("ask", [
-    lambda store: store.relay.held.work(EVERY_LANE & ~(1 << 3)),
-    lambda store: store.relay.held.delayed_due(EVERY_LANE, 100),
-    lambda store: store.inbox.lease_due(1, "w", lease_s=60.0, most=10),
-], ids=["work", "delayed_due", "lease_due"])
+@pytest.mark.parametrize(
+    "ask",
+    [
+        lambda store: store.relay.held.work(EVERY_LANE & ~(1 << 3)),
+        lambda store: store.relay.held.delayed_due(EVERY_LANE, 100),
+        lambda store: store.inbox.lease_due(1, "w", lease_s=60.0, most=10),
+    ],
+    ids=["work", "delayed_due", "lease_due"],
+)
 def test_few_rows_are_read(full: tuple[Store, psycopg.Connection[Any]], ask: Callable[[Store], Steps[Any]]) -> None:
     store, db = full
     asked: Sql = next(ask(store))
@@ -53,12 +64,22 @@ def _rows_read(plan: dict[str, Any]) -> int:
     return int(here * plan["Actual Loops"]) + sum(_rows_read(part) for part in plan.get("Plans", ()))
 
 
-@pytest.mark.parametrize(("table", "row", "ask"), [
-    ("blocked_keys", "(consumer, topic, keyed, key, next_at) select 1, 't', true, g::text::bytea",
-     lambda store: next(store.inbox.lease_due(1, "w", lease_s=60.0, most=3))),
-    ("given_ids", "(id, source, given_at) select g, 's'", lambda store: store.admin.sql(
-        purge._GIVEN_IDS, keep_s=1, source=None, limit=3)),
-], ids=["lease_due", "purge"])
+@pytest.mark.parametrize(
+    ("table", "row", "ask"),
+    [
+        (
+            "blocked_keys",
+            "(consumer, topic, keyed, key, next_at) select 1, 't', true, g::text::bytea",
+            lambda store: next(store.inbox.lease_due(1, "w", lease_s=60.0, most=3)),
+        ),
+        (
+            "given_ids",
+            "(id, source, given_at) select g, 's'",
+            lambda store: store.admin.sql(purge._GIVEN_IDS, keep_s=1, source=None, limit=3),
+        ),
+    ],
+    ids=["lease_due", "purge"],
+)
 def test_a_limit_holds_in_a_table_that_had_one_row(pg_database: str, table: str, row: str, ask: Callable[[Store], Sql]) -> None:
     """With such statistics, PostgreSQL runs a subquery again for each row. If it locks rows, it then finds new ones."""
     store = open_store(pg_database)

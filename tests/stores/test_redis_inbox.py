@@ -132,7 +132,9 @@ def test_a_body_is_what_inbox_add_takes(run: Run) -> None:
 
 
 async def test_a_plain_function_that_has_run_in_run_async_is_not_repeated(
-    client: redis.Redis, redis_url: str, topic_prefix: str,
+    client: redis.Redis,
+    redis_url: str,
+    topic_prefix: str,
 ) -> None:
     async with redis.asyncio.Redis.from_url(redis_url, socket_timeout=HANG_S) as own:
         assert [await RedisInbox(own, topic_prefix, **TIMES).run_async(list, id="m1") for _ in range(2)] == [True, False]

@@ -22,10 +22,13 @@ ROWS, BODY = 1_000, 20_000
 """More than the buffers of two sockets hold."""
 
 
-@pytest.fixture(scope="module", params=[
-    pytest.param("postgresql_url", marks=pytest.mark.needs("postgresql"), id="15"),
-    pytest.param("postgresql18_url", marks=pytest.mark.needs("postgresql18"), id="18"),
-])
+@pytest.fixture(
+    scope="module",
+    params=[
+        pytest.param("postgresql_url", marks=pytest.mark.needs("postgresql"), id="15"),
+        pytest.param("postgresql18_url", marks=pytest.mark.needs("postgresql18"), id="18"),
+    ],
+)
 def store(request: pytest.FixtureRequest) -> Iterator[Store]:
     with fresh_database(request.getfixturevalue(request.param)) as url:
         found = open_store(url)
@@ -33,7 +36,9 @@ def store(request: pytest.FixtureRequest) -> Iterator[Store]:
         with psycopg.connect(url, autocommit=True) as c:
             c.execute(
                 "insert into bothends.outbox (id, source, type, topic, body, time) select g::text, 's', 't', 'topic', "
-                "convert_to(repeat('x', %s), 'UTF8'), '2026-01-01T00:00:00Z' from generate_series(1, %s) g", (BODY, ROWS))
+                "convert_to(repeat('x', %s), 'UTF8'), '2026-01-01T00:00:00Z' from generate_series(1, %s) g",
+                (BODY, ROWS),
+            )
         yield found
 
 

@@ -22,10 +22,13 @@ INSERT = (
 )
 
 
-@pytest.fixture(scope="module", params=[
-    pytest.param("postgresql_url", marks=pytest.mark.needs("postgresql"), id="15"),
-    pytest.param("postgresql18_url", marks=pytest.mark.needs("postgresql18"), id="18"),
-])
+@pytest.fixture(
+    scope="module",
+    params=[
+        pytest.param("postgresql_url", marks=pytest.mark.needs("postgresql"), id="15"),
+        pytest.param("postgresql18_url", marks=pytest.mark.needs("postgresql18"), id="18"),
+    ],
+)
 def store(request: pytest.FixtureRequest) -> Iterator[Store]:
     with fresh_database(request.getfixturevalue(request.param)) as url:
         found = open_store(url)
@@ -151,7 +154,8 @@ def test_a_bulk_insert_that_has_not_committed_is_not_looked_at_again(
     bulk = writers[0]
     bulk.execute(
         "insert into bothends.outbox (id, source, type, topic, key, body, time) select g::text, 's', 't', 'topic', "
-        "'k'::bytea, 'b'::bytea, '' from generate_series(1, 5000) g")
+        "'k'::bytea, 'b'::bytea, '' from generate_series(1, 5000) g"
+    )
     reader.page()
     last = bulk.execute("select last_value from bothends.outbox_seq").fetchone()
     assert last is not None
@@ -205,8 +209,7 @@ def test_the_newest_progress_of_each_lane_is_its_cursor(store: Store, reader: Re
     leases, rows = reader.steps.leases, reader.steps.rows
     me = run(leases.register(name="r", pid=1, host="h", lease_s=4, former=None), reader.connection)
     assert run(rows.settle(me, [Segment(EVERY_LANE, 5, "10:10:", 0)], [], []), reader.connection)
-    assert run(rows.settle(me, [Segment(0b1, 9, "20:21:20", 4), Segment(1 << 63, 7, "20:20:", 0)], [], []),
-               reader.connection)
+    assert run(rows.settle(me, [Segment(0b1, 9, "20:21:20", 4), Segment(1 << 63, 7, "20:20:", 0)], [], []), reader.connection)
     found = run(leases.cursors(EVERY_LANE), reader.connection)
     assert found[0] == Cursor(9, "20:21:20")
     assert found[63] == Cursor(7, "20:20:")
@@ -219,7 +222,8 @@ def test_plans_use_the_indexes_on_a_table_that_was_never_analysed(store: Store, 
         connection.execute("alter table bothends.outbox_0 set (autovacuum_enabled = off)")
         connection.execute(
             "insert into bothends.outbox (id, source, type, topic, key, body, time) select g::text, 's', 't', 'topic', "
-            "decode(md5(g::text), 'hex'), 'b'::bytea, '' from generate_series(1, 200000) g")
+            "decode(md5(g::text), 'hex'), 'b'::bytea, '' from generate_series(1, 200000) g"
+        )
         hwm = connection.execute("select max(seq) - 100 from bothends.outbox").fetchone()
         now = connection.execute("select pg_current_snapshot()::text").fetchone()
         connection.execute("alter table bothends.outbox_0 reset (autovacuum_enabled)")
@@ -239,7 +243,8 @@ def test_a_look_starts_no_parallel_workers_and_compiles_nothing(store: Store, re
     with psycopg.connect(store.url, autocommit=True) as connection:
         connection.execute(
             "insert into bothends.outbox (id, source, type, topic, key, body, time) select 'p' || g, 's', 't', 'topic', "
-            "decode(md5(g::text), 'hex'), 'b'::bytea, '' from generate_series(1, 20000) g")
+            "decode(md5(g::text), 'hex'), 'b'::bytea, '' from generate_series(1, 20000) g"
+        )
         connection.execute("analyze bothends.outbox")
         found = connection.execute("select max(seq), pg_current_snapshot()::text from bothends.outbox").fetchone()
     assert found is not None
@@ -248,9 +253,16 @@ def test_a_look_starts_no_parallel_workers_and_compiles_nothing(store: Store, re
     driver.add_notice_handler(lambda notice: said.append(str(notice.message_primary)))
     driver.execute("load 'auto_explain'")
     for setting, value in (
-        ("parallel_setup_cost", "0"), ("parallel_tuple_cost", "0"), ("min_parallel_table_scan_size", "0"),
-        ("min_parallel_index_scan_size", "0"), ("jit", "on"), ("jit_above_cost", "0"), ("auto_explain.log_analyze", "on"),
-        ("auto_explain.log_nested_statements", "on"), ("auto_explain.log_min_duration", "0"), ("client_min_messages", "log"),
+        ("parallel_setup_cost", "0"),
+        ("parallel_tuple_cost", "0"),
+        ("min_parallel_table_scan_size", "0"),
+        ("min_parallel_index_scan_size", "0"),
+        ("jit", "on"),
+        ("jit_above_cost", "0"),
+        ("auto_explain.log_analyze", "on"),
+        ("auto_explain.log_nested_statements", "on"),
+        ("auto_explain.log_min_duration", "0"),
+        ("client_min_messages", "log"),
     ):
         driver.execute("select set_config(%s, %s, false)", [setting, value])
     reader.streams = [Stream(EVERY_LANE, *found)]
@@ -269,7 +281,8 @@ def test_a_page_is_planned_as_cheap_however_many_wait(store: Store, reader: Read
     with psycopg.connect(store.url) as connection:
         connection.execute(
             "insert into bothends.outbox (id, source, type, topic, key, body, time) select 'c' || g, 's', 't', 'topic', "
-            "decode(md5(g::text), 'hex'), 'b'::bytea, '' from generate_series(1, 5000) g")
+            "decode(md5(g::text), 'hex'), 'b'::bytea, '' from generate_series(1, 5000) g"
+        )
         connection.execute("analyze bothends.outbox")
         connection.execute("update pg_class set reltuples = reltuples * 10000 where relname like 'outbox_0%'")
         plan = connection.execute(f"explain (format json) {text}".encode(), dict(asked.params)).fetchone()

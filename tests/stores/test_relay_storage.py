@@ -29,9 +29,7 @@ class Outbox:
         self.steps: Any = store.relay
         self.connection = store.connect(name="relay", factory=self.steps.connection_factory)
         self.sql = psycopg.connect(url, autocommit=True)
-        self.me = run(
-            self.steps.leases.register(name="r", pid=1, host="h", lease_s=1_000, former=None),
-            self.connection)
+        self.me = run(self.steps.leases.register(name="r", pid=1, host="h", lease_s=1_000, former=None), self.connection)
 
     def rows(self, child: int) -> int:
         found = self.sql.execute(f"select count(*) from bothends.outbox_{child}").fetchone()
@@ -41,7 +39,8 @@ class Outbox:
     def next_child(self) -> None:
         self.sql.execute(
             "select setval('bothends.outbox_seq', (last_value / %s + 1) * %s) from bothends.outbox_seq",
-            [CHILD_ROWS, CHILD_ROWS])
+            [CHILD_ROWS, CHILD_ROWS],
+        )
 
     def leave_child(self) -> None:
         """The sequence is two children on: the one it left is what it comes to next."""
@@ -169,8 +168,8 @@ def test_another_cluster_starts_over_above_everything_that_is_stored(outbox: Out
     outbox.settle_all()
     outbox.sql.execute("update bothends.outbox set xid = '900000000000'")
     outbox.sql.execute(
-        "insert into bothends.relay_progress (relay, lanes, hwm, snapshot) "
-        "values (1, -1, 500000, '900000000000:900000000000:')")
+        "insert into bothends.relay_progress (relay, lanes, hwm, snapshot) values (1, -1, 500000, '900000000000:900000000000:')"
+    )
     leases = outbox.steps.leases
     mine = run(leases.identity(), outbox.connection)
     assert run(leases.stamp("cluster", "other/00000001/1/other"), outbox.connection) != mine

@@ -25,13 +25,31 @@ from tests.waiting import HANG_S
 
 pg = pytest.mark.needs("postgresql")
 TABLES = {
-    "meta", "outbox", "relays", "relay_lanes", "relay_progress", "held", "delayed", "consumers", "inbox", "blocked_keys",
-    "parked", "dead_letters", "runs", "effects", "audit",
+    "meta",
+    "outbox",
+    "relays",
+    "relay_lanes",
+    "relay_progress",
+    "held",
+    "delayed",
+    "consumers",
+    "inbox",
+    "blocked_keys",
+    "parked",
+    "dead_letters",
+    "runs",
+    "effects",
+    "audit",
 }
 
 
-@pytest.fixture(params=["sqlite", pytest.param("pg_database", marks=pg),
-                        pytest.param("pg18_database", marks=pytest.mark.needs("postgresql18"))])
+@pytest.fixture(
+    params=[
+        "sqlite",
+        pytest.param("pg_database", marks=pg),
+        pytest.param("pg18_database", marks=pytest.mark.needs("postgresql18")),
+    ]
+)
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
     if request.param == "sqlite":
         return open_store(f"sqlite:///{tmp_path}/own.db")
@@ -97,7 +115,10 @@ def test_a_migration_that_fails_leaves_nothing_behind(store: Store) -> None:
 
 @pytest.mark.parametrize("backup_ends", [True, False])
 def test_a_migration_that_waits_for_a_backup_lets_workers_pass(
-    pg_database: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, backup_ends: bool,
+    pg_database: str,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    backup_ends: bool,
 ) -> None:
     """PostgreSQL queues every statement on a table behind a migration that waits for its lock."""
     store = open_store(pg_database)
@@ -158,8 +179,12 @@ def test_both_dialects_have_the_same_tables_and_columns(pg_database: str, tmp_pa
     only_sqlite = {("outbox", "key_lane"), ("outbox", "lane"), ("relays", "boot"), ("relays", "boot_until")}
     for table in sorted(TABLES):
         columns = {
-            (table, name) for (name,) in rows(first, "select column_name from information_schema.columns where "
-                                                     f"table_schema = 'bothends' and table_name = '{table}'")
+            (table, name)
+            for (name,) in rows(
+                first,
+                "select column_name from information_schema.columns where "
+                f"table_schema = 'bothends' and table_name = '{table}'",
+            )
         }
         lite = {(table, row[1]) for row in rows(second, f"pragma table_xinfo(bothends_{table})")}
         assert columns - only_postgresql == lite - only_sqlite, table

@@ -20,15 +20,15 @@ def test_a_row_that_was_not_handed_out_is_not_deleted(tmp_path: Path) -> None:
     connection.commit()
     connection.execute(Sql("create temp table backup as select * from bothends_outbox where seq = 2"))
     connection.execute(Sql("delete from bothends_outbox where seq = 2"))
-    me = run(store.relay.leases.register(
-        name="r", pid=1, host="h", lease_s=4.0, former=None), connection)
+    me = run(store.relay.leases.register(name="r", pid=1, host="h", lease_s=4.0, former=None), connection)
     page = run(store.relay.rows.fetch([Stream(EVERY_LANE, 0, "")], limit=10), connection)
     assert [row[1] for row in page.rows] == [1, 3, 4]
     names = "seq, id, source, type, topic, key, body, content_type, time, version, attributes, headers"
     connection.execute(Sql(f"insert into bothends_outbox ({names}) select {names} from backup"))
     (stream,) = page.streams
-    assert run(store.relay.rows.settle(
-        me, [Segment(stream.lanes, stream.hwm, stream.snapshot, 3, (page.rows,))], [], []), connection)
+    assert run(
+        store.relay.rows.settle(me, [Segment(stream.lanes, stream.hwm, stream.snapshot, 3, (page.rows,))], [], []), connection
+    )
     assert connection.execute(Sql("select seq from bothends_outbox")).rows == [(2,)]
     connection.close()
 

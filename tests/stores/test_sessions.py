@@ -151,9 +151,14 @@ def test_a_heartbeat_that_is_being_renewed_is_not_waited_for(desk):
         assert desk.expire() == 0
 
 
-@pytest.mark.parametrize(("statement", "waits"), [
-    ("select 1", "ClientRead"), ("select pg_sleep(600)", "PgSleep"),
-    ("select repeat('x', 100000) from generate_series(1, 100000)", "ClientWrite")])
+@pytest.mark.parametrize(
+    ("statement", "waits"),
+    [
+        ("select 1", "ClientRead"),
+        ("select pg_sleep(600)", "PgSleep"),
+        ("select repeat('x', 100000) from generate_series(1, 100000)", "ClientWrite"),
+    ],
+)
 def test_a_frozen_transaction_is_ended_when_its_lease_is_over(desk, statement, waits):
     connection, _, pid = desk.opened()
     send(connection, statement)
@@ -183,9 +188,16 @@ def test_a_commit_is_left_to_end_by_itself(desk):
     assert (desk.expire(), desk.names()) == (0, set())
 
 
-@pytest.mark.parametrize(("member_of", "superuser", "ended"), [
-    ((), False, 0), (("pg_read_all_stats",), False, 0), (("pg_signal_backend",), False, 0),
-    (("pg_read_all_stats", "pg_signal_backend"), False, 1), (("pg_read_all_stats", "pg_signal_backend"), True, 0)])
+@pytest.mark.parametrize(
+    ("member_of", "superuser", "ended"),
+    [
+        ((), False, 0),
+        (("pg_read_all_stats",), False, 0),
+        (("pg_signal_backend",), False, 0),
+        (("pg_read_all_stats", "pg_signal_backend"), False, 1),
+        (("pg_read_all_stats", "pg_signal_backend"), True, 0),
+    ],
+)
 def test_a_role_that_may_not_end_a_session_leaves_it_to_one_that_may(desk, member_of, superuser, ended):
     role = None if superuser else desk.role()
     _, session, pid = desk.opened(role)
@@ -219,9 +231,14 @@ def test_a_login_that_is_switched_to_another_role_ends_its_own_sessions(desk):
     assert watcher.execute(Sql("select current_user")).rows == [(shared,)]
 
 
-@pytest.mark.parametrize(("member_of", "lacks"), [
-    ((), "pg_signal_backend, pg_read_all_stats"), (("pg_read_all_stats",), "pg_signal_backend"),
-    (("pg_signal_backend",), "pg_read_all_stats")])
+@pytest.mark.parametrize(
+    ("member_of", "lacks"),
+    [
+        ((), "pg_signal_backend, pg_read_all_stats"),
+        (("pg_read_all_stats",), "pg_signal_backend"),
+        (("pg_signal_backend",), "pg_read_all_stats"),
+    ],
+)
 def test_the_risks_name_the_grants_that_are_enough(desk, member_of, lacks):
     desk.opened(desk.role())
     watcher = desk.connect(role := desk.role(*member_of))
@@ -245,19 +262,28 @@ def test_no_grant_helps_against_a_superuser(desk):
 def test_the_migration_gives_each_role_what_it_had_on_runs_or_relays(desk):
     roles = worker, relay, reader, _ = [desk.role() for _ in range(4)]
     apply(store := open_store(desk.url), 6)
-    desk.db.execute(f"revoke all on bothends.runs, bothends.relays from {', '.join(roles)}; grant all on bothends.runs to "
-                    f"{worker}; grant all on bothends.relays to {relay}; grant select on bothends.runs to {reader}")
+    desk.db.execute(
+        f"revoke all on bothends.runs, bothends.relays from {', '.join(roles)}; grant all on bothends.runs to "
+        f"{worker}; grant all on bothends.relays to {relay}; grant select on bothends.runs to {reader}"
+    )
     apply(store)
-    rights = [desk.db.execute(
-        "select count(*) from unnest('{select,insert,update,delete}'::text[]) what "
-        "where has_table_privilege(%s, 'bothends.sessions', what)", [role]).fetchone() for role in roles]
+    rights = [
+        desk.db.execute(
+            "select count(*) from unnest('{select,insert,update,delete}'::text[]) what "
+            "where has_table_privilege(%s, 'bothends.sessions', what)",
+            [role],
+        ).fetchone()
+        for role in roles
+    ]
     assert rights == [(4,), (4,), (1,), (0,)]
 
 
 def test_maintenance_waits_for_no_transaction_since_its_heartbeat_would_stop(desk):
     inbox = open_store(desk.url).inbox
-    desk.db.execute("insert into bothends.blocked_keys (consumer, topic, keyed, key, state, epoch, lease_until, next_at) "
-                    "select 1, 't', true, key, 'schema', 1, now(), now() from unnest('{a,b}'::bytea[]) key")
+    desk.db.execute(
+        "insert into bothends.blocked_keys (consumer, topic, keyed, key, state, epoch, lease_until, next_at) "
+        "select 1, 't', true, key, 'schema', 1, now(), now() from unnest('{a,b}'::bytea[]) key"
+    )
     marker = run(inbox.mark_start(1, "gone", "[]"), desk.other)
     desk.other.execute(Sql("set lock_timeout = 1"))
     with desk.db.transaction():

@@ -31,16 +31,23 @@ def everything(store):
         return run(drift.present(store.admin), connection), ask(store, "select * from {s}.meta order by 1")
 
 
-@pytest.mark.parametrize(("version", "change", "said"), [
-    (None, "alter table {s}.audit drop column detail", "audit has no column detail; undo the change"),
-    (None, "drop table {s}.effects", "effects is missing"),
-    (2, "alter table {s}.parked rename column error to fault", "they say version 2, but .*parked has no column error"),
-    (2, "update {s}.meta set value = '5' where name = 'schema_version'", "they say version 5, but .*, and 3 more"),
-    (3, "update {s}.meta set value = '2' where name = 'schema_version'", "requests is there already"),
-    (None, "delete from {s}.meta", "no schema version of bothends, but .* is there already"),
-    (None, "update {s}.meta set value = 'six' where name = 'schema_version'", "the row schema_version of meta has no number"),
-    (None, "alter table {s}.meta rename column value to content", "no schema version of bothends"),
-])
+@pytest.mark.parametrize(
+    ("version", "change", "said"),
+    [
+        (None, "alter table {s}.audit drop column detail", "audit has no column detail; undo the change"),
+        (None, "drop table {s}.effects", "effects is missing"),
+        (2, "alter table {s}.parked rename column error to fault", "they say version 2, but .*parked has no column error"),
+        (2, "update {s}.meta set value = '5' where name = 'schema_version'", "they say version 5, but .*, and 3 more"),
+        (3, "update {s}.meta set value = '2' where name = 'schema_version'", "requests is there already"),
+        (None, "delete from {s}.meta", "no schema version of bothends, but .* is there already"),
+        (
+            None,
+            "update {s}.meta set value = 'six' where name = 'schema_version'",
+            "the row schema_version of meta has no number",
+        ),
+        (None, "alter table {s}.meta rename column value to content", "no schema version of bothends"),
+    ],
+)
 def test_tables_that_were_changed_are_refused_by_name(store, version, change, said):
     apply(store, version)
     do(store, change)

@@ -19,7 +19,8 @@ def test_an_operator_at_work_on_a_slot_is_left_alone(pg_database: str) -> None:
     writer.execute(Sql("select pg_current_xact_id()"))
     with ThreadPoolExecutor(1) as pool:
         made = pool.submit(
-            operator.execute, Sql("select pg_create_logical_replication_slot(:slot, 'pgoutput')", {"slot": SLOT}))
+            operator.execute, Sql("select pg_create_logical_replication_slot(:slot, 'pgoutput')", {"slot": SLOT})
+        )
         until(lambda: made.done() or relay.execute(IN_USE).rows[0][0])
         ended = run(SlotSteps("bothends").free(SLOT), relay)
         writer.commit()

@@ -63,7 +63,11 @@ def test_releasing_a_savepoint_is_no_commit(engine: Engine, service: Service, wa
 @pytest.mark.parametrize("end", [Session.commit, Session.rollback])
 @pytest.mark.parametrize("savepoint", [False, True])
 def test_a_commit_or_rollback_is_silent(
-    engine: Engine, service: Service, warnings: Warnings, end: Callable[[Session], None], savepoint: bool,
+    engine: Engine,
+    service: Service,
+    warnings: Warnings,
+    end: Callable[[Session], None],
+    savepoint: bool,
 ) -> None:
     with Session(engine) as session:
         if savepoint:

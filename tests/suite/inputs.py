@@ -16,8 +16,12 @@ def pytest_configure(config: pytest.Config) -> None:
     config.option.hypothesis_seed = None if seed is None else str(seed)
     # Two cores with three servers on them say nothing about how fast an example ran.
     hypothesis.settings.register_profile(
-        "bothends", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow], derandomize=seed is None,
-        database=None, print_blob=True,
+        "bothends",
+        deadline=None,
+        suppress_health_check=[hypothesis.HealthCheck.too_slow],
+        derandomize=seed is None,
+        database=None,
+        print_blob=True,
     )
     hypothesis.settings.load_profile("bothends")
     # Hypothesis also draws constants from the source of every imported module, and has no setting against it. Its examples

@@ -48,8 +48,10 @@ def _owned(name: str) -> property:
         if owner is not None and owner is not threading.current_thread() and (user := _of_the_product()):
             caller = sys._getframe(1)
             if caller.f_code.co_name != "cancel" and len(violations) < _TOLD_MAX:
-                violations.append(f"the thread {user.name!r} used a {type(connection).__name__} of the thread {owner.name!r}:\n"
-                                  + "".join(traceback.format_stack(caller, limit=8)))
+                violations.append(
+                    f"the thread {user.name!r} used a {type(connection).__name__} of the thread {owner.name!r}:\n"
+                    + "".join(traceback.format_stack(caller, limit=8))
+                )
         return fields[name]
 
     return property(read, write)

@@ -23,10 +23,16 @@ def pooled() -> Iterator[Callable[..., str]]:
         (folder / "pool.ini").write_text(
             f"[databases]\n* = host={server.hostname} port={server.port} user={server.username}\n[pgbouncer]\nauth_type = any\n"
             f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = transaction\n"
-            f"default_pool_size = {size}\n")
-        pooler = stack.enter_context(subprocess.Popen(
-            [os.environ[VARIABLES["pgbouncer_url"]], folder / "pool.ini"], stderr=subprocess.PIPE, text=True,
-            **Server(15, folder, "pool").as_owner()))
+            f"default_pool_size = {size}\n"
+        )
+        pooler = stack.enter_context(
+            subprocess.Popen(
+                [os.environ[VARIABLES["pgbouncer_url"]], folder / "pool.ini"],
+                stderr=subprocess.PIPE,
+                text=True,
+                **Server(15, folder, "pool").as_owner(),
+            )
+        )
         stack.callback(pooler.kill)
         assert any("process up" in line for line in pooler.stderr or ())
         return server._replace(netloc=f"shop@127.0.0.1:{port}").geturl()

@@ -11,12 +11,12 @@ def block(database: StageDatabase, key: bytes, state: str, in_s: float) -> None:
     """A blocked key whose next attempt is due ``in_s`` seconds from now."""
     name = table(database.store, "blocked_keys")
     due = (
-        "clock_timestamp() + make_interval(secs => :in_s)" if database.store.dialect.name == "postgresql"
+        "clock_timestamp() + make_interval(secs => :in_s)"
+        if database.store.dialect.name == "postgresql"
         else "(julianday('now') - 2440587.5) * 86400.0 + :in_s"
     )
     statement = Sql(
-        f"insert into {name} (consumer, topic, keyed, key, state, next_at)"
-        f" values (1, 't', :keyed, :key, :state, {due})",
+        f"insert into {name} (consumer, topic, keyed, key, state, next_at) values (1, 't', :keyed, :key, :state, {due})",
         {"keyed": True, "key": key, "state": state, "in_s": in_s},
     )
 

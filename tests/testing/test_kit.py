@@ -24,8 +24,17 @@ from tests.testing.shops import OrderPlaced
 
 def test_the_public_names() -> None:
     assert sorted(set(bothends.testing.__all__) - set(bothends.explorer.__all__)) == [  # those were here once
-        "AsyncRecordingBatchContext", "AsyncRecordingContext", "Dead", "Harness", "RecordingBatchContext", "RecordingContext",
-        "Scenario", "async_batch_context", "async_context", "batch_context", "context",
+        "AsyncRecordingBatchContext",
+        "AsyncRecordingContext",
+        "Dead",
+        "Harness",
+        "RecordingBatchContext",
+        "RecordingContext",
+        "Scenario",
+        "async_batch_context",
+        "async_context",
+        "batch_context",
+        "context",
     ]
     assert sorted(bothends.explorer.__all__) == ["Finding", "Report", "answering", "case", "explore", "recorded"]
     assert not [name for name in bothends.testing.__all__ if name.startswith("Test")], "pytest would collect it"
@@ -190,8 +199,7 @@ def test_effects_run_once_though_delivered_twice() -> None:
 
 def test_records_of_a_foreign_format_are_published_by_the_test() -> None:
     service = Service("crm")
-    ledger = service.consumer(
-        "ledger", topic="legacy.orders", format=ForeignJson(type="order.placed", id="nr", key="order"))
+    ledger = service.consumer("ledger", topic="legacy.orders", format=ForeignJson(type="order.placed", id="nr", key="order"))
     seen: list[str] = []
 
     @ledger.handle(OrderPlaced)
@@ -214,7 +222,10 @@ def test_a_record_that_cannot_be_decoded_is_dead_and_shown() -> None:
         pass
 
     headers = [
-        ("ce_id", b"m-1"), ("ce_source", b"shop"), ("ce_type", b"order.placed"), ("ce_specversion", b"1.0"),
+        ("ce_id", b"m-1"),
+        ("ce_source", b"shop"),
+        ("ce_type", b"order.placed"),
+        ("ce_specversion", b"1.0"),
         ("content-type", b"application/json"),
     ]
     with Harness(service, deliver_twice=True) as h:

@@ -40,6 +40,7 @@ async def never_called_async(key: str) -> Receipt:
 
 # An ordinary handler
 
+
 def test_events_are_recorded_as_they_were_given() -> None:
     ctx = context(Database())
     ctx.emit(StockUpdated("brie", 3))
@@ -111,6 +112,7 @@ async def test_effects_are_refused_in_an_ordinary_async_handler() -> None:
 
 
 # A handler with effects
+
 
 def test_a_planned_effect_is_returned_and_not_called() -> None:
     ctx = context(effects={"charge": RECEIPT})
@@ -235,6 +237,7 @@ def test_names_and_keys_have_limits(name: str, key: str | None) -> None:
 
 # Batch handlers
 
+
 def test_a_batch_context_knows_whose_event_each_is() -> None:
     database = Database()
     stock = [StockUpdated("brie", 1), StockUpdated("brie", 1)]
@@ -243,7 +246,8 @@ def test_a_batch_context_knows_whose_event_each_is() -> None:
     ids += [ctx.emit(StockUpdated("gouda", 2), cause=ctx.messages[0])]
     alone = batch_context(events=stock[:1])
     assert [alone.emit(StockUpdated("x", 0), cause=stock[0]), alone.emit(StockUpdated("x", 0), cause=stock[0])] == [
-        ids[0], ids[2],
+        ids[0],
+        ids[2],
     ]
     assert len(set(ids)) == 3
     assert ctx.emitted == [StockUpdated("gouda", n) for n in (0, 1, 2)]

@@ -83,10 +83,15 @@ def test_resources_of_a_service_that_is_not_there_are_refused() -> None:
         Harness(payments(), resources={"payment": Gateway()})
 
 
-@pytest.mark.parametrize("made", [
-    context(resources="given"), async_context(resources="given"), batch_context(events=[Due("1")], resources="given"),
-    async_batch_context(events=[Due("1")], resources="given"),
-])
+@pytest.mark.parametrize(
+    "made",
+    [
+        context(resources="given"),
+        async_context(resources="given"),
+        batch_context(events=[Due("1")], resources="given"),
+        async_batch_context(events=[Due("1")], resources="given"),
+    ],
+)
 def test_contexts_of_unit_tests_have_resources(made: Any) -> None:
     assert made.resources == "given"
 

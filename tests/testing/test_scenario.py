@@ -38,8 +38,12 @@ def test_the_rounds_of_the_specification() -> None:
 def test_a_failed_message_stays_at_the_head_of_its_own_queue_only() -> None:
     s = Scenario(shop()).fails("mail").publish(ONE, TWO)
     assert s.run() == [
-        "warehouse 1 processed", "mail 1 parked", "ledger 1 processed",
-        "warehouse 2 processed", "mail 1 processed", "ledger 2 processed",
+        "warehouse 1 processed",
+        "mail 1 parked",
+        "ledger 1 processed",
+        "warehouse 2 processed",
+        "mail 1 processed",
+        "ledger 2 processed",
         "mail 2 processed",
     ]
 
@@ -47,7 +51,10 @@ def test_a_failed_message_stays_at_the_head_of_its_own_queue_only() -> None:
 def test_a_lost_ack_is_a_duplicate_in_the_next_round() -> None:
     s = Scenario(shop("warehouse")).loses_ack("warehouse", times=2).publish(ONE, TWO)
     assert s.run() == [
-        "warehouse 1 processed", "warehouse 1 duplicate", "warehouse 1 duplicate", "warehouse 2 processed",
+        "warehouse 1 processed",
+        "warehouse 1 duplicate",
+        "warehouse 1 duplicate",
+        "warehouse 2 processed",
     ]
 
 

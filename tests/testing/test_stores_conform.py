@@ -101,8 +101,8 @@ def test_each_test_says_what_its_failure_means(suite: type) -> None:
 
 ELSEWHERE = {
     "AdminSteps": {"recent_times", "slots", "prepare"},  # through admin.status, and stores.schema
-    "InboxSteps": {"settings_back"},                     # tests/worker: each database has its own settings
-    "RelaySteps": {"log"},                               # tests/relay: PostgreSQL's log
+    "InboxSteps": {"settings_back"},  # tests/worker: each database has its own settings
+    "RelaySteps": {"log"},  # tests/relay: PostgreSQL's log
     # tests/brokers: groups and topics in a database; tests/relay; tests/cli; tests/worker: each driver has its own guard
     "Store": {"connect_groups", "log_tables", "replicate", "risks", "guard_class"},
 }
@@ -112,6 +112,9 @@ def test_the_suite_calls_every_function_of_the_contract() -> None:
     folder = Path(inspect.getfile(StoreConformance)).parent
     suite = "".join(path.read_text("utf-8") for path in folder.glob("*.py"))
     missing = {
-        f"{name}.{function}" for name in contract.__all__ for function, code in vars(getattr(contract, name)).items()
-        if inspect.isfunction(code) and not function.startswith("_") and not re.search(rf"\.{function}\(", suite)}
+        f"{name}.{function}"
+        for name in contract.__all__
+        for function, code in vars(getattr(contract, name)).items()
+        if inspect.isfunction(code) and not function.startswith("_") and not re.search(rf"\.{function}\(", suite)
+    }
     assert missing == {f"{name}.{function}" for name, functions in ELSEWHERE.items() for function in functions}

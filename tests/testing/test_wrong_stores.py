@@ -52,8 +52,11 @@ class NumbersAlone(PostgresqlRows):
     def settle(self, me: int, segments: Sequence[Segment], holds: Sequence[Hold], delays: Sequence[int]) -> Steps[bool]:
         mine = yield from super().settle(me, segments, holds, delays)
         for segment in segments if mine else ():
-            yield Sql("delete from bothends.outbox where seq <= :hwm and (:lanes::bigint >> bothends.lane(key, seq)) & 1 = 1",
-                      {"hwm": segment.hwm, "lanes": signed(segment.lanes)}, rows=False)
+            yield Sql(
+                "delete from bothends.outbox where seq <= :hwm and (:lanes::bigint >> bothends.lane(key, seq)) & 1 = 1",
+                {"hwm": segment.hwm, "lanes": signed(segment.lanes)},
+                rows=False,
+            )
         return mine
 
 
@@ -108,42 +111,81 @@ class MisspokenConnection:
 PROMISES: dict[str, tuple[Test, str, str]] = {
     "a lease that fences nothing": (
         Suite.test_a_relay_that_was_taken_for_dead_changes_nothing,
-        r"select id from \S+relays where id = :me for key share", "select :me::bigint as id"),
-    "a lease that is looked at and then forgotten": (
-        Suite.test_a_step_of_a_relay_waits_for_its_takeover, " for key share", ""),
-    "a lease that never ends": (
-        Suite.test_a_lease_that_is_over_frees_its_lanes, r"lease_until < clock_timestamp\(\)", "false"),
+        r"select id from \S+relays where id = :me for key share",
+        "select :me::bigint as id",
+    ),
+    "a lease that is looked at and then forgotten": (Suite.test_a_step_of_a_relay_waits_for_its_takeover, " for key share", ""),
+    "a lease that never ends": (Suite.test_a_lease_that_is_over_frees_its_lanes, r"lease_until < clock_timestamp\(\)", "false"),
     "lanes that two relays have": (
-        Suite.test_a_lane_has_one_relay, "where relay is null order by lane|and l.relay is null", ""),
+        Suite.test_a_lane_has_one_relay,
+        "where relay is null order by lane|and l.relay is null",
+        "",
+    ),
     "space that is freed too early": (
-        Suite.test_space_is_freed_when_all_of_it_is_published, r"with c as materialized .*, true\)", "select true"),
+        Suite.test_space_is_freed_when_all_of_it_is_published,
+        r"with c as materialized .*, true\)",
+        "select true",
+    ),
     "a held event that is overlooked": (
-        Suite.test_later_events_of_a_held_key_are_recognised, "not h.passed limit 1", "h.state = 'retrying' limit 1"),
+        Suite.test_later_events_of_a_held_key_are_recognised,
+        "not h.passed limit 1",
+        "h.state = 'retrying' limit 1",
+    ),
     "a held event whose delay is overlooked": (
         Suite.test_a_refused_event_is_due_after_its_delay,
-        r"h.next_at <= \(select clock_timestamp\(\)\)", "h.next_at is not null"),
+        r"h.next_at <= \(select clock_timestamp\(\)\)",
+        "h.next_at is not null",
+    ),
     "a delayed event that is lost on its way": (
         Suite.test_a_delayed_event_of_a_held_key_gets_behind_it,
-        r"join \S+delayed o on o.seq = holds.seq", r"\g<0> and false"),
+        r"join \S+delayed o on o.seq = holds.seq",
+        r"\g<0> and false",
+    ),
     "a message that is new to every worker": (
-        Suite.test_a_message_is_fresh_once, "transaction, sources, ids,", "transaction, null::text[], null::text[],"),
+        Suite.test_a_message_is_fresh_once,
+        "transaction, sources, ids,",
+        "transaction, null::text[], null::text[],",
+    ),
     "a start marker that is not looked at": (
-        Suite.test_a_worker_whose_marker_is_gone_commits_nothing, "inbox_commit_check[(]:run", "inbox_commit_check(null"),
+        Suite.test_a_worker_whose_marker_is_gone_commits_nothing,
+        "inbox_commit_check[(]:run",
+        "inbox_commit_check(null",
+    ),
     "a lease on a key that fences nothing": (
-        Suite.test_an_expired_lease_is_taken_over_and_fences_its_former_holder, "and epoch = :epoch for update", "for update"),
+        Suite.test_an_expired_lease_is_taken_over_and_fences_its_former_holder,
+        "and epoch = :epoch for update",
+        "for update",
+    ),
     "a lease on a key that its former holder ends": (
-        Suite.test_a_former_lease_changes_nothing, "(set lease_until = null where .*) and epoch = :epoch", r"\1"),
+        Suite.test_a_former_lease_changes_nothing,
+        "(set lease_until = null where .*) and epoch = :epoch",
+        r"\1",
+    ),
     "a key that is freed under a message": (
-        Suite.test_a_key_is_not_freed_while_a_message_gets_behind_it, "and epoch = :epoch for update", "and epoch = :epoch"),
+        Suite.test_a_key_is_not_freed_while_a_message_gets_behind_it,
+        "and epoch = :epoch for update",
+        "and epoch = :epoch",
+    ),
     "an inbox that forgets what still waits": (
-        Suite.test_processed_messages_go_and_others_stay, "and state = 'p' and changed_at <", "and changed_at <"),
+        Suite.test_processed_messages_go_and_others_stay,
+        "and state = 'p' and changed_at <",
+        "and changed_at <",
+    ),
     "an effect that is forgotten": (
-        Suite.test_an_effect_begins_once, "on conflict do nothing returning runs",
-        "on conflict (consumer, message_id, source, name) do update set state = 'in_progress' returning effects.runs"),
+        Suite.test_an_effect_begins_once,
+        "on conflict do nothing returning runs",
+        "on conflict (consumer, message_id, source, name) do update set state = 'in_progress' returning effects.runs",
+    ),
     "an effect that two workers take over": (
-        Suite.test_one_worker_takes_an_open_effect_over, "and runs = :runs and state <> 'completed'", ""),
+        Suite.test_one_worker_takes_an_open_effect_over,
+        "and runs = :runs and state <> 'completed'",
+        "",
+    ),
     "a late failure that counts": (
-        Suite.test_a_late_failure_does_not_touch_a_later_run, "and runs = :runs and state = 'in_progress'$", ""),
+        Suite.test_a_late_failure_does_not_touch_a_later_run,
+        "and runs = :runs and state = 'in_progress'$",
+        "",
+    ),
 }
 
 
@@ -160,7 +202,7 @@ class TestOnePromiseBroken(Bench):
     def test_its_test_fails(self, broken: str, store: Misspoken, request: pytest.FixtureRequest) -> None:
         test = PROMISES[broken][0]
         suite = Suite()
-        names = test.__code__.co_varnames[1:test.__code__.co_argcount]
+        names = test.__code__.co_varnames[1 : test.__code__.co_argcount]
         fixtures = {name: request.getfixturevalue(name) for name in names}
         caught(test)(suite, **fixtures)
         assert store.changed, "the store says it in other words now: change the expression"

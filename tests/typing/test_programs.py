@@ -18,8 +18,17 @@ PROGRAMS = ROOT / "tests" / "programs"
 WRONG = "must_not_type_check.py"
 WRONG_BATCHES = "wrong_batches.py"
 USERS = [
-    "drivers.py", "events.py", "fastapi_orders.py", "import_with_savepoints.py", "inventory.py", "models.py", "payments.py",
-    "test_inventory.py", "two_consumers.py", WRONG, WRONG_BATCHES,
+    "drivers.py",
+    "events.py",
+    "fastapi_orders.py",
+    "import_with_savepoints.py",
+    "inventory.py",
+    "models.py",
+    "payments.py",
+    "test_inventory.py",
+    "two_consumers.py",
+    WRONG,
+    WRONG_BATCHES,
 ]
 Problems = dict[str, dict[int, str]]
 
@@ -36,9 +45,23 @@ def project(tmp_path: Path) -> Path:
 
 def mypy(project: Path) -> Problems:
     found = subprocess.run(
-        [sys.executable, "-m", "mypy", "--strict", "--config-file=", "--follow-imports=silent", "--no-error-summary",
-         "--cache-dir", str(ROOT / ".mypy_cache" / "programs"), "."],
-        cwd=project, env={**os.environ, "MYPYPATH": str(ROOT / "src")}, capture_output=True, text=True, timeout=5 * HANG_S,
+        [
+            sys.executable,
+            "-m",
+            "mypy",
+            "--strict",
+            "--config-file=",
+            "--follow-imports=silent",
+            "--no-error-summary",
+            "--cache-dir",
+            str(ROOT / ".mypy_cache" / "programs"),
+            ".",
+        ],
+        cwd=project,
+        env={**os.environ, "MYPYPATH": str(ROOT / "src")},
+        capture_output=True,
+        text=True,
+        timeout=5 * HANG_S,
     )
     assert found.returncode in (0, 1), found.stderr
     problems: Problems = {}
@@ -52,12 +75,21 @@ def mypy(project: Path) -> Problems:
 
 
 def pyright(project: Path) -> Problems:
-    (project / "pyrightconfig.json").write_text(json.dumps({
-        "typeCheckingMode": "strict", "extraPaths": [str(ROOT / "src")], "pythonVersion": "3.11",
-    }))
+    (project / "pyrightconfig.json").write_text(
+        json.dumps(
+            {
+                "typeCheckingMode": "strict",
+                "extraPaths": [str(ROOT / "src")],
+                "pythonVersion": "3.11",
+            }
+        )
+    )
     found = subprocess.run(
         [sys.executable, "-m", "pyright", "--pythonpath", sys.executable, "--outputjson", "-p", str(project)],
-        cwd=project, capture_output=True, text=True, timeout=5 * HANG_S,
+        cwd=project,
+        capture_output=True,
+        text=True,
+        timeout=5 * HANG_S,
     )
     assert found.returncode in (0, 1), found.stdout + found.stderr
     problems: Problems = {}

@@ -32,9 +32,12 @@ def ends(request, store, broker_url, tmp_path, topic_prefix, monkeypatch, proces
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("bothends.stores.sqlite.connection.BUSY_TIMEOUT_MS", int(HANG_S * 1000))
     with ExitStack() as stack:
-        urls = [f"sqlite:///{tmp_path}/{name}.db" if store == "sqlite"
-                else stack.enter_context(fresh_database(request.getfixturevalue("postgresql_url")))
-                for name in ("shop", "stock")]
+        urls = [
+            f"sqlite:///{tmp_path}/{name}.db"
+            if store == "sqlite"
+            else stack.enter_context(fresh_database(request.getfixturevalue("postgresql_url")))
+            for name in ("shop", "stock")
+        ]
         made = Ends(monkeypatch, topic_prefix, broker_url, *urls)
         stack.callback(made.stop)
         made("topics", "create")

@@ -21,10 +21,18 @@ from bothends.stores.steps import Sql
 from tests.waiting import HANG_S, until
 
 QUICK = {
-    "relay.listing.EVERY_S": 0.05, "codecs.manifests.HEARTBEAT_S": 0.3, "worker.verifier.ROUND_S": 0.05,
-    "worker.verifier.LOOK_S": 0.05, "worker.verifier.LOOK_MAX_S": 0.5, "worker.verifier.REPORTED_S": 0.0,
-    "worker.verifier.QUIET_S": 3.0, "worker.comparing._START_S": 0.0, "worker.maintenance._REPORT_S": 0.05,
-    "worker.maintenance._HOURLY_COUNTS_S": 0.05, "admin.console._PING_S": HANG_S, "relay.keeping.OFF_S": 0.5,
+    "relay.listing.EVERY_S": 0.05,
+    "codecs.manifests.HEARTBEAT_S": 0.3,
+    "worker.verifier.ROUND_S": 0.05,
+    "worker.verifier.LOOK_S": 0.05,
+    "worker.verifier.LOOK_MAX_S": 0.5,
+    "worker.verifier.REPORTED_S": 0.0,
+    "worker.verifier.QUIET_S": 3.0,
+    "worker.comparing._START_S": 0.0,
+    "worker.maintenance._REPORT_S": 0.05,
+    "worker.maintenance._HOURLY_COUNTS_S": 0.05,
+    "admin.console._PING_S": HANG_S,
+    "relay.keeping.OFF_S": 0.5,
     "stores.verifying.NO_INBOX_S": 0.0,
 }
 
@@ -172,6 +180,7 @@ class Ends:
 
     def published(self):
         """Waits until the outbox is empty, and returns the number of a manifest that was made after that."""
+
         def waits():
             outbox = self.json("status", "--service", "shop")["outboxes"][0]
             return [one for one in outbox["topics"] if one["topic"] == self.topic and (one["waiting"] or one["held"])]

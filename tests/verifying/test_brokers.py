@@ -51,5 +51,7 @@ def test_single_events_a_run_the_last_one_and_a_manifest(ends, monkeypatch):
     ends.stop()
     ends("topics", "delete", ends.topic, f"{ends.topic}.bothends-manifests", "--yes")
     with closing(open_broker(ends.broker)) as broker:
-        assert broker.features.positions or broker.queues.state(
-            f"{ends.name}.bothends-manifests", f"{ends.topic}.bothends-manifests") is None
+        assert (
+            broker.features.positions
+            or broker.queues.state(f"{ends.name}.bothends-manifests", f"{ends.topic}.bothends-manifests") is None
+        )

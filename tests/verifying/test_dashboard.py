@@ -31,8 +31,10 @@ def dashboard(ends, monkeypatch):
     def client(*services):
         app = observed(*services or (ends.app.shop, ends.app.stock))
         made = stack.enter_context(closing(backend.Backend(lambda: app, count(0, 2).__next__)))
-        return TestClient(Dashboard(made, Access({TOKEN: User("anna", "operator")})),
-                          headers={"sec-fetch-site": "same-origin", "authorization": f"Bearer {TOKEN}"})
+        return TestClient(
+            Dashboard(made, Access({TOKEN: User("anna", "operator")})),
+            headers={"sec-fetch-site": "same-origin", "authorization": f"Bearer {TOKEN}"},
+        )
 
     with ExitStack() as stack:
         yield client
@@ -63,7 +65,9 @@ def test_lost_events_are_listed_and_three_presses_bring_them_back(ends, dashboar
     client = dashboard()
     [consumer] = client.get("/api/missing").json()["consumers"]
     assert sorted((one["id"], one["topic"], one["source"]) for one in consumer["events"]) == [
-        (ODD, ends.topic, "shop"), ("c1", ends.topic, "shop")]
+        (ODD, ends.topic, "shop"),
+        ("c1", ends.topic, "shop"),
+    ]
     assert client.get("/api/status").json()["totals"]["missing"] == 2
     page = follow(client, client.get("/"), "Repair…")
     assert (ends.verified()["repair"] in html.unescape(page.text), "<img src=x" in page.text) == (True, False)
@@ -111,9 +115,10 @@ def test_what_is_not_verified_is_not_0_and_says_why(ends, dashboard):
     assert client.get("/api/missing").json()["missing"] is client.get("/api/status").json()["totals"]["missing"] is None
     assert "Nothing is verified yet" in client.get("/missing").text
     lose(ends, "a1", lost=())
-    assert {one["consumer"].rpartition(".")[2]: (one["missing"], one["not_verified"])
-            for one in client.get("/api/missing").json()["consumers"]} == {
-        "count": (0, []), "plain": (None, ["all events: it has inbox=False"])}
+    assert {
+        one["consumer"].rpartition(".")[2]: (one["missing"], one["not_verified"])
+        for one in client.get("/api/missing").json()["consumers"]
+    } == {"count": (0, []), "plain": (None, ["all events: it has inbox=False"])}
     assert "it has inbox=False" in client.get("/missing").text
 
 
@@ -130,8 +135,10 @@ def test_a_resend_takes_what_the_dry_run_has_shown_and_stores_no_key(ends, dashb
     assert '"keys": 2' in resends(ends)[0][2]
 
 
-@pytest.mark.parametrize(("limit", "rate", "why"), [
-    ("SEARCHED_MAX", 1000, "more than 11 kept events"), ("SENT_MAX", 1000, "sends at most 11"), (None, 1, "at this rate")])
+@pytest.mark.parametrize(
+    ("limit", "rate", "why"),
+    [("SEARCHED_MAX", 1000, "more than 11 kept events"), ("SENT_MAX", 1000, "sends at most 11"), (None, 1, "at this rate")],
+)
 def test_above_a_limit_nothing_is_sent_and_the_command_does_it(ends, dashboard, monkeypatch, limit, rate, why):
     lose(ends, *(f"a{n}" for n in range(12)), lost=True)
     if limit:
@@ -174,10 +181,14 @@ def test_a_wrong_value_is_named_and_the_form_keeps_it(ends, dashboard):
     lose(ends, "a1", lost=True)
     client = dashboard()
     for wrong, code, said in (
-        ({"service": ""}, 400, "several services"), ({"all_consumers": "1"}, 400, "or for all"),
-        ({"since": "yesterday"}, 400, "is no time"), ({"manifests": "1"}, 400, "numbers its own"),
-        ({"consumers": "count"}, 400, "full name"), ({"event_ids": "a\x1b"}, 400, "control character"),
-        ({"keys": "base64:!"}, 400, "not base64"), ({"event_ids": "a1 "}, 404, "kept event matches"),
+        ({"service": ""}, 400, "several services"),
+        ({"all_consumers": "1"}, 400, "or for all"),
+        ({"since": "yesterday"}, 400, "is no time"),
+        ({"manifests": "1"}, 400, "numbers its own"),
+        ({"consumers": "count"}, 400, "full name"),
+        ({"event_ids": "a\x1b"}, 400, "control character"),
+        ({"keys": "base64:!"}, 400, "not base64"),
+        ({"event_ids": "a1 "}, 404, "kept event matches"),
     ):
         asked = {"service": "shop", "consumers": ends.name} | wrong
         answer, page = client.get("/api/resend", params=asked), client.get("/resend", params=asked).text
@@ -186,18 +197,28 @@ def test_a_wrong_value_is_named_and_the_form_keeps_it(ends, dashboard):
 
 
 def test_two_outboxes_with_one_source_leave_the_choice_to_the_command(tmp_path):
-    one, other = (Service(name, source="shop", database=f"sqlite:///{tmp_path}/{name}.db", outbox_keep=timedelta(days=1))
-                  for name in ("one", "other"))
+    one, other = (
+        Service(name, source="shop", database=f"sqlite:///{tmp_path}/{name}.db", outbox_keep=timedelta(days=1))
+        for name in ("one", "other")
+    )
     command = "bothends outbox resend --source shop --topic t --manifests 3 --id --for --for a.b"
     assert resending.repair(observed(one), "shop", command)["resend"] == {
-        "service": "one", "topic": "t", "manifests": "3", "event_ids": ["--for"], "consumers": ["a.b"]}
+        "service": "one",
+        "topic": "t",
+        "manifests": "3",
+        "event_ids": ["--for"],
+        "consumers": ["a.b"],
+    }
     assert resending.repair(observed(one, other), "shop", command) == {"command": command, "resend": None}
 
 
-@pytest.mark.parametrize(("options", "reason", "screen", "question", "page"), [
-    ({}, "late", "it may run after them:", "would run out of order", "may run out of order"),
-    ({"inbox": False}, "maybe_handled", "the effect is missing:", "would take effect twice", "Look for its effect first"),
-])
+@pytest.mark.parametrize(
+    ("options", "reason", "screen", "question", "page"),
+    [
+        ({}, "late", "it may run after them:", "would run out of order", "may run out of order"),
+        ({"inbox": False}, "maybe_handled", "the effect is missing:", "would take effect twice", "Look for its effect first"),
+    ],
+)
 def test_the_dead_letter_of_a_resent_event_says_what_to_decide(ends, dashboard, options, reason, screen, question, page):
     ends.consume(**options)
     ends.start()

@@ -37,7 +37,7 @@ def test_single_events_a_run_and_the_very_last_are_named_and_repaired(ends):
 
 def test_a_few_events_are_resent_by_their_ids_whatever_these_are(ends):
     ends.start()
-    odd = ["-a 'b'; $(c)", "é\"[red]"]
+    odd = ["-a 'b'; $(c)", 'é"[red]']
     ends.add(*odd, "k1", lost=odd)
     ends.compared()
     assert ends.missing() == sorted(odd)

@@ -6,8 +6,11 @@ NAMES = {"consumer_verified", "events_missing", "manifests_missing", "verified_a
 
 
 def gauges(ends, consumer="count"):
-    return {name: one["value"] for one in ends.json("metrics") if (name := one["name"].removeprefix("bothends_")) in NAMES
-            and one["labels"]["consumer"].endswith(f".{consumer}")}
+    return {
+        name: one["value"]
+        for one in ends.json("metrics")
+        if (name := one["name"].removeprefix("bothends_")) in NAMES and one["labels"]["consumer"].endswith(f".{consumer}")
+    }
 
 
 def test_what_is_unknown_is_left_out_and_what_is_missing_is_counted(ends):

@@ -187,8 +187,13 @@ def test_an_event_whose_inbox_row_is_purged_does_not_run_again(ends, monkeypatch
     ends.add("c1", lost=True)
     ends.compared()
     plain = resent.encode
-    monkeypatch.setattr(resent, "encode", lambda said: plain(
-        said if said.after is not None else replace(said, first=said.first + ahead_s, sent=said.sent + ahead_s)))
+    monkeypatch.setattr(
+        resent,
+        "encode",
+        lambda said: plain(
+            said if said.after is not None else replace(said, first=said.first + ahead_s, sent=said.sent + ahead_s)
+        ),
+    )
     ends.resend("--id", "a1", "--id", "c1")
     until(lambda: ends.dead() and "c1" in ends.effects())
     assert (ends.effects(), ends.dead()) == (["a1", "b1", "c1"], [("a1", "maybe_handled")])
@@ -258,10 +263,20 @@ def test_events_are_chosen_by_topic_time_key_and_id_and_a_dry_run_sends_none(end
     def counted(*arguments, status=0):
         return json.loads(ends.resend(*arguments, "--dry-run", "--json", status=status))
 
-    assert [counted(*one)["events"] for one in (
-        (), ("--topic", ends.topic), ("--since", between), ("--until", between), ("--key", "a"), ("--id", "b1", "--id", "a3"),
-        ("--key", "a", "--until", between), ("--since", "1h"), ("--source", "shop"),
-    )] == [4, 3, 2, 2, 3, 2, 1, 4, 4]
+    assert [
+        counted(*one)["events"]
+        for one in (
+            (),
+            ("--topic", ends.topic),
+            ("--since", between),
+            ("--until", between),
+            ("--key", "a"),
+            ("--id", "b1", "--id", "a3"),
+            ("--key", "a", "--until", between),
+            ("--since", "1h"),
+            ("--source", "shop"),
+        )
+    ] == [4, 3, 2, 2, 3, 2, 1, 4, 4]
     assert counted("--id", "a1", "--id", "typo", status=1)["not_kept"] == ["event typo"]
     assert counted("--topic", ends.topic, "--manifests", "1-999999", status=1)["not_kept"][0].endswith("-999999")
     assert ends.sql("select count(*) from {s}.audit", 0) == [(0,)]
@@ -271,20 +286,23 @@ def test_events_are_chosen_by_topic_time_key_and_id_and_a_dry_run_sends_none(end
     assert (by, reason, verb, json.loads(detail)["events"]) == ("ada", "a failover", "outbox resend", 1)
 
 
-@pytest.mark.parametrize(("arguments", "said"), [
-    (["--for", "stock.count", "--all-consumers"], "either for named consumers or for all"),
-    (["--for", "count"], "is no consumer's full name"),
-    (["--since", "2026-03-01 12:00"], "is no time"),
-    (["--since", "nan"], "is no time"),
-    (["--manifests", "5"], "give --topic"),
-    (["--topic", "t", "--manifests", "7-5"], "names no manifests"),
-    (["--rate", "0"], "cannot have the rate"),
-    (["--rate", "nan"], "cannot have the rate"),
-    (["--source", "elsewhere"], "run this command in the application that publishes"),
-    (["--service", "stock"], "has kept no published events"),
-    (["--id", "typo"], "none is kept"),
-    (["--id", "\udcff"], "is no UTF-8"),
-])
+@pytest.mark.parametrize(
+    ("arguments", "said"),
+    [
+        (["--for", "stock.count", "--all-consumers"], "either for named consumers or for all"),
+        (["--for", "count"], "is no consumer's full name"),
+        (["--since", "2026-03-01 12:00"], "is no time"),
+        (["--since", "nan"], "is no time"),
+        (["--manifests", "5"], "give --topic"),
+        (["--topic", "t", "--manifests", "7-5"], "names no manifests"),
+        (["--rate", "0"], "cannot have the rate"),
+        (["--rate", "nan"], "cannot have the rate"),
+        (["--source", "elsewhere"], "run this command in the application that publishes"),
+        (["--service", "stock"], "has kept no published events"),
+        (["--id", "typo"], "none is kept"),
+        (["--id", "\udcff"], "is no UTF-8"),
+    ],
+)
 def test_a_wrong_request_is_refused_with_its_reason(ends, arguments, said):
     ends.start("shop")
     ends.resend(*arguments, status=2)
@@ -330,8 +348,9 @@ def test_events_are_purged_after_their_time_also_when_keeping_was_turned_off(end
     assert ends.sql("select count(*) from {s}.kept where manifest is not null", 0) == [(0,)]
 
 
-@pytest.mark.parametrize("options", [
-    {"outbox_keep": 7}, {"outbox_keep": timedelta(0)}, {"outbox_keep": timedelta.max}, {"debezium": True}], ids=str)
+@pytest.mark.parametrize(
+    "options", [{"outbox_keep": 7}, {"outbox_keep": timedelta(0)}, {"outbox_keep": timedelta.max}, {"debezium": True}], ids=str
+)
 def test_a_time_to_keep_that_cannot_work_is_refused(ends, options):
     with pytest.raises(Exception, match="outbox_keep") as raised:
         ends.produce(**options)

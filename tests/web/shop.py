@@ -44,8 +44,19 @@ TRACEBACK = """Traceback (most recent call last):
     raise error
 ValueError: no"""
 BODY = b'{"order_id":"k1","sku":"a","price":1.10,"big":12345678901234567890123,"email":"eve@example.com"}'
-TABLES = ("audit", "dead_letters", "parked", "blocked_keys", "held", "consumers", "redrive_jobs", "dead_holds", "outbox",
-          "sources", "manifests")
+TABLES = (
+    "audit",
+    "dead_letters",
+    "parked",
+    "blocked_keys",
+    "held",
+    "consumers",
+    "redrive_jobs",
+    "dead_holds",
+    "outbox",
+    "sources",
+    "manifests",
+)
 
 
 @event("order.created", key="order_id", topic="orders.events")
@@ -58,8 +69,9 @@ class OrderCreated:
 class Shop:
     def __init__(self, store: Store, folder: Path) -> None:
         self.shelf = Shelf(store, store.connect())
-        self.service = Service("inventory", database=store.url, broker=f"embedded:///{folder}/events.db",
-                               outbox_keep=timedelta(days=7))
+        self.service = Service(
+            "inventory", database=store.url, broker=f"embedded:///{folder}/events.db", outbox_keep=timedelta(days=7)
+        )
         self.stock = self.service.consumer("stock", owner="team-stock", runbook="https://wiki.example/stock")
         self.handled: list[OrderCreated] = []
 
@@ -75,9 +87,21 @@ class Shop:
         self.backend = Backend(lambda: of(self.service), itertools.count(0, 2).__next__)  # each reading is a new one
         self.dashboard = Dashboard(self.backend, self.access)
         self.values: dict[str, Any] = {
-            **CAUSE, "service": "inventory", "id": 1, "key": "k1", "q": "m1", "until": "3d", "reason": "why", "count": 2,
-            "body": '{"order_id":"k1","sku":"b"}', "what": "retry", "ids": [1], "then": "redrive", "consumers": [STOCK],
-            "event_ids": ["lost1"]}
+            **CAUSE,
+            "service": "inventory",
+            "id": 1,
+            "key": "k1",
+            "q": "m1",
+            "until": "3d",
+            "reason": "why",
+            "count": 2,
+            "body": '{"order_id":"k1","sku":"b"}',
+            "what": "retry",
+            "ids": [1],
+            "then": "redrive",
+            "consumers": [STOCK],
+            "event_ids": ["lost1"],
+        }
         self.of_resend = {"until": "1s", "seen": f"0.{time.time() * 1000:.0f}"}
         """These names mean something else on other routes."""
 
@@ -89,8 +113,11 @@ class Shop:
         self.letter("m2", b"k2", age_s=300)
         self.letter("m3", b"k3", fingerprint="other", age_s=60)
         self.letter("m4", b"k4", fingerprint="unknown", reason="outcome_unknown", age_s=60)
-        shelf.sql("insert into {s}.effects (consumer, source, message_id, name, state, key) "
-                  "values (:consumer, 'orders', 'm4', 'charge', 'unknown', 'charge-4')", consumer=shelf.consumer())
+        shelf.sql(
+            "insert into {s}.effects (consumer, source, message_id, name, state, key) "
+            "values (:consumer, 'orders', 'm4', 'charge', 'unknown', 'charge-4')",
+            consumer=shelf.consumer(),
+        )
         for key, state, ids in ((b"k1", "held", ["p1"]), (b"k5", "retrying", ["p2", "p3"])):
             shelf.block(key, state)
             for id_ in ids:
@@ -105,8 +132,25 @@ class Shop:
     def loss(self, *ids: str) -> None:
         """The service has kept these events of the key k1, and its consumer has found that they never came."""
         shelf, at_s, by_type = self.shelf, time.time() - 600, {"order.created": ids}
-        events = [[0, 0, 0, id_.encode(), "inventory", "order.created", "orders.events", b"k1", BODY, "application/json",
-                   b"2026-01-01T00:00:00Z", 1, None, None] for id_ in ids]
+        events = [
+            [
+                0,
+                0,
+                0,
+                id_.encode(),
+                "inventory",
+                "order.created",
+                "orders.events",
+                b"k1",
+                BODY,
+                "application/json",
+                b"2026-01-01T00:00:00Z",
+                1,
+                None,
+                None,
+            ]
+            for id_ in ids
+        ]
         shelf.run(kept.set_keep(shelf.admin, "inventory", kept.Keep(86_400, on=True)))
         for text in (
             "kept (source, topic, at, count, size, manifest, pages, ids, events) "
@@ -118,18 +162,32 @@ class Shop:
             "manifests (consumer, origin, number, since, count, missing, pages) "
             "select :consumer, max(id), 1, :at, :count, true, :pages from {s}.sources",
         ):
-            shelf.sql("insert into {s}." + text, consumer=shelf.consumer(), at=at_s, count=len(ids),
-                      ids=msgspec.json.encode(by_type), events=msgspec.msgpack.encode(events),
-                      pages=msgspec.json.encode([[at_s, by_type]]))
+            shelf.sql(
+                "insert into {s}." + text,
+                consumer=shelf.consumer(),
+                at=at_s,
+                count=len(ids),
+                ids=msgspec.json.encode(by_type),
+                events=msgspec.msgpack.encode(events),
+                pages=msgspec.json.encode([[at_s, by_type]]),
+            )
 
     def letter(self, id_: str, key: bytes, body: bytes | None = BODY, **more: Any) -> int:
         number = self.shelf.letter(id_, key, body=body, **more)
-        headers = {"ce_id": id_, "ce_source": "orders", "ce_type": "order.created", "ce_specversion": "1.0",
-                   "content-type": "application/json", "email": "eve@example.com"}
+        headers = {
+            "ce_id": id_,
+            "ce_source": "orders",
+            "ce_type": "order.created",
+            "ce_specversion": "1.0",
+            "content-type": "application/json",
+            "email": "eve@example.com",
+        }
         self.shelf.sql(
-            "update {s}.dead_letters set headers = :headers, history = :history where id = :id", id=number,
+            "update {s}.dead_letters set headers = :headers, history = :history where id = :id",
+            id=number,
             headers=pack_headers([(name, value.encode()) for name, value in headers.items()]),
-            history=json.dumps([{"at": "2026-01-01T00:00:00Z", "attempt": 5, "error": "no", "traceback": TRACEBACK}]))
+            history=json.dumps([{"at": "2026-01-01T00:00:00Z", "attempt": 5, "error": "no", "traceback": TRACEBACK}]),
+        )
         return number
 
     def poison(self) -> None:
@@ -139,14 +197,24 @@ class Shop:
             "dead_letters set error = :t, owner = :t, source = :t, type = :t, topic = :t, message_id = :t, key = :b, "
             "record_key = :b, body = :body, headers = :headers, history = :history where id = 1",
             "parked set id = :t, type = :t, topic = :t, error = :t, key = :b where id = 'p1'",
-            "blocked_keys set topic = :t, key = :b where state = 'held'", "consumers set owner = :t, name = name || :t",
-            "held set id = :t, type = :t, topic = :t, key = :b, error = :t", "relays set name = :t, detail = :t",
-            "audit set by = :t, reason = :t, target = :t", "redrive_jobs set by = :t, reason = :t",
-            "sources set source = :t, gaps = '[[2, 3, 0]]'", "manifests set pages = :pages",
+            "blocked_keys set topic = :t, key = :b where state = 'held'",
+            "consumers set owner = :t, name = name || :t",
+            "held set id = :t, type = :t, topic = :t, key = :b, error = :t",
+            "relays set name = :t, detail = :t",
+            "audit set by = :t, reason = :t, target = :t",
+            "redrive_jobs set by = :t, reason = :t",
+            "sources set source = :t, gaps = '[[2, 3, 0]]'",
+            "manifests set pages = :pages",
         ):
-            self.shelf.sql("update {s}." + change, t=EVIL, b=EVIL.encode(), body=json.dumps({EVIL: EVIL}).encode(),
-                           headers=pack_headers([(EVIL, EVIL.encode()), ("\udcff", b"\xff")]), history=history,
-                           pages=json.dumps([[0, {EVIL: [EVIL]}]]).encode())
+            self.shelf.sql(
+                "update {s}." + change,
+                t=EVIL,
+                b=EVIL.encode(),
+                body=json.dumps({EVIL: EVIL}).encode(),
+                headers=pack_headers([(EVIL, EVIL.encode()), ("\udcff", b"\xff")]),
+                history=history,
+                pages=json.dumps([[0, {EVIL: [EVIL]}]]).encode(),
+            )
         self.values |= {"consumer": STOCK + EVIL, "key": EVIL, "q": EVIL, "event_ids": ["lost1", EVIL]}
 
     def client(self, token: str | None = OPERATOR) -> TestClient:
@@ -156,8 +224,9 @@ class Shop:
     def fields(self, route: Route) -> dict[str, Any]:
         """Returns values with which the route works."""
         values = self.values | (self.of_resend if route.path.endswith("/resend") else {})
-        return {name: values[name] for name in route.takes.__struct_fields__
-                if name in values and f"{{{name}}}" not in route.path}
+        return {
+            name: values[name] for name in route.takes.__struct_fields__ if name in values and f"{{{name}}}" not in route.path
+        }
 
     def address(self, route: Route) -> str:
         return f"{route.path.format(**self.values)}?{urlencode(self.fields(route), doseq=True)}"

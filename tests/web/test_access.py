@@ -28,9 +28,15 @@ from tests.web.shop import OPERATOR, STOCK, VIEWER, Shop
 OPEN = {"/livez", "/static/{name}"}
 ACTS = [route for route in ROUTES if route.method == "POST"]
 DISGUISES = [
-    {}, {"x-forwarded-for": "127.0.0.1", "host": "localhost", "x-forwarded-user": "anna"}, {"hx-request": "true"},
-    {"authorization": "Bearer "}, {"authorization": f"Bearer {OPERATOR[:-1]}"}, {"authorization": b"Bearer \xff"},
-    {"cookie": "bothends=99999999999.00"}, {"cookie": f"bothends={OPERATOR}"}, {"cookie": b"bothends=\xb2.\xff"},
+    {},
+    {"x-forwarded-for": "127.0.0.1", "host": "localhost", "x-forwarded-user": "anna"},
+    {"hx-request": "true"},
+    {"authorization": "Bearer "},
+    {"authorization": f"Bearer {OPERATOR[:-1]}"},
+    {"authorization": b"Bearer \xff"},
+    {"cookie": "bothends=99999999999.00"},
+    {"cookie": f"bothends={OPERATOR}"},
+    {"cookie": b"bothends=\xb2.\xff"},
 ]
 
 
@@ -67,8 +73,13 @@ def test_a_viewer_sees_every_page_without_its_forms_and_changes_nothing(shop: Sh
 def test_no_other_site_and_no_link_can_make_an_operator_act(shop: Shop) -> None:
     before, client = shop.tables(), shop.client(None)
     client.post("/login", data={"token": OPERATOR})
-    for headers in ({"sec-fetch-site": "cross-site"}, {"sec-fetch-site": "same-site"}, {"origin": "null"},
-                    {"origin": "http://testserver.evil.test"}, {"origin": "http://testserver:81"}):
+    for headers in (
+        {"sec-fetch-site": "cross-site"},
+        {"sec-fetch-site": "same-site"},
+        {"origin": "null"},
+        {"origin": "http://testserver.evil.test"},
+        {"origin": "http://testserver:81"},
+    ):
         client.headers = headers
         assert {shop.send(client, route).status_code for route in ACTS} == {403}
     client.headers = {}  # an old browser
@@ -99,13 +110,16 @@ def test_a_session_ends_with_its_time_and_with_its_token(shop: Shop) -> None:
 @one_store
 def test_no_form_leads_to_another_host(shop: Shop) -> None:
     for target in ("//evil.test", "https://evil.test", "/\\evil.test", "/\t/evil.test"):
-        for path, form in (("/login", {"token": VIEWER, "then": target}),
-                           ("/consumer/pause", {"consumer": STOCK, "back": target})):
+        for path, form in (
+            ("/login", {"token": VIEWER, "then": target}),
+            ("/consumer/pause", {"consumer": STOCK, "back": target}),
+        ):
             assert re.match(r"/[\w%]", shop.client().post(path, data=form).headers["location"])
 
 
-@pytest.mark.parametrize("setting", [
-    OPERATOR, "a:operator:0123", f"a:admin:{OPERATOR}", f"a:viewer:{VIEWER},b:operator:{VIEWER}"])
+@pytest.mark.parametrize(
+    "setting", [OPERATOR, "a:operator:0123", f"a:admin:{OPERATOR}", f"a:viewer:{VIEWER},b:operator:{VIEWER}"]
+)
 def test_wrong_tokens_are_refused_and_not_repeated(setting: str) -> None:
     with pytest.raises(ConfigError, match="NAME:viewer:SECRET") as error:
         tokens_of(setting)
@@ -138,7 +152,10 @@ async def _login_async(request: Any) -> Any:
 @one_store
 @pytest.mark.parametrize(("host", "login"), [(FastAPI, _login), (Starlette, _login_async), (None, _login)])
 def test_mounted_it_uses_the_hosts_login_and_stays_below_its_path(
-    shop: Shop, host: Any, login: Any, request: pytest.FixtureRequest,
+    shop: Shop,
+    host: Any,
+    login: Any,
+    request: pytest.FixtureRequest,
 ) -> None:
     dashboard = web.app(shop.service, login=login, login_url="/sign-in")
     request.addfinalizer(dashboard.backend.close)  # the tracebacks in the captured log keep it from the garbage collector

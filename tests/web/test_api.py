@@ -30,7 +30,8 @@ from tests.web.shop import BODY, CAUSE, STOCK, TRACEBACK, OrderCreated, Shop
 LETTER = "/api/dead-letters/inventory/1"
 VIEWS = [route for route in ROUTES if route.method == "GET"]
 on_postgresql = pytest.mark.parametrize(
-    "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+    "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True
+)
 
 
 def as_documented(route: Route, answer: Any) -> Any:
@@ -109,19 +110,30 @@ def test_no_value_of_any_field_makes_the_server_fail(shop: Shop) -> None:
                 for value in ("", "\0", "base64:!", "nan", "9" * 30, f"{'9' * 30}.{'9' * 30}", -1, 2**63 - 1, "9999-12-31"):
                     answer = shop.send(client, route, **{name: value})
                     assert answer.status_code in (200, 400, 404, 409), (route.path, name, value, answer.text)
-        for content, code in ((b"[", 400), (b'{"body":"\xff"}', 400), (b'{"body":' + b"[" * 99_999, 400), (b" " * 10**7, 413),
-                              (b'{"body":"{}","than":"save"}', 400)):
+        for content, code in (
+            (b"[", 400),
+            (b'{"body":"\xff"}', 400),
+            (b'{"body":' + b"[" * 99_999, 400),
+            (b" " * 10**7, 413),
+            (b'{"body":"{}","than":"save"}', 400),
+        ):
             answer = client.post(f"{LETTER}/edit", content=content, headers={"content-type": "application/json"})
             assert answer.status_code == code
         assert [client.get(f"/jobs/inventory/{id_}").status_code for id_ in ("x", 2**63, 2**63 - 1)] == [400, 400, 404]
 
 
 @one_store
-@pytest.mark.parametrize(("body", "format", "shown", "editable"), [
-    (BODY, "json", '"price": 1.10,\n  "big": 12345678901234567890123', True), (b'"\xff\xfe"', "hex", "22 ff fe 22", False),
-    ('"ä'.encode() * 7_000_000, "text", '"ä', False), (None, "tombstone", "", False),
-    (b"[" * 40_000 + b"]" * 40_000, "text", "[[", True),
-], ids=["numbers", "broken UTF-8", "21 MB", "tombstone", "deep"])
+@pytest.mark.parametrize(
+    ("body", "format", "shown", "editable"),
+    [
+        (BODY, "json", '"price": 1.10,\n  "big": 12345678901234567890123', True),
+        (b'"\xff\xfe"', "hex", "22 ff fe 22", False),
+        ('"ä'.encode() * 7_000_000, "text", '"ä', False),
+        (None, "tombstone", "", False),
+        (b"[" * 40_000 + b"]" * 40_000, "text", "[[", True),
+    ],
+    ids=["numbers", "broken UTF-8", "21 MB", "tombstone", "deep"],
+)
 def test_each_body_is_shown_truly_on_a_small_page(new_shop: Shop, body: bytes, format: str, shown: str, editable: bool) -> None:
     new_shop.letter("m1", b"\xff", body)
     client = new_shop.client()
@@ -227,8 +239,10 @@ def test_a_broker_that_comes_back_is_seen_again(shop: Shop, monkeypatch: pytest.
 @on_postgresql
 def test_lost_connections_are_replaced(shop: Shop) -> None:
     assert shop.client().get(LETTER).status_code == 200
-    assert shop.shelf.sql(f"select pg_terminate_backend(pid, {HANG_S * 1000:.0f}) from pg_stat_activity "
-                          "where datname = current_database() and application_name = 'bothends cli'")
+    assert shop.shelf.sql(
+        f"select pg_terminate_backend(pid, {HANG_S * 1000:.0f}) from pg_stat_activity "
+        "where datname = current_database() and application_name = 'bothends cli'"
+    )
     assert shop.client().get(LETTER).status_code == 200
 
 
@@ -281,4 +295,6 @@ def test_one_jump_is_no_trend_and_old_numbers_are_forgotten() -> None:
 
 def test_the_users_frames_come_first() -> None:
     assert [(one["file"], one["code"]) for one in frames(TRACEBACK)] == [
-        ("shop/shelves.py", "client.post(sku)"), ("shop/stock.py", "reserve(order.sku)")]
+        ("shop/shelves.py", "client.post(sku)"),
+        ("shop/stock.py", "reserve(order.sku)"),
+    ]

@@ -54,8 +54,12 @@ def browsing(shop: Shop, *expected: str, **options: Any) -> Iterator[Page]:
     with served(shop.dashboard) as url, chromium() as browser:
         page = browser.new_page(base_url=url, **options)
         page.set_default_timeout(HANG_S * 1000)
-        page.on("console", lambda said: complaints.append(f"{said.text} at {said.location['url']}")
-                if said.type in ("error", "warning") else None)
+        page.on(
+            "console",
+            lambda said: (
+                complaints.append(f"{said.text} at {said.location['url']}") if said.type in ("error", "warning") else None
+            ),
+        )
         page.on("pageerror", lambda error: complaints.append(str(error)))
         page.on("request", lambda sent: None if sent.url.startswith(f"{url}/") else complaints.append(sent.url))
         page.goto("/login")
@@ -165,9 +169,14 @@ def edit(page: Page) -> None:
     press(page, "Save and run it")
 
 
-@pytest.mark.parametrize("options", [
-    {"viewport": DESKTOP}, {"viewport": PHONE, "color_scheme": "dark", "java_script_enabled": False},
-], ids=["script", "no script"])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"viewport": DESKTOP},
+        {"viewport": PHONE, "color_scheme": "dark", "java_script_enabled": False},
+    ],
+    ids=["script", "no script"],
+)
 def test_every_act(shop: Shop, options: dict[str, Any]) -> None:
     posted: list[str] = []
     with browsing(shop, "Unauthorized", **options) as page:
@@ -188,9 +197,25 @@ def test_every_act(shop: Shop, options: dict[str, Any]) -> None:
     for route in (route for route in ROUTES if (route.method, route.format) == ("POST", "html")):
         assert any(map(compile_path(route.path)[0].match, posted)), f"no test presses the button of {route.path}"
     assert shop.acts() == [
-        "dead hold", "dead release", "dead redrive", "dead cancel", "dead discard", "dead redrive", "dead edit",
-        "dead redrive", "dead redrive", "keys retry", "keys replace", "keys skip", "consumers pause", "consumers resume",
-        "outbox retry", "outbox resend", "outbox resend", "missing dismiss"]
+        "dead hold",
+        "dead release",
+        "dead redrive",
+        "dead cancel",
+        "dead discard",
+        "dead redrive",
+        "dead edit",
+        "dead redrive",
+        "dead redrive",
+        "keys retry",
+        "keys replace",
+        "keys skip",
+        "consumers pause",
+        "consumers resume",
+        "outbox retry",
+        "outbox resend",
+        "outbox resend",
+        "missing dismiss",
+    ]
     assert shop.shelf.one("select body from {s}.parked where id = 'm3'") == '{"order_id":"k","sku":"ü"}'.encode()
 
 

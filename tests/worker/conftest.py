@@ -38,9 +38,13 @@ TOPIC = "orders.events"
 LEASE_S = HANG_S
 """Runs out only where a test moves the clock."""
 _SHORT_PAUSES = {
-    "brokers.log.subscription.STORE_EVERY_S": 0.05, "brokers.kafka.subscription.STORE_EVERY_S": 0.05,
-    "worker.worker._IDLE_POLL_S": 0.03, "worker.worker._START_AGAIN_S": 0.05, "worker.maintenance._IDLE_S": 0.1,
-    "worker.maintenance._REPORT_S": 0.2, "worker.handler_thread._DATABASE_AGAIN": Backoff(0.01, 0.1),
+    "brokers.log.subscription.STORE_EVERY_S": 0.05,
+    "brokers.kafka.subscription.STORE_EVERY_S": 0.05,
+    "worker.worker._IDLE_POLL_S": 0.03,
+    "worker.worker._START_AGAIN_S": 0.05,
+    "worker.maintenance._IDLE_S": 0.1,
+    "worker.maintenance._REPORT_S": 0.2,
+    "worker.handler_thread._DATABASE_AGAIN": Backoff(0.01, 0.1),
 }
 
 
@@ -148,36 +152,70 @@ class Desk:
     @property
     def config(self) -> ConsumerConfig:
         if self._config is None or self._config.consumer is not self.consumer:
-            registered = self.run(self.store.inbox.register(
-                name=self.consumer.name, service=self.service.name, owner="team", start_at="earliest", topics=[TOPIC],
-            ))
+            registered = self.run(
+                self.store.inbox.register(
+                    name=self.consumer.name,
+                    service=self.service.name,
+                    owner="team",
+                    start_at="earliest",
+                    topics=[TOPIC],
+                )
+            )
             self._config = self.new_config(registered.id)
         return self._config
 
     def new_config(self, number: int, worker: str | None = None) -> ConsumerConfig:
         return ConsumerConfig(
-            self.consumer, number, self.consumer.name, self.store, worker or self.worker, LEASE_S,
-            lambda: "2026-01-01T00:00:00Z", lambda: 0.0, pipeline=self.store.dialect.pipelines,
+            self.consumer,
+            number,
+            self.consumer.name,
+            self.store,
+            worker or self.worker,
+            LEASE_S,
+            lambda: "2026-01-01T00:00:00Z",
+            lambda: 0.0,
+            pipeline=self.store.dialect.pipelines,
         )
 
     def runner(
-        self, config: ConsumerConfig | None = None, *, fence: Callable[[], bool] | None = None, **options: Any,
+        self,
+        config: ConsumerConfig | None = None,
+        *,
+        fence: Callable[[], bool] | None = None,
+        **options: Any,
     ) -> Runner:
         if fence is not None:
             options["permit"] = Fenced(fence)
         return Runner(config or self.config, **options)
 
     def record(
-        self, id: str, order: str | None = "o1", *, body: bytes | None = b"", version: int = 2, type: str = "order.placed",
-        source: str = "orders", headers: Sequence[tuple[str, bytes]] = (), partition: int = 0,
+        self,
+        id: str,
+        order: str | None = "o1",
+        *,
+        body: bytes | None = b"",
+        version: int = 2,
+        type: str = "order.placed",
+        source: str = "orders",
+        headers: Sequence[tuple[str, bytes]] = (),
+        partition: int = 0,
     ) -> Record:
         self._offset += 1
         if body == b"":
             body = f'{{"order":"{order}"}}'.encode()
         return Record(
-            RecordPosition(TOPIC, partition, self._offset), None if order is None else order.encode(), body,
-            [("ce_specversion", b"1.0"), ("ce_id", id.encode()), ("ce_source", source.encode()),
-             ("ce_type", type.encode()), ("ce_dataversion", str(version).encode()), *headers], 1_700_000_000_000,
+            RecordPosition(TOPIC, partition, self._offset),
+            None if order is None else order.encode(),
+            body,
+            [
+                ("ce_specversion", b"1.0"),
+                ("ce_id", id.encode()),
+                ("ce_source", source.encode()),
+                ("ce_type", type.encode()),
+                ("ce_dataversion", str(version).encode()),
+                *headers,
+            ],
+            1_700_000_000_000,
         )
 
     def read(self, *records: Record) -> list[Delivery]:
@@ -284,13 +322,17 @@ def _real_time() -> None:
 @pytest.fixture
 def _fast_time(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """See ``working.fast_time``."""
+
     def asked_for(*names: str) -> list[Any]:
         return [request.getfixturevalue(name) for name in names if name in request.fixturenames]
 
     if "_real_time" in request.fixturenames:
         yield
-    elif (any(store.dialect.has_server for store in asked_for("store", "pg_store")) or asked_for("pg_database")
-          or not all(isinstance(broker, MemoryBroker | EmbeddedBroker) for broker in asked_for("broker", "each_broker"))):
+    elif (
+        any(store.dialect.has_server for store in asked_for("store", "pg_store"))
+        or asked_for("pg_database")
+        or not all(isinstance(broker, MemoryBroker | EmbeddedBroker) for broker in asked_for("broker", "each_broker"))
+    ):
         for name, value in _SHORT_PAUSES.items():
             monkeypatch.setattr(f"bothends.{name}", value)
         yield

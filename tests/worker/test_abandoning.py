@@ -59,7 +59,10 @@ class Stuck:
 
 @pytest.mark.parametrize("first", [True, False], ids=["before its successor begins", "afterwards"])
 def test_a_handler_that_returns_too_late_leaves_no_effect_and_no_start_marker(
-    desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch, first: bool,
+    desk: Desk,
+    broker: MemoryBroker,
+    monkeypatch: pytest.MonkeyPatch,
+    first: bool,
 ) -> None:
     stuck = Stuck(return_when_abandoned(monkeypatch) if first else None)
     desk.declare(lambda event, ctx: (desk.note(ctx), stuck.wait()), **ONCE)
@@ -80,7 +83,10 @@ def test_the_log_names_the_attempt_that_hung(desk: Desk, broker: MemoryBroker, c
 
 @pytest.mark.parametrize("first", [True, False], ids=["before its successor begins", "afterwards"])
 def test_a_handler_that_a_stop_has_cut_off_leaves_no_start_marker_and_is_not_charged(
-    desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch, first: bool,
+    desk: Desk,
+    broker: MemoryBroker,
+    monkeypatch: pytest.MonkeyPatch,
+    first: bool,
 ) -> None:
     """The next worker would take its message for the cause of a crash."""
     stuck = Stuck(return_when_abandoned(monkeypatch) if first else None)
@@ -96,7 +102,11 @@ def test_a_handler_that_a_stop_has_cut_off_leaves_no_start_marker_and_is_not_cha
 @pytest.mark.parametrize("first", [True, False], ids=["before its session is ended", "afterwards"])
 @pytest.mark.parametrize("what", ["a statement", "once", "begin"])
 def test_the_guard_refuses_a_handler_whose_work_was_taken(
-    desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch, what: str, first: bool,
+    desk: Desk,
+    broker: MemoryBroker,
+    monkeypatch: pytest.MonkeyPatch,
+    what: str,
+    first: bool,
 ) -> None:
     stuck, calls, errors = Stuck(return_when_abandoned(monkeypatch) if first else None), list[str](), list[type]()
 
@@ -120,9 +130,17 @@ def test_the_guard_refuses_a_handler_whose_work_was_taken(
     assert (calls, desk.effects(), desk.rows("state", "effects")) == ([], [], [])
 
 
-@pytest.mark.parametrize("use", [
-    next, methodcaller("fetchone"), methodcaller("fetchmany"), methodcaller("fetchall"), methodcaller("execute", "select 1"),
-], ids=["next", "fetchone", "fetchmany", "fetchall", "execute"])
+@pytest.mark.parametrize(
+    "use",
+    [
+        next,
+        methodcaller("fetchone"),
+        methodcaller("fetchmany"),
+        methodcaller("fetchall"),
+        methodcaller("execute", "select 1"),
+    ],
+    ids=["next", "fetchone", "fetchmany", "fetchall", "execute"],
+)
 def test_a_cursor_from_before_the_cut_of_sqlite_says_why_it_fails_and_can_be_closed(use: Any) -> None:
     driver = sqlite3.connect(":memory:", factory=GuardedSqlite)
     with closing(driver.execute("values (1), (2)")) as cursor:
@@ -133,7 +151,9 @@ def test_a_cursor_from_before_the_cut_of_sqlite_says_why_it_fails_and_can_be_clo
 
 @pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
 def test_the_server_ends_the_session_and_only_the_abandoned_thread_closes_its_connection(
-    desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch,
+    desk: Desk,
+    broker: MemoryBroker,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Another thread could hit a socket that has got the same number meanwhile."""
     stuck, given, closed, close = Stuck(), list[Any](), list[Any](), Guard.close
@@ -180,7 +200,8 @@ class Ending(Permit):
 
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 def test_a_write_between_the_rollback_and_the_closing_of_sqlite_is_not_committed(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch,
+    desk: Desk,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Without a transaction it would be committed at once, and again by the message's next run."""
     rolled_back, has_tried = threading.Event(), threading.Event()
@@ -329,7 +350,9 @@ def test_a_handler_that_is_stuck_amid_the_rows_of_a_query_keeps_no_lock_on_sqlit
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 @pytest.mark.parametrize("where", ["a generator of rows", "a function of SQL"])
 def test_a_handler_that_is_stuck_within_a_statement_commits_nothing(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch, where: str,
+    desk: Desk,
+    monkeypatch: pytest.MonkeyPatch,
+    where: str,
 ) -> None:
     """Closing SQLite under that statement crashed the process."""
     was_open = []

@@ -76,8 +76,9 @@ def test_a_stuck_handlers_session_is_ended_although_its_successor_gets_no_connec
 
     monkeypatch.setattr(desk.store, "connect", limited)
     monkeypatch.setattr(desk.store.sessions, "end", noted)
-    desk.declare(lambda event, ctx: (began.set(), may_return.wait(2 * HANG_S)), effects=True, concurrency=1,
-                 retry=Retry(attempts=1))
+    desk.declare(
+        lambda event, ctx: (began.set(), may_return.wait(2 * HANG_S)), effects=True, concurrency=1, retry=Retry(attempts=1)
+    )
     with closing(open_broker(f"memory://{uuid.uuid4().hex}")) as broker:
         broker.create_topic(TOPIC, 1)
         publish(broker, desk, [("1", "a")])
@@ -112,6 +113,7 @@ def test_a_start_marker_that_a_stop_during_an_outage_leaves_makes_no_suspect(des
 
 def test_a_suspects_retry_whose_commit_landed_without_an_answer_is_no_dead_letter(desk: Desk) -> None:
     """A redrive of that letter would double its effect."""
+
     def handler(event, ctx):
         if ctx.message.id == "1" and ctx.attempt == 1:
             raise ValueError("once")

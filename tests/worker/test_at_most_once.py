@@ -19,7 +19,8 @@ from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import Run, fast_time, lag, publish, return_when_abandoned, time_out, working
 
 POSTGRESQL = pytest.mark.parametrize(
-    "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+    "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True
+)
 
 
 def counting(desk: Desk, bad: Callable[[Any], None]) -> Counter[str]:
@@ -50,10 +51,16 @@ def test_a_failure_among_nine_runs_none_of_them_again(desk: Desk) -> None:
 
 @POSTGRESQL
 def test_a_deadlock_is_no_reason_to_run_again(desk: Desk) -> None:
-    runs = counting(desk, lambda ctx: ctx.connection.execute(
-        "do $$ begin raise exception using errcode = '40P01', message = 'deadlock detected'; end $$"))
+    runs = counting(
+        desk,
+        lambda ctx: ctx.connection.execute(
+            "do $$ begin raise exception using errcode = '40P01', message = 'deadlock detected'; end $$"
+        ),
+    )
     assert desk.deliver(desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")) == [
-        "processed", "dead", "processed",
+        "processed",
+        "dead",
+        "processed",
     ]
     assert runs == {"1": 1, "2": 1, "3": 1}
 

@@ -58,8 +58,13 @@ def told(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 @only_sqlite
 def test_a_worker_that_starts_while_kafka_is_away_writes_one_line_and_is_not_ready(
-    desk: Desk, broker: Broker, proxies: Proxies, topic_prefix: str, caplog: pytest.LogCaptureFixture,
-    monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str],
+    desk: Desk,
+    broker: Broker,
+    proxies: Proxies,
+    topic_prefix: str,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    capfd: pytest.CaptureFixture[str],
 ) -> None:
     caplog.set_level("INFO")
     topic = f"{topic_prefix}orders"

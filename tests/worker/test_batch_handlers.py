@@ -161,8 +161,11 @@ def test_an_ordinary_handler_beside_it_keeps_the_order_of_a_key(desk: Desk) -> N
     desk.declare_batch(lambda events: order.append("+".join(event.order for event in events)))
     desk.consumer.handle(Booked)(lambda booked: order.append(f"booked {booked.order}"))
     records = [
-        desk.record("1", "a"), desk.record("2", "b"), desk.record("3", "a", type="order.booked", version=1),
-        desk.record("4", "c"), desk.record("5", "a"),
+        desk.record("1", "a"),
+        desk.record("2", "b"),
+        desk.record("3", "a", type="order.booked", version=1),
+        desk.record("4", "c"),
+        desk.record("5", "a"),
     ]
     assert desk.deliver(*records) == ["processed"] * 5
     assert order == ["a+b+c", "booked a", "a"]
@@ -176,6 +179,7 @@ def test_at_most_once_buries_only_the_bad_one(desk: Desk) -> None:
 
 
 # Events that are emitted
+
 
 def emitting(desk: Desk, by_message: bool = False) -> Any:
     def handler(events: list[Placed], ctx: Any) -> None:
@@ -230,6 +234,7 @@ def test_an_event_needs_a_cause_of_this_call(desk: Desk) -> None:
 
 
 # What may happen to the process
+
 
 def test_stopped_anywhere_and_delivered_again_it_takes_effect_once(desk: Desk) -> None:
     """As if the process died before each act in turn: a new connection, the same records again."""
@@ -295,7 +300,8 @@ async def test_coroutines(store: Store) -> None:
         for event, message in zip(events, ctx.messages, strict=True):
             await ctx.connection.execute(
                 f"insert into log (consumer, id, attempt) values ({mark}, {mark}, {mark})",
-                (desk.service.name, message.id, ctx.attempt))
+                (desk.service.name, message.id, ctx.attempt),
+            )
             ctx.emit(Booked(event.order), cause=event)
         if any(event.order == "bad" for event in events):
             raise ValueError("bad")

@@ -70,8 +70,12 @@ def test_a_full_batch_costs_less_than_a_fifth_of_a_statement_per_event(desk: Des
 def test_a_batch_that_meets_a_lock_goes_on_one_by_one_and_counts_nothing(desk: Desk) -> None:
     name = desk.service.name
     desk.sql("insert into stock values (:a, 1), (:b, 1)", a=f"{name}-a", b=f"{name}-b")
-    desk.declare(lambda event, ctx: ctx.connection.execute(
-        "update stock set amount = amount - 1 where sku = %s", (f"{name}-{event.order}",)), retry=Retry(attempts=1))
+    desk.declare(
+        lambda event, ctx: ctx.connection.execute(
+            "update stock set amount = amount - 1 where sku = %s", (f"{name}-{event.order}",)
+        ),
+        retry=Retry(attempts=1),
+    )
     other = psycopg.connect(desk.store.url)
     other.execute("update stock set amount = amount where sku = %s", (f"{name}-b",))
     runner = desk.runner()
@@ -197,7 +201,9 @@ def test_a_connection_that_is_ended_in_a_handler_charges_nobody_and_the_batch_go
 @only_postgresql
 @pytest.mark.parametrize(("times", "parked"), [(1, []), (2, [("1", 1, "handler_timeout")])], ids=["once", "twice"])
 def test_a_transaction_that_the_server_ended_for_silence_counts_as_a_timeout_the_second_time(
-    desk: Desk, times: int, parked: list[Any],
+    desk: Desk,
+    times: int,
+    parked: list[Any],
 ) -> None:
     """The first time the server's clock may have jumped."""
     silent = [times]
@@ -225,6 +231,7 @@ def test_a_transaction_that_the_server_ended_for_silence_counts_as_a_timeout_the
 @only_postgresql
 def test_it_counts_as_one_also_where_the_handler_asked_nothing_more(desk: Desk) -> None:
     """The gate and COMMIT meet it, in a pipeline: the server says why, and ends the connection."""
+
     def handler(event: Placed, ctx: Any) -> None:
         desk.note(ctx)
         # Within a block, where it does not show: else the worker would meet it when it puts the handler's settings back.

@@ -25,14 +25,23 @@ def time(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     return fake
 
 
-@pytest.mark.parametrize(("ticks", "answers", "silence"), [
-    (True, True, Silence.NONE), (True, False, Silence.DATABASE),
-    (False, False, Silence.PROCESS), (False, True, Silence.PROCESS),
-])
+@pytest.mark.parametrize(
+    ("ticks", "answers", "silence"),
+    [
+        (True, True, Silence.NONE),
+        (True, False, Silence.DATABASE),
+        (False, False, Silence.PROCESS),
+        (False, True, Silence.PROCESS),
+    ],
+)
 def test_a_watch_tells_which_side_stood_still_since_it_began(
-    time: SimpleNamespace, ticks: bool, answers: bool, silence: Silence,
+    time: SimpleNamespace,
+    ticks: bool,
+    answers: bool,
+    silence: Silence,
 ) -> None:
     """A frozen process hears no database either, so its own pause counts first."""
+
     def second(*, ticks: bool = True, answers: bool = True) -> None:
         time.now_s += 1.0
         if ticks:

@@ -105,8 +105,11 @@ def test_a_dead_letter_is_published_as_it_was_delivered_with_its_reason(open_sho
     [source, _] = records_of(shop.harness.broker, TOPIC)
     assert (copy.key, copy.value) == (source.key, source.value)
     ours = {
-        "bothends-reason": b"no_shelf", "bothends-attempts": b"1", "bothends-error": b"Permanent: no shelf",
-        "bothends-origin": f"{TOPIC}:0:0".encode(), "bothends-redrive": b"shop.stock 1",
+        "bothends-reason": b"no_shelf",
+        "bothends-attempts": b"1",
+        "bothends-error": b"Permanent: no shelf",
+        "bothends-origin": f"{TOPIC}:0:0".encode(),
+        "bothends-redrive": b"shop.stock 1",
     }
     assert headers(copy) == headers(source) | ours
     assert shop.harness.published(Placed) == [Placed("1"), Placed("2")]
@@ -154,8 +157,11 @@ def test_a_body_that_a_tool_has_mended_is_handled_and_its_copies_are_no_conflict
     shop.refused.add("1")
     shop.add(Placed("1"))
     [copy] = shop.dead()
-    mended = replace(copy, value=b'{"order":"2","amount":7}', headers=[
-        (name, b"by hand" if name == "bothends-redrive" else value) for name, value in copy.headers])
+    mended = replace(
+        copy,
+        value=b'{"order":"2","amount":7}',
+        headers=[(name, b"by hand" if name == "bothends-redrive" else value) for name, value in copy.headers],
+    )
     shop.runs.clear()
     shop.publish(mended, mended)
     shop.publish(mended, copy)
@@ -176,9 +182,13 @@ def test_without_the_header_a_copy_is_a_copy(open_shop: Callable[..., Shop]) -> 
     assert shop.runs == []
 
 
-@pytest.mark.parametrize(("key", "more"), [
-    (b"k" * 5_000, []), (None, [("odd \0 name", b"\0"), ("\udcff", b"x"), ("twice", b"1"), ("twice", b"2")]),
-])
+@pytest.mark.parametrize(
+    ("key", "more"),
+    [
+        (b"k" * 5_000, []),
+        (None, [("odd \0 name", b"\0"), ("\udcff", b"x"), ("twice", b"1"), ("twice", b"2")]),
+    ],
+)
 def test_whatever_a_broker_delivers_can_be_published(
     open_shop: Callable[..., Shop], key: bytes | None, more: Sequence[tuple[str, bytes]]
 ) -> None:
@@ -225,6 +235,7 @@ def test_copies_are_judged_by_the_policy_of_their_service_and_a_conflict_asks_fo
     desk.declare(handler, dead_letter_topic="stock.dead")
     assert desk.deliver(desk.record("1", "a"), desk.record("1", "a", body=b'{"order":"b"}')) == ["dead", "conflict"]
     found = desk.sql(
-        f"select headers from {desk.table('outbox')} where source = :source order by seq", source=desk.service.outbox.source)
+        f"select headers from {desk.table('outbox')} where source = :source order by seq", source=desk.service.outbox.source
+    )
     asks = [dict(unpack_headers(bytes(headers))).get("bothends-redrive") for (headers,) in found]
     assert asks == [None, f"{desk.config.group} 1".encode()]

@@ -38,10 +38,15 @@ def of_many_in_text(things: "list[Thing]", ctx: "AsyncBatchContext[Any]") -> Non
 def of_one(thing: Thing, ctx: Context[Any]) -> None: ...
 
 
-@pytest.mark.parametrize(("handler", "says"), [
-    (with_yield, "contains a yield"), (swapped, "the event comes first"), (swapped_in_text, "the event comes first"),
-    (nothing, "takes (event) or (event, ctx)"),
-])
+@pytest.mark.parametrize(
+    ("handler", "says"),
+    [
+        (with_yield, "contains a yield"),
+        (swapped, "the event comes first"),
+        (swapped_in_text, "the event comes first"),
+        (nothing, "takes (event) or (event, ctx)"),
+    ],
+)
 def test_it_is_refused(handler: Callable[..., Any], says: str) -> None:
     consumer = Service("things").consumer("stock")
     with pytest.raises(ConfigError) as caught:
@@ -56,12 +61,15 @@ def test_a_decorator_without_its_event_is_refused() -> None:
         consumer.handle(nothing)  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize(("handler", "batch", "says"), [
-    (of_one, True, "with batch=True its ctx is a BatchContext, not a Context"),
-    (of_many, False, "with batch=False its ctx is a Context, not a BatchContext"),
-    (of_many_in_text, False, "its ctx is a AsyncContext, not a AsyncBatchContext"),
-    (nothing, True, "takes (events) or (events, ctx)"),
-])
+@pytest.mark.parametrize(
+    ("handler", "batch", "says"),
+    [
+        (of_one, True, "with batch=True its ctx is a BatchContext, not a Context"),
+        (of_many, False, "with batch=False its ctx is a Context, not a BatchContext"),
+        (of_many_in_text, False, "its ctx is a AsyncContext, not a AsyncBatchContext"),
+        (nothing, True, "takes (events) or (events, ctx)"),
+    ],
+)
 def test_a_context_of_the_other_kind_is_refused(handler: Callable[..., Any], batch: bool, says: str) -> None:
     consumer = Service("things").consumer("stock")
     with pytest.raises(ConfigError) as caught:

@@ -23,9 +23,19 @@ def consumer(**options: Any) -> Consumer:
 
 
 def record(*headers: tuple[str, bytes], key: bytes | None = b"o1", body: bytes | None = b'{"order":"o1"}') -> Record:
-    return Record(RecordPosition(TOPIC, 0, 7), key, body, [
-        ("ce_specversion", b"1.0"), ("ce_id", b"1"), ("ce_source", b"orders"), ("ce_type", b"order.placed"), *headers,
-    ], 5)
+    return Record(
+        RecordPosition(TOPIC, 0, 7),
+        key,
+        body,
+        [
+            ("ce_specversion", b"1.0"),
+            ("ce_id", b"1"),
+            ("ce_source", b"orders"),
+            ("ce_type", b"order.placed"),
+            *headers,
+        ],
+        5,
+    )
 
 
 def test_a_record_becomes_an_event_with_its_name_and_queue() -> None:
@@ -85,9 +95,14 @@ def test_foreign_json_gets_its_id_key_and_source_by_rule() -> None:
 
 
 @given(
-    st.binary(max_size=50) | st.none(), st.binary(max_size=200) | st.none(),
-    st.lists(st.tuples(st.sampled_from(["ce_id", "ce_source", "ce_type", "ce_specversion", "content-type", "x"]),
-                       st.binary(max_size=30)), max_size=8),
+    st.binary(max_size=50) | st.none(),
+    st.binary(max_size=200) | st.none(),
+    st.lists(
+        st.tuples(
+            st.sampled_from(["ce_id", "ce_source", "ce_type", "ce_specversion", "content-type", "x"]), st.binary(max_size=30)
+        ),
+        max_size=8,
+    ),
 )
 def test_no_record_stops_a_consumer(key: bytes | None, body: bytes | None, headers: list[tuple[str, bytes]]) -> None:
     made = consumer()

@@ -16,6 +16,7 @@ pytestmark = [fast_time, pytest.mark.parametrize("store", ["sqlite"], indirect=T
 
 def test_an_assignment_does_not_end_a_refusal(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     """``health`` hears only of outages that last."""
+
     def deny(*_: object) -> None:
         raise PublishError("no right to read", blame=Blame.BROKER, reason="denied")
 

@@ -31,8 +31,10 @@ def flight_with(keys, threads=4, *, alone=False):
     if alone:
         flight._width.ran(1000, -2.0, -1.0, 1.0)
         flight._width.ran(1000, -1.0, 0.0, 1.0)
-    flight.take_in([Record(RecordPosition("t", 0, n), None, b"", (), 0) for n in range(len(keys))],
-                   [None if key == "." else ("t", key.encode()) for key in keys])
+    flight.take_in(
+        [Record(RecordPosition("t", 0, n), None, b"", (), 0) for n in range(len(keys))],
+        [None if key == "." else ("t", key.encode()) for key in keys],
+    )
     return flight
 
 
@@ -40,12 +42,15 @@ def offsets(work):
     return None if work is None else [item.record.origin.offset for item in work.items]
 
 
-@pytest.mark.parametrize(("keys", "taken"), [
-    ("abcabc", [[0, 3], [1, 4], [2, 5], None]),
-    ("........", [[0, 1], [2, 3], [4, 5], [6, 7]]),
-    ("aaaa", [[0, 1, 2, 3], None, None, None]),
-    ("aaaaaab", [[0, 1, 2, 3, 4, 5], [6], None, None]),
-])
+@pytest.mark.parametrize(
+    ("keys", "taken"),
+    [
+        ("abcabc", [[0, 3], [1, 4], [2, 5], None]),
+        ("........", [[0, 1], [2, 3], [4, 5], [6, 7]]),
+        ("aaaa", [[0, 1, 2, 3], None, None, None]),
+        ("aaaaaab", [[0, 1, 2, 3, 4, 5], [6], None, None]),
+    ],
+)
 def test_handlers_that_may_be_slow_share_the_keys_among_all_threads(keys, taken):
     flight = flight_with(keys)
     assert [offsets(flight.hand_out(index, 100, 0.0)) for index in range(4)] == taken
@@ -118,7 +123,7 @@ def test_only_a_backlog_that_gets_on_lets_the_worker_poll_less_often():
 
 
 def test_a_key_goes_to_another_thread_whole_and_only_when_none_of_it_runs():
-    flight = flight_with("abab" "ab", 2)
+    flight = flight_with("ababab", 2)
     first, second = flight.hand_out(0, 1, 0.0), flight.hand_out(1, 1, 0.0)
     flight.settle(second, second.items, 0.1)
     second = flight.hand_out(1, 100, 0.1)
@@ -182,6 +187,7 @@ def test_a_backlog_passes_a_handler_that_waits_although_one_thread_worked_alone(
     monkeypatch.setattr(Width, "ran", lambda self, *_: setattr(self, "alone", True))
     go_on, ids = threading.Event(), [str(n) for n in range(40)]
     with closing(Desk(pg_store)) as desk, closing(open_broker(f"memory://{uuid.uuid4().hex}")) as broker:
+
         def handler(event, ctx):
             assert ctx.message.id != "10" or go_on.wait(HANG_S)
             desk.note(ctx)

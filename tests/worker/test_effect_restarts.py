@@ -15,9 +15,14 @@ by_either_process = pytest.mark.parametrize("worker", ["worker-1", "worker-2"], 
 
 
 def end_lease(desk):
-    desk.connection.execute(desk.store.admin.change(
-        "update {s}.effects set lease_until = {lease:s} where consumer = :id", id=desk.config.number, s=-1.0,
-        **desk.store.admin.lease_clock()))
+    desk.connection.execute(
+        desk.store.admin.change(
+            "update {s}.effects set lease_until = {lease:s} where consumer = :id",
+            id=desk.config.number,
+            s=-1.0,
+            **desk.store.admin.lease_clock(),
+        )
+    )
 
 
 def assert_held(desk, calls):

@@ -32,7 +32,8 @@ def test_a_connection_kept_from_reading_is_refused_until_begin(desk: Desk) -> No
 
         def refused(key: str) -> int:
             for write in (
-                lambda: kept.execute(statement, values), lambda: kept.cursor().execute(statement, values),
+                lambda: kept.execute(statement, values),
+                lambda: kept.cursor().execute(statement, values),
                 lambda: kept.cursor().executemany(statement, [values]),
             ):
                 with pytest.raises(EffectNotAllowed, match=REFUSED):

@@ -87,6 +87,7 @@ async def test_a_failed_flush_after_the_handler_has_returned_is_retried_too(shop
 
 async def test_an_error_that_leaves_after_the_handlers_own_rollback_is_judged_as_itself(shop: Shop) -> None:
     """``except: session.rollback(); raise`` is how the tutorials of SQLAlchemy write it."""
+
     def sync(session: Any) -> None:
         try:
             raise LookupError("no such customer yet")
@@ -139,10 +140,15 @@ async def test_a_handler_that_goes_on_after_a_failed_flush_is_dead_and_told_of_b
 async def test_a_deadlock_in_a_flush_costs_no_attempt(shop: Shop) -> None:
     connection = shop.desk.connection
     connection.execute(Sql("create sequence deadlocks", rows=False))  # not rolled back: the second run passes
-    connection.execute(Sql("""create function deadlock() returns trigger language plpgsql as $$ begin
+    connection.execute(
+        Sql(
+            """create function deadlock() returns trigger language plpgsql as $$ begin
         if new.sku like '%-bad' and nextval('deadlocks') = 1 then
             raise exception using errcode = '40P01', message = 'deadlock detected';
-        end if; return new; end $$""", rows=False))
+        end if; return new; end $$""",
+            rows=False,
+        )
+    )
     trigger = "create trigger deadlock before insert on stock for each row execute function deadlock()"
     connection.execute(Sql(trigger, rows=False))
 

@@ -14,20 +14,28 @@ from bothends.stores import Store
 from tests.waiting import HANG_S
 
 CASES = [
-    ("sys.exit", 7, "sync"), ("raise", 1, "sync"), ("return", 0, "sync"), ("use the connection", 1, "sync"),
-    ("sys.exit", 7, "async"), ("raise", 1, "async"), ("return", 0, "async"),
+    ("sys.exit", 7, "sync"),
+    ("raise", 1, "sync"),
+    ("return", 0, "sync"),
+    ("use the connection", 1, "sync"),
+    ("sys.exit", 7, "async"),
+    ("raise", 1, "async"),
+    ("return", 0, "async"),
 ]
 
 
 @pytest.fixture(scope="module")
 def outputs(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
     """The folder with what each case has printed on the database at a URL."""
+
     @cache
     def on(url: str) -> Path:
         folder = tmp_path_factory.mktemp("forks")
         subprocess.run(
             [sys.executable, "-m", "tests.worker.forking", url, folder, *(f"{how},{kind}" for how, _, kind in CASES)],
-            cwd=Path(__file__).parents[2], timeout=HANG_S, check=True,
+            cwd=Path(__file__).parents[2],
+            timeout=HANG_S,
+            check=True,
         )
         return folder
 
@@ -36,7 +44,11 @@ def outputs(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
 
 @pytest.mark.parametrize(("how", "code", "kind"), CASES)
 def test_the_child_of_a_handler_that_forks_is_no_second_worker(
-    store: Store, outputs: Callable[[str], Path], how: str, code: int, kind: str,
+    store: Store,
+    outputs: Callable[[str], Path],
+    how: str,
+    code: int,
+    kind: str,
 ) -> None:
     out, err = ((outputs(store.url) / f"{how},{kind}.{name}").read_text() for name in ("out", "err"))
     effects = ["1", "1", "2", "2"] if kind == "sync" else []

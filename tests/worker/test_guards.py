@@ -76,7 +76,9 @@ def test_an_error_that_leaves_after_a_rollback_is_judged_as_itself(desk: Desk, w
 
     desk.declare(handler)
     assert desk.deliver(desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")) == [
-        "processed", "parked", "processed",
+        "processed",
+        "parked",
+        "processed",
     ]
     assert desk.rows("id, attempts, error", "parked") == [("2", 1, "LookupError: not yet")]
     assert sorted(desk.effects()) == ["1", "3"]
@@ -108,7 +110,9 @@ def test_a_swallowed_database_error_fails_its_handler_and_nobody_else(desk: Desk
 
     desk.declare(handler, retry=Retry(attempts=1))
     assert desk.deliver(desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")) == [
-        "processed", "dead", "processed",
+        "processed",
+        "dead",
+        "processed",
     ]
     assert sorted(desk.effects()) == ["1", "3"]
     ((reason, error),) = desk.rows("reason, error", "dead_letters")
@@ -128,7 +132,9 @@ def test_an_error_that_comes_with_the_commit_finds_its_owner(desk: Desk) -> None
 
     desk.declare(handler, retry=Retry(attempts=1))
     assert desk.deliver(desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")) == [
-        "processed", "dead", "processed",
+        "processed",
+        "dead",
+        "processed",
     ]
     assert sorted(desk.effects()) == ["1", "3"]
 

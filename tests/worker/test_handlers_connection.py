@@ -175,9 +175,11 @@ def test_ids_are_unicode_whatever_encoding_the_database_suggests(postgresql_url:
 @pytest.mark.parametrize("when", ["begin_with", "commit_with"])
 def test_a_run_that_is_cancelled_among_our_statements_leaves_nothing_open(desk: Desk, when: str) -> None:
     """Else the inbox rows of what was cancelled would be committed with the next batch, and its handlers never run."""
+
     async def handler(event: Placed, ctx: Any) -> None:
         await ctx.connection.execute(
-            "insert into log (consumer, id, attempt) values (%s, %s, 1)", (desk.service.name, ctx.message.id))
+            "insert into log (consumer, id, attempt) values (%s, %s, 1)", (desk.service.name, ctx.message.id)
+        )
 
     desk.declare(handler)
 

@@ -21,7 +21,8 @@ from tests.worker.conftest import Desk, Placed
 
 SQLITE = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 POSTGRESQL = pytest.mark.parametrize(
-    "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+    "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True
+)
 
 
 def as_dict(cursor: Any, row: Any) -> dict[str, Any]:
@@ -84,6 +85,7 @@ def deliver(desk: Desk, orders: list[str], *, each_alone: bool) -> list[str]:
 
 def check_effects(desk: Desk, change: Callable[[Any], Any], *, each_alone: bool) -> None:
     """Every message sets it, and one fails at its first attempt."""
+
     def handler(event: Placed, ctx: Any) -> None:
         desk.note(ctx)
         change(ctx.connection)
@@ -236,7 +238,8 @@ def test_our_own_rows_do_not_pass_a_handlers_settings_while_it_runs(desk: Desk, 
         connection = await ctx.begin()
         mark = "%s" if desk.store.dialect.name == "postgresql" else "?"
         await connection.execute(
-            f"insert into log (consumer, id, attempt) values ({mark}, {mark}, 1)", (desk.service.name, ctx.message.id))
+            f"insert into log (consumer, id, attempt) values ({mark}, {mark}, 1)", (desk.service.name, ctx.message.id)
+        )
 
     desk.declare(coroutine if asynchronous else handler, effects=True)
     if asynchronous:

@@ -98,6 +98,7 @@ def test_records_that_are_read_ahead_run_once_and_in_order(pg_store: Store, monk
     plain, ahead, ids = handler_thread.read_envelope, [], [str(n) for n in range(60)]
     monkeypatch.setattr(handler_thread, "read_envelope", lambda consumer, one: (decoded.append(one), plain(consumer, one))[1])
     with closing(Desk(pg_store)) as desk, closing(open_broker(f"memory://{desk.service.name}")) as broker:
+
         def handler(event: Placed, ctx: Any) -> None:
             ahead.append(decoded[-1].origin.offset - ctx.message.offset)
             desk.note(ctx)
@@ -116,8 +117,9 @@ def flight_with(*partitions: Partition) -> InFlight:
     flight = InFlight(1, 100)
     flight.assign(set(partitions))
     flight.checked(1)
-    flight.take_in([Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in enumerate(partitions)],
-                   [None] * len(partitions))
+    flight.take_in(
+        [Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in enumerate(partitions)], [None] * len(partitions)
+    )
     return flight
 
 
@@ -152,8 +154,10 @@ def test_a_key_waits_for_its_thread_if_its_partition_goes_while_its_records_run(
     assert [[item.record.origin.offset for item in flight.hand_out(thread, 3, 0.0).items] for thread in (0, 1)] == [[0, 2], [1]]
 
 
-@pytest.mark.parametrize(("each_s", "order"), [
-    (0.001, [0, 1, 2, 3, 4, 5, 6, 7, 8]), (0.06, [0, 1, 4, 5, 7, 8, 2, 3, 6]), (1.0, [0, 4, 7, 1, 5, 8, 2, 6, 3])])
+@pytest.mark.parametrize(
+    ("each_s", "order"),
+    [(0.001, [0, 1, 2, 3, 4, 5, 6, 7, 8]), (0.06, [0, 1, 4, 5, 7, 8, 2, 3, 6]), (1.0, [0, 4, 7, 1, 5, 8, 2, 6, 3])],
+)
 def test_partitions_with_a_backlog_take_turns(each_s: float, order: list[int]) -> None:
     flight = flight_with(A, A, A, A, B, B, B, C, C)
     assert [run_next(flight, n * each_s) for n in range(len(order))] == order

@@ -64,7 +64,8 @@ def test_what_cannot_be_decoded_is_dead_with_its_raw_bytes_once(desk: Desk) -> N
     assert desk.deliver(bare) == ["dead"]
     found = desk.rows("message_id, body, record_key, attempts", "dead_letters")
     assert [(m, bytes(b), bytes(k), a) for m, b, k, a in found] == [
-        ("", b"\xff\xfe", b"\x83", 0), ("2", b'{"order":', b"o1", 0),
+        ("", b"\xff\xfe", b"\x83", 0),
+        ("2", b'{"order":', b"o1", 0),
     ]
 
 
@@ -89,6 +90,7 @@ def test_a_failure_costs_the_others_nothing(desk: Desk) -> None:
 
 def unsociable(desk: Desk) -> Callable[[Placed, Any], None]:
     """A handler that fails behind another message of its transaction, as with a temporary table that lives that long."""
+
     def handler(event: Placed, ctx: Any) -> None:
         mark = "%s" if desk.store.dialect.name == "postgresql" else "?"
         within = ctx.connection.execute(f"select id from log where consumer = {mark}", (desk.service.name,)).fetchall()
@@ -174,7 +176,9 @@ def test_a_key_waits_in_order_and_the_others_go_on(desk: Desk) -> None:
 
     desk.declare(handler)
     assert desk.deliver(desk.record("1", "k"), desk.record("2", "k"), desk.record("3", "l")) == [
-        "parked", "parked", "processed",
+        "parked",
+        "parked",
+        "processed",
     ]
     assert desk.deliver(desk.record("4", "k"), desk.record("5", None)) == ["parked", "processed"]
     broken = False
@@ -192,7 +196,9 @@ def test_messages_without_a_key_wait_alone_and_the_empty_key_is_a_key(desk: Desk
     desk.declare(handler)
     body = b'{"order":"x"}'
     outcomes = desk.deliver(
-        desk.record("1", None, body=body), desk.record("2", None, body=body), desk.record("3", "", body=body),
+        desk.record("1", None, body=body),
+        desk.record("2", None, body=body),
+        desk.record("3", "", body=body),
         desk.record("4", "", body=body),
     )
     assert outcomes == ["parked", "processed", "parked", "parked"]
@@ -238,7 +244,9 @@ def test_emitted_events_commit_with_the_effect_and_derive_their_ids(desk: Desk) 
 def test_a_newer_version_parks_its_key_at_no_cost_until_a_worker_knows_it(desk: Desk) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx))
     assert desk.deliver(desk.record("1", version=3), desk.record("2"), desk.record("3", "other")) == [
-        "parked", "parked", "processed",
+        "parked",
+        "parked",
+        "processed",
     ]
     assert desk.rows("state", "blocked_keys") == [("schema",)]
     assert desk.rows("id, attempts, reason", "parked") == [("1", 0, "schema"), ("2", 0, "behind")]

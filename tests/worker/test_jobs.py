@@ -142,8 +142,15 @@ def test_the_harness_runs_a_coroutine_when_it_advances(desk: Desk, missed: str, 
 def test_a_renamed_job_keeps_the_group_from_which_idempotency_keys_are_derived(desk: Desk) -> None:
     old, new = f"{desk.service.name}.tick", f"{desk.service.name}.tock"
     for name in (old, new, new):
-        registered = desk.run(desk.store.inbox.register(
-            name=name, service=desk.service.name, owner="", start_at="earliest", topics=(),
-            find=lambda rows: by_name(rows, new, old)))
+        registered = desk.run(
+            desk.store.inbox.register(
+                name=name,
+                service=desk.service.name,
+                owner="",
+                start_at="earliest",
+                topics=(),
+                find=lambda rows: by_name(rows, new, old),
+            )
+        )
         assert registered.group == old
     assert by_name(desk.run(recorded(desk.store.admin.table)), old) is not None

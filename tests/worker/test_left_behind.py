@@ -29,9 +29,14 @@ def test_the_next_message_does_not_meet_the_tenant_of_the_last(desk: Desk, left:
             event.listen(connection, "before_execute", lambda conn, *_: conn.info["heard"].append(order))
         connection.info["heard"] = heard
         connection.execute(text("select 1"))
-        seen.append({
-            "option": connection.get_execution_options().get("schema_translate_map", {}).get(None),
-            "info": connection.info.get("tenant"), "listener": "".join(heard) or None, "variable": tenant.get()}[left])
+        seen.append(
+            {
+                "option": connection.get_execution_options().get("schema_translate_map", {}).get(None),
+                "info": connection.info.get("tenant"),
+                "listener": "".join(heard) or None,
+                "variable": tenant.get(),
+            }[left]
+        )
 
     def plain(placed: Placed, ctx: Any) -> None:
         if placed.order != "plain":
@@ -69,7 +74,9 @@ def test_a_thread_may_write_while_its_handler_runs_and_not_afterwards(desk: Desk
 
 @pytest.mark.parametrize("kept", ["session", "context"])
 def test_a_thread_cannot_write_with_what_it_kept_while_the_next_handler_runs(
-    desk: Desk, kept: str, caplog: pytest.LogCaptureFixture,
+    desk: Desk,
+    kept: str,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     def write() -> None:
         session = first[0] if kept == "session" else first[0].session

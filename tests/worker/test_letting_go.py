@@ -33,11 +33,14 @@ ENDS_IT = ("dead discard", "keys skip")
 
 
 @pytest.mark.parametrize("behind", [0, 1])
-@pytest.mark.parametrize(("state", "verb"), [
-    *(("held", verb) for verb in VERBS),
-    *(("retrying", verb) for verb in VERBS if verb.startswith("keys")),
-    ("schema", "keys skip"),
-])
+@pytest.mark.parametrize(
+    ("state", "verb"),
+    [
+        *(("held", verb) for verb in VERBS),
+        *(("retrying", verb) for verb in VERBS if verb.startswith("keys")),
+        ("schema", "keys skip"),
+    ],
+)
 def test_a_key_behind_which_nothing_waits_is_free_at_once(desk: Desk, state: str, verb: str, behind: int) -> None:
     broken = [True]
 

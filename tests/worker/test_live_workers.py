@@ -53,8 +53,9 @@ def status_of(desk: Desk) -> dict[str, Any]:
 def grow_old(desk: Desk) -> None:
     """No worker has reported for an hour."""
     ago = "clock_timestamp() - interval '1 hour'" if desk.store.dialect.name == "postgresql" else "seen_at - 3600"
-    desk.connection.execute(desk.store.admin.sql(
-        f"update {{s}}.consumers set seen_at = {ago} where id = :id", id=desk.config.number))
+    desk.connection.execute(
+        desk.store.admin.sql(f"update {{s}}.consumers set seen_at = {ago} where id = :id", id=desk.config.number)
+    )
 
 
 def test_a_worker_at_work_is_alive(desk: Desk, broker: Broker) -> None:
@@ -75,10 +76,9 @@ def test_a_worker_that_is_refused_is_not_alive(desk: Desk, broker: Broker) -> No
     assert not status_of(desk)["worker_alive"]
 
 
-def test_two_applications_that_share_a_consumer_are_told(
-    desk: Desk, broker: Broker, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_two_applications_that_share_a_consumer_are_told(desk: Desk, broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
     """A service that was copied, and kept its name, takes events away from the original."""
+
     def told() -> list[Any]:
         return [record for record in caplog.records if vars(record).get("event") == "consumer_shared"]
 
@@ -105,8 +105,11 @@ def test_two_applications_that_share_a_consumer_are_told(
 
     for name in ("killed", "mail"):
         desk.run(desk.store.inbox.works_for(desk.config.number, name))
-    desk.connection.execute(desk.store.admin.sql(
-        "update {s}.meta set value = '1000' where name = :name", name=f"application:{desk.config.number}:killed"))
+    desk.connection.execute(
+        desk.store.admin.sql(
+            "update {s}.meta set value = '1000' where name = :name", name=f"application:{desk.config.number}:killed"
+        )
+    )
     assert applications() == ["mail"]
     assert health.of_consumer(status_of(desk)) == []
 

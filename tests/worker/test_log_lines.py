@@ -37,8 +37,14 @@ def lines(stream: io.StringIO) -> list[dict[str, Any]]:
 
 def expected(desk: Desk, event: str, id: str, key: str) -> dict[str, Any]:
     return {
-        "event": event, "consumer": f"eu-{desk.consumer.name}", "type": "order.placed", "id": id, "source": "orders",
-        "key": key, "attempt": 1, "correlation_id": f"c-{id}",
+        "event": event,
+        "consumer": f"eu-{desk.consumer.name}",
+        "type": "order.placed",
+        "id": id,
+        "source": "orders",
+        "key": key,
+        "attempt": 1,
+        "correlation_id": f"c-{id}",
     }
 
 
@@ -49,14 +55,18 @@ def test_lines_of_a_handler_have_its_message(desk: Desk, stream: io.StringIO) ->
 
     desk.declare(handler)
     records = [
-        desk.record(id, order, headers=[("ce_correlationid", f"c-{id}".encode())]) for id, order in (("1", "a"), ("2", "b"))]
+        desk.record(id, order, headers=[("ce_correlationid", f"c-{id}".encode())]) for id, order in (("1", "a"), ("2", "b"))
+    ]
     runner = desk.runner(group=f"eu-{desk.consumer.name}")
     assert desk.deliver(*records, runner=runner) == ["processed", "processed"]
     runner.close()
     SHOP.info("afterwards")
     assert lines(stream) == [
-        expected(desk, "reserving a", "1", "a"), expected(desk, "little is left", "1", "a"),
-        expected(desk, "reserving b", "2", "b"), expected(desk, "little is left", "2", "b"), {"event": "afterwards"},
+        expected(desk, "reserving a", "1", "a"),
+        expected(desk, "little is left", "1", "a"),
+        expected(desk, "reserving b", "2", "b"),
+        expected(desk, "little is left", "2", "b"),
+        {"event": "afterwards"},
     ]
 
 
@@ -77,12 +87,12 @@ async def test_lines_of_a_coroutine_have_its_message(desk: Desk, stream: io.Stri
 
     for runner, id in zip(runners, "12", strict=True):
         await deliver(runner, id)
-    assert lines(stream) == [
-        expected(desk, text, id, f"k{id}") for id in "12" for text in (f"reserving k{id}", "in a thread")]
+    assert lines(stream) == [expected(desk, text, id, f"k{id}") for id in "12" for text in (f"reserving k{id}", "in a thread")]
 
 
 def test_lines_of_a_batch_handler_have_all_ids(desk: Desk, stream: io.StringIO) -> None:
     desk.declare_batch(lambda events, ctx: SHOP.info("reserving %s", len(events)), retry=Retry(attempts=1))
     assert desk.deliver(desk.record("1", "a"), desk.record("2", "b")) == ["processed", "processed"]
-    assert lines(stream) == [{
-        "event": "reserving 2", "consumer": desk.consumer.name, "type": "order.placed", "id": ["1", "2"], "attempt": 1}]
+    assert lines(stream) == [
+        {"event": "reserving 2", "consumer": desk.consumer.name, "type": "order.placed", "id": ["1", "2"], "attempt": 1}
+    ]

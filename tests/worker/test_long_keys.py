@@ -37,7 +37,10 @@ def test_a_key_of_any_length_is_parked_held_and_redriven(desk: Desk, key: bytes)
 
     desk.declare(handler, retry=Retry(then="hold"))
     assert desk.deliver(record(desk, "1", key), record(desk, "2", key), record(desk, "3", key + b"other")) == [
-        "parked", "parked", "processed"]
+        "parked",
+        "parked",
+        "processed",
+    ]
     assert desk.retry_keys() == [("1", "dead")]
 
     admin, name = desk.store.admin, desk.consumer.name

@@ -65,7 +65,9 @@ def test_emitted_messages_commit_with_the_effect_and_derive_their_ids(desk: Desk
     rows = log.read()
     assert [(row[0].decode(), row[3]) for row in rows] == [
         (derived_id("orders", order, desk.consumer.name, n), ("bookings.events", "copies.events")[n])
-        for order in "ac" for n in (0, 1)]
+        for order in "ac"
+        for n in (0, 1)
+    ]
     assert [unpack_attributes(row[9])["causationid"] for row in rows] == ["a", "a", "c", "c"]
     assert stored(desk) == []
     assert by_message(desk, "a") == ["duplicate"]
@@ -105,9 +107,23 @@ def broker_url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     with closing(open_broker(url)) as broker:
         broker.create_topic(TOPIC, 1)
         publisher = broker.publisher("test")
-        publisher.send(1, [Outgoing(TOPIC, b"o1", b'{"order":"o1"}', [
-            ("ce_specversion", b"1.0"), ("ce_id", b"1"), ("ce_source", b"orders"), ("ce_type", b"order.placed"),
-            ("ce_dataversion", b"2")])])
+        publisher.send(
+            1,
+            [
+                Outgoing(
+                    TOPIC,
+                    b"o1",
+                    b'{"order":"o1"}',
+                    [
+                        ("ce_specversion", b"1.0"),
+                        ("ce_id", b"1"),
+                        ("ce_source", b"orders"),
+                        ("ce_type", b"order.placed"),
+                        ("ce_dataversion", b"2"),
+                    ],
+                )
+            ],
+        )
         until(lambda: publisher.poll(HANG_S))
         publisher.close(HANG_S)
     return url
@@ -132,9 +148,7 @@ async def test_a_process_emits_as_its_settings_say(
     assert stored(desk) == []
 
 
-async def test_a_worker_on_a_database_without_a_log_does_not_start(
-    sqlite_store: Store, broker_url: str
-) -> None:
+async def test_a_worker_on_a_database_without_a_log_does_not_start(sqlite_store: Store, broker_url: str) -> None:
     shop = Service("shop", database=sqlite_store.url, broker=broker_url, relay_source="message")
     handle: Callable[[Placed], None] = lambda event: None  # noqa: E731
     shop.consumer("stock").handle(Placed)(handle)

@@ -28,6 +28,7 @@ def broker():
 @pytest.fixture
 def without(desk, monkeypatch):
     """Takes a column away for a block, in which no outage may be reported."""
+
     @contextmanager
     def block(table, column):
         def rename(old, new):

@@ -44,6 +44,7 @@ def send(desk, broker, cls, id):
 
 def work(desk, broker, name, handlers, function="take", **options):
     """Runs the consumer ``name`` of a release with these ``handlers`` by consumer, and returns the effects so far."""
+
     def take(_, ctx):
         desk.note(ctx)
 
@@ -54,8 +55,12 @@ def work(desk, broker, name, handlers, function="take", **options):
             consumer.handle(cls)(take)
     desk.consumer = service.consumers[name]
     run = Run(desk, broker)
-    until(lambda: run.failed() or all(
-        lag.high == max(lag.position, lag.low) for lag in broker.lag(desk.consumer.name, desk.consumer.topics)))
+    until(
+        lambda: (
+            run.failed()
+            or all(lag.high == max(lag.position, lag.low) for lag in broker.lag(desk.consumer.name, desk.consumer.topics))
+        )
+    )
     run.stop()
     return desk.effects()
 

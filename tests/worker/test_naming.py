@@ -35,7 +35,8 @@ def release(desk: Desk, name: str, handler: Callable[..., Any] | None = None, *,
 
 def groups(desk: Desk) -> list[str]:
     found = desk.sql(
-        f"select group_name from {desk.table('consumers')} where service = :name order by id", name=desk.service.name)
+        f"select group_name from {desk.table('consumers')} where service = :name order by id", name=desk.service.name
+    )
     return [group for (group,) in found]
 
 
@@ -232,6 +233,9 @@ def test_a_consumer_works_after_two_billion_registrations_and_a_restart_uses_non
     assert desk.retry_keys() == [("2", "dead")]
     register = desk.store.inbox.register
     for name in ("stock", "stock", "next"):
-        last = desk.run(register(
-            name=f"{desk.service.name}.{name}", service=desk.service.name, owner="", start_at="earliest", topics=[TOPIC])).id
+        last = desk.run(
+            register(
+                name=f"{desk.service.name}.{name}", service=desk.service.name, owner="", start_at="earliest", topics=[TOPIC]
+            )
+        ).id
     assert last == 2**31 + 2

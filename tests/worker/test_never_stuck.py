@@ -94,10 +94,14 @@ def test_another_database_that_is_down_is_no_outage_of_the_consumers(desk: Desk)
 
 
 @POSTGRESQL
-@pytest.mark.parametrize("statement", [
-    "set local temp_file_limit = 0; set local work_mem = 64; select * from generate_series(1, 50000) order by 1 desc",
-    "do $$ begin raise sqlstate '08001'; end $$",  # as postgres_fdw and dblink do if the other server is down
-], ids=["temp_file_limit", "foreign server"])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "set local temp_file_limit = 0; set local work_mem = 64; select * from generate_series(1, 50000) order by 1 desc",
+        "do $$ begin raise sqlstate '08001'; end $$",  # as postgres_fdw and dblink do if the other server is down
+    ],
+    ids=["temp_file_limit", "foreign server"],
+)
 def test_a_statement_that_always_fails_is_no_outage(desk: Desk, statement: str) -> None:
     desk.declare(lambda placed, ctx: ctx.connection.execute(statement if placed.order == "bad" else "select 1"))
     assert desk.deliver(desk.record("1", "bad"), desk.record("2", "good")) == ["parked", "processed"]
@@ -131,6 +135,7 @@ def test_unread_rows_of_reading_lock_nothing(desk: Desk) -> None:
 @fast_time
 def test_a_newer_event_runs_when_the_old_release_has_left(desk: Desk, broker: Broker) -> None:
     """The old release parks it after the new one has started."""
+
     @event("order.placed", version=3, oldest=True, key="order", topic=TOPIC)
     @dataclass(frozen=True)
     class Newer:

@@ -8,8 +8,10 @@ import pytest
 
 def holds_a_transaction(desk):
     if desk.store.dialect.has_server:
-        return desk.sql(
-            "select from pg_stat_activity where datname = current_database() and state like 'idle in transaction%'") != []
+        return (
+            desk.sql("select from pg_stat_activity where datname = current_database() and state like 'idle in transaction%'")
+            != []
+        )
     [(_, _, path)] = desk.sql("select * from pragma_database_list where name = 'main'")
     with closing(sqlite3.connect(path, timeout=0)) as other:
         try:

@@ -38,10 +38,16 @@ def broker(desk: Desk) -> Iterator[MemoryBroker]:
 
 
 @pytest.mark.parametrize("in_worker", [True, False])
-@pytest.mark.parametrize(("kind", "reason", "state"), [
-    (Declined, "permanent", "refused"), (Unreachable, "handler_error", "not_sent")])
+@pytest.mark.parametrize(
+    ("kind", "reason", "state"), [(Declined, "permanent", "refused"), (Unreachable, "handler_error", "not_sent")]
+)
 def test_a_frozen_error_tells_the_outcome_of_a_call(
-    desk: Desk, broker: MemoryBroker, kind: type[Exception], reason: str, state: str, in_worker: bool,
+    desk: Desk,
+    broker: MemoryBroker,
+    kind: type[Exception],
+    reason: str,
+    state: str,
+    in_worker: bool,
 ) -> None:
     def call(key: str) -> int:
         raise kind(402)

@@ -58,10 +58,12 @@ def test_connections_ended_again_and_again_cost_nothing(desk: Desk, broker: Brok
         for first in range(0, 300, 60):
             publish(broker, desk, [(str(n), f"k{n % 13}") for n in range(first, first + 60)])
             until(lambda done=first: len(desk.effects()) > done)
-            until(lambda: desk.sql(
-                "select pg_terminate_backend(pid) from pg_stat_activity where application_name = :name",
-                name=f"bothends {desk.consumer.name}",
-            ))
+            until(
+                lambda: desk.sql(
+                    "select pg_terminate_backend(pid) from pg_stat_activity where application_name = :name",
+                    name=f"bothends {desk.consumer.name}",
+                )
+            )
         until(lambda: lag(desk, broker) == 0)
     effects = desk.effects()
     assert sorted(map(int, effects)) == list(range(300))
@@ -204,7 +206,8 @@ async def test_a_full_disk_under_a_coroutine_uses_no_attempt(desk, broker):
             finally:
                 await ctx.connection.execute("pragma max_page_count = 1000000")
         await ctx.connection.execute(
-            f"insert into log (consumer, id, attempt) values ('{desk.service.name}', '1', {ctx.attempt})")
+            f"insert into log (consumer, id, attempt) values ('{desk.service.name}', '1', {ctx.attempt})"
+        )
 
     desk.declare(handler, retry=Retry(attempts=1))
     publish(broker, desk, [("1", "a")])
@@ -249,11 +252,20 @@ def test_a_database_that_lets_nobody_in_pauses_consumption(desk: Desk, broker: B
 
 
 @only_sqlite
-@pytest.mark.parametrize(("blame", "reason"), [
-    (Blame.BROKER, "unreachable"), (Blame.TOPIC, "no_leader"), (Blame.TOPIC, "unknown_partition"),
-])
+@pytest.mark.parametrize(
+    ("blame", "reason"),
+    [
+        (Blame.BROKER, "unreachable"),
+        (Blame.TOPIC, "no_leader"),
+        (Blame.TOPIC, "unknown_partition"),
+    ],
+)
 def test_a_broker_that_is_away_at_the_start_is_waited_for(
-    desk: Desk, broker: Broker, blame: Blame, reason: str, monkeypatch: pytest.MonkeyPatch,
+    desk: Desk,
+    broker: Broker,
+    blame: Blame,
+    reason: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Also if it is one node of a cluster, and only some partitions are away with it."""
     desk.declare(lambda event, ctx: desk.note(ctx))
@@ -315,9 +327,9 @@ def test_the_server_ends_a_transaction_whose_worker_says_nothing(desk: Desk) -> 
     command = next(commands)
     while not isinstance(command, Commit):  # frozen just before it
         command = commands.send(runner.perform(command))
-    found = runner.connection.execute(Sql(
-        "select current_setting('idle_in_transaction_session_timeout'), current_setting('tcp_user_timeout')"
-    ))
+    found = runner.connection.execute(
+        Sql("select current_setting('idle_in_transaction_session_timeout'), current_setting('tcp_user_timeout')")
+    )
     limit = f"{7 + LEASE_S:.0f}"
     assert found.rows in ([(f"{limit}s", f"{limit}s")], [(f"{limit}s", f"{limit}000")])
     runner.connection.execute(Sql("select set_config('idle_in_transaction_session_timeout', '100ms', true)"))

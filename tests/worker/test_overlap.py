@@ -48,8 +48,9 @@ def topic() -> str:
     return f"overlap-{uuid.uuid4().hex}"
 
 
-@pytest.fixture(params=[
-    "memory", "embedded", *(pytest.param(name, marks=pytest.mark.needs(name)) for name in ("redis", "amqp", "kafka"))])
+@pytest.fixture(
+    params=["memory", "embedded", *(pytest.param(name, marks=pytest.mark.needs(name)) for name in ("redis", "amqp", "kafka"))]
+)
 def broker(request: pytest.FixtureRequest, store: Store, tmp_path: Path, topic: str) -> Iterator[Broker]:
     urls = {"memory": f"memory://{uuid.uuid4().hex}", "embedded": f"embedded:///{tmp_path}/events.log"}
     opened = open_broker(urls.get(request.param) or request.getfixturevalue(f"{request.param}_url"))

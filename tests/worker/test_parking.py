@@ -195,16 +195,22 @@ def redrive(desk: Desk, id: str) -> None:
     params = {"c": desk.config.number, "id": id}
     desk.sql(
         f"insert into {s('parked')} ({columns.format(id='id')}) select {values} from {s('dead_letters')} "
-        "where consumer = :c and message_id = :id returning 1", **params)
+        "where consumer = :c and message_id = :id returning 1",
+        **params,
+    )
     desk.sql(f"update {s('inbox')} set state = 'k' where consumer = :c and id = :id returning 1", **params)
-    desk.sql(f"update {s('dead_letters')} set state = 'redriven' where consumer = :c and message_id = :id returning 1",
-             **params)
+    desk.sql(
+        f"update {s('dead_letters')} set state = 'redriven' where consumer = :c and message_id = :id returning 1", **params
+    )
     now = "clock_timestamp()" if desk.store.dialect.name == "postgresql" else "0"
     true = "true" if desk.store.dialect.name == "postgresql" else "1"
     desk.sql(
         f"insert into {s('blocked_keys')} (consumer, topic, keyed, key, next_at) values (:c, :t, {true}, :k, {now}) "
         f"on conflict (consumer, topic, key, keyed) do update set state = 'retrying', next_at = {now} returning 1",
-        c=desk.config.number, t=TOPIC, k=b"k")
+        c=desk.config.number,
+        t=TOPIC,
+        k=b"k",
+    )
 
 
 def test_a_redrive_that_fails_again_is_the_same_dead_letter_and_one_that_succeeds_is_done(desk: Desk) -> None:
@@ -237,8 +243,11 @@ def test_a_parked_message_that_was_done_meanwhile_is_dropped_without_a_run(desk:
 def test_a_letter_that_cannot_be_read_any_more_dies_and_the_key_goes_on(desk: Desk) -> None:
     failing_once(desk, "1")
     desk.deliver(desk.record("1", "k"), desk.record("2", "k"))
-    desk.sql(f"update {desk.table('parked')} set body = :b where consumer = :c and id = '1' returning 1", c=desk.config.number,
-             b=b"{")
+    desk.sql(
+        f"update {desk.table('parked')} set body = :b where consumer = :c and id = '1' returning 1",
+        c=desk.config.number,
+        b=b"{",
+    )
     assert desk.retry_keys() == [("1", "dead"), ("2", "processed")]
     assert desk.rows("reason, attempts", "dead_letters") == [("undecodable", 1)]
 
@@ -259,6 +268,7 @@ def test_effects_messages_drain_as_well(desk: Desk) -> None:
 
 def test_what_dies_has_its_place_before_what_is_parked_behind_it(desk: Desk) -> None:
     """In one transaction, too: a redrive puts it back there. Found by the worker model."""
+
     def handler(event: Placed, ctx: Any) -> None:
         if ctx.message.id == "1":
             raise ValueError("no")

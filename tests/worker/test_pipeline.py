@@ -55,7 +55,12 @@ def trips(monkeypatch: pytest.MonkeyPatch) -> list[None]:
 
 @pytest.mark.parametrize(("pipeline", "writes_max", "expected"), [(False, 1000, 103), (True, 1000, 4), (True, 40, 8)])
 def test_the_round_trips_of_a_hundred_messages(
-    pg: Desk, trips: list[None], monkeypatch: pytest.MonkeyPatch, pipeline: bool, writes_max: int, expected: int,
+    pg: Desk,
+    trips: list[None],
+    monkeypatch: pytest.MonkeyPatch,
+    pipeline: bool,
+    writes_max: int,
+    expected: int,
 ) -> None:
     monkeypatch.setattr("bothends.stores.postgresql.pipeline.WRITES_MAX", writes_max)
     declare(pg, lambda event, ctx: pg.note(ctx), pipeline=pipeline)
@@ -144,22 +149,40 @@ def returns_its_cursor(db: Any, name: str, id: str) -> Any:
     return db.execute(NOTE, (name, id, 1))
 
 
-@pytest.mark.parametrize("act", [
-    fails, fails_before_a_read, swallows_the_error_of_another, raises_after_its_write, catches_in_a_savepoint,
-    takes_a_write_back, counts_rows, counts_rows_and_swallows, reads_earlier_writes, changes_its_parameter, copies,
-    sets_a_setting, commits, returns_its_cursor,
-])
+@pytest.mark.parametrize(
+    "act",
+    [
+        fails,
+        fails_before_a_read,
+        swallows_the_error_of_another,
+        raises_after_its_write,
+        catches_in_a_savepoint,
+        takes_a_write_back,
+        counts_rows,
+        counts_rows_and_swallows,
+        reads_earlier_writes,
+        changes_its_parameter,
+        copies,
+        sets_a_setting,
+        commits,
+        returns_its_cursor,
+    ],
+)
 def test_a_pipeline_changes_no_result(pg_store: Store, act: Callable[[Any, str, str], Any]) -> None:
     def results(pipeline: bool) -> tuple[Any, ...]:
         with contextlib.closing(Desk(pg_store)) as desk:
+
             def handler(event: Placed, ctx: Any) -> Any:
                 ctx.emit(Booked(event.order))
                 return act(ctx.connection, desk.service.name, ctx.message.id)
 
             declare(desk, handler, pipeline=pipeline)
             return (
-                deliver(desk), desk.attempts(), desk.rows("message_id, attempts, error", "dead_letters"),
-                desk.sql("select key from bothends.outbox where source = :name order by seq", name=desk.service.name))
+                deliver(desk),
+                desk.attempts(),
+                desk.rows("message_id, attempts, error", "dead_letters"),
+                desk.sql("select key from bothends.outbox where source = :name order by seq", name=desk.service.name),
+            )
 
     plain = results(False)
     assert plain[0].count("processed") >= len(IDS) - 1
@@ -186,9 +209,12 @@ async def test_coroutines(pg: Desk, slow: bool) -> None:
         went_on.append(event.order)
 
     def sleeping() -> set[Any]:
-        return set(pg.sql(
-            "select pid, query_start from pg_stat_activity where wait_event = 'PgSleep' and application_name = :name",
-            name=f"bothends {pg.consumer.name}"))
+        return set(
+            pg.sql(
+                "select pid, query_start from pg_stat_activity where wait_event = 'PgSleep' and application_name = :name",
+                name=f"bothends {pg.consumer.name}",
+            )
+        )
 
     declare(pg, handler, timeout_s=HANG_S)
     runner, timed_out = AsyncRunner(pg.config), set[Any]()
@@ -198,7 +224,7 @@ async def test_coroutines(pg: Desk, slow: bool) -> None:
         move_loop_clock(HANG_S)
     await driving
     await runner.close()
-    assert went_on[:len(IDS)] == IDS
+    assert went_on[: len(IDS)] == IDS
     assert pg.effects() == [id for id in IDS if id != BAD]
     assert pg.rows("message_id, attempts", "dead_letters") == [(BAD, 1)]
 
@@ -213,8 +239,13 @@ def test_a_write_that_hangs_is_charged_to_its_own_message(pg: Desk) -> None:
         publish(broker, pg, [(id, id) for id in IDS])
         with working(pg, broker, transaction_s=1000):
             until(lambda: len(pg.effects()) == len(IDS) - 1)
-            until(lambda: not pg.sql(  # the server does not go on with the abandoned statement
-                "select pid from pg_stat_activity where wait_event = 'PgSleep' and datname = current_database()"))
+            until(
+                lambda: (
+                    not pg.sql(  # the server does not go on with the abandoned statement
+                        "select pid from pg_stat_activity where wait_event = 'PgSleep' and datname = current_database()"
+                    )
+                )
+            )
     assert pg.rows("message_id, attempts", "dead_letters") == [(BAD, 1)]
 
 
@@ -233,7 +264,7 @@ def test_a_lock_makes_the_batch_smaller_and_costs_no_attempt(pg: Desk, caplog: p
 
         declare(pg, handler)
         assert deliver(pg) == ["processed"] * len(IDS)
-    assert runs[:len(IDS) + 1] == [*IDS, IDS[0]]
+    assert runs[: len(IDS) + 1] == [*IDS, IDS[0]]
     assert any(text.startswith("lock_conflict") and "messages=12" in text for text in caplog.messages)
     assert pg.sql("select amount from stock where sku = :name", name=name) == [(1,)]
 
@@ -323,15 +354,24 @@ def test_writes_after_an_emitted_event_are_collected(pg: Desk) -> None:
     assert [type(cursor) is UnsentCursor for cursor in cursors] == [False] + [True] * 11
 
 
-@pytest.mark.parametrize(("sql", "options", "collected"), [
-    (NOTE, {}, True), (NOTE.ljust(2_000), {}, True), (NOTE.ljust(2_001), {}, False), (NOTE.encode(), {}, False),
-    (f"{NOTE} returning id", {}, False), (f"{NOTE} -- outbox", {}, False), (f"{NOTE} -- release", {}, False),
-    (NOTE, {"prepare": True}, False), (NOTE, {"binary": True}, False),
-], ids=["plain", "longest", "too long", "bytes", "returning", "outbox", "release", "prepare", "binary"])
+@pytest.mark.parametrize(
+    ("sql", "options", "collected"),
+    [
+        (NOTE, {}, True),
+        (NOTE.ljust(2_000), {}, True),
+        (NOTE.ljust(2_001), {}, False),
+        (NOTE.encode(), {}, False),
+        (f"{NOTE} returning id", {}, False),
+        (f"{NOTE} -- outbox", {}, False),
+        (f"{NOTE} -- release", {}, False),
+        (NOTE, {"prepare": True}, False),
+        (NOTE, {"binary": True}, False),
+    ],
+    ids=["plain", "longest", "too long", "bytes", "returning", "outbox", "release", "prepare", "binary"],
+)
 def test_which_writes_are_collected(pg: Desk, sql: str | bytes, options: dict[str, bool], collected: bool) -> None:
     cursors: list[Any] = []
-    declare(pg, lambda event, ctx: cursors.append(
-        ctx.connection.execute(sql, (pg.service.name, ctx.message.id, 1), **options)))
+    declare(pg, lambda event, ctx: cursors.append(ctx.connection.execute(sql, (pg.service.name, ctx.message.id, 1), **options)))
     deliver(pg)
     assert [type(cursor) is UnsentCursor for cursor in cursors] == [False] + [collected] * 11
     assert pg.effects() == IDS
@@ -339,9 +379,15 @@ def test_which_writes_are_collected(pg: Desk, sql: str | bytes, options: dict[st
 
 def test_at_most_a_megabyte_of_parameters_waits(pg: Desk) -> None:
     cursors: list[Any] = []
-    declare(pg, lambda event, ctx: cursors.append(ctx.connection.execute(
-        "insert into log (consumer, id, attempt) values (%s, %s, length(%s))",
-        (pg.service.name, ctx.message.id, "x" * 400_000))))
+    declare(
+        pg,
+        lambda event, ctx: cursors.append(
+            ctx.connection.execute(
+                "insert into log (consumer, id, attempt) values (%s, %s, length(%s))",
+                (pg.service.name, ctx.message.id, "x" * 400_000),
+            )
+        ),
+    )
     deliver(pg)
     assert [type(cursor) is UnsentCursor for cursor in cursors] == [False, True, True] * 4
     assert pg.effects() == IDS

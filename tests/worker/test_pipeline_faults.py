@@ -51,8 +51,9 @@ def test_a_process_that_freezes_while_it_sends_loses_its_transaction(pg: Desk) -
 
 def test_a_failure_amid_large_writes(pg: Desk) -> None:
     text = "insert into log (consumer, id, attempt) values (%s, trim(%s), 1 / %s)"
-    declare(pg, lambda event, ctx: ctx.connection.execute(
-        text, (pg.service.name, event.order.ljust(3000), int(event.order != BAD))))
+    declare(
+        pg, lambda event, ctx: ctx.connection.execute(text, (pg.service.name, event.order.ljust(3000), int(event.order != BAD)))
+    )
     deliver(pg)
     deliver(pg, list("abcdefg"))
     assert pg.effects() == [id for id in IDS if id != BAD] + list("abcdefg")
@@ -62,8 +63,12 @@ def test_a_failure_amid_large_writes(pg: Desk) -> None:
 def test_a_connection_that_is_lost_amid_the_writes_costs_no_attempt(pg: Desk) -> None:
     text = "insert into log (consumer, id, attempt) values (%s, %s, case when %s then pg_terminate_backend(%s)::int end)"
     deadly = {BAD}
-    declare(pg, lambda event, ctx: ctx.connection.execute(
-        text, (pg.service.name, event.order, event.order in deadly, ctx.connection.info.backend_pid)))
+    declare(
+        pg,
+        lambda event, ctx: ctx.connection.execute(
+            text, (pg.service.name, event.order, event.order in deadly, ctx.connection.info.backend_pid)
+        ),
+    )
     batch = Batch(pg.config, pg.read(*[pg.record(id, id) for id in IDS]))
     with contextlib.closing(pg.runner()) as runner:
         with pytest.raises(StoreUnavailable):
@@ -75,9 +80,11 @@ def test_a_connection_that_is_lost_amid_the_writes_costs_no_attempt(pg: Desk) ->
 
 def test_a_handler_that_is_silent_for_too_long_is_charged_even_after_many_writes(pg: Desk) -> None:
     """Its session is ended while the writes still wait to be sent, which must not pass for an outage."""
+
     def handler(event: Placed, ctx: Any) -> None:
         ctx.connection.execute(
-            "insert into log (consumer, id, attempt) values (%s, trim(%s), 1)", (pg.service.name, event.order.ljust(5000)))
+            "insert into log (consumer, id, attempt) values (%s, trim(%s), 1)", (pg.service.name, event.order.ljust(5000))
+        )
         if event.order == BAD:
             pid = ctx.connection.info.backend_pid
             with psycopg.connect(pg.store.url, autocommit=True) as own:
@@ -95,7 +102,9 @@ def test_a_handler_that_is_silent_for_too_long_is_charged_even_after_many_writes
 
 @pytest.mark.parametrize("reads", [False, True], ids=["sent after the handlers", "sent by a read"])
 def test_writes_that_are_only_too_slow_together_do_not_end_the_process(
-    pg: Desk, reads: bool, monkeypatch: pytest.MonkeyPatch,
+    pg: Desk,
+    reads: bool,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def handler(event: Placed, ctx: Any) -> None:
         ctx.connection.execute(SLEEP, (pg.service.name, event.order, 0.15))

@@ -113,6 +113,7 @@ def is_empty(channel: Any, queue: str) -> bool:
 
 def left_in(channel: Any, queue: str) -> int:
     """The number of messages once the server has noticed that all readers are gone, and has taken back what they held."""
+
     def found() -> Any:
         state = channel.queue_declare(queue, passive=True).method
         return state.consumer_count == 0 and state
@@ -122,6 +123,7 @@ def left_in(channel: Any, queue: str) -> int:
 
 def read_out(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
     """Workers settle all that is left, until nothing comes back when they end."""
+
     def nothing_was_left() -> bool:
         left, told = left_in(channel, queue), list[object]()
         if left:
@@ -202,9 +204,7 @@ def test_a_message_without_an_id_is_a_dead_letter_that_says_what_to_declare(
 
 
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)
-def test_a_message_of_a_type_without_handler_is_a_dead_letter(
-    desk: Desk, broker: Broker, channel: Any, queue: str
-) -> None:
+def test_a_message_of_a_type_without_handler_is_a_dead_letter(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
     """A queue forgets what is acknowledged. Without ``type`` a message has the queue's name as its type."""
     desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}", ordered=False)
     send(channel, queue, [1], type=None)
@@ -218,8 +218,12 @@ def test_a_message_of_a_type_without_handler_is_a_dead_letter(
 
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)
 def test_the_body_tells_messages_without_an_id_apart(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
-    desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}", ordered=False,
-                 format=ForeignJson(id=ForeignJson.BODY_HASH, type="order.placed"))
+    desk.declare(
+        lambda event, ctx: desk.note(ctx),
+        topic=f"queue:{queue}",
+        ordered=False,
+        format=ForeignJson(id=ForeignJson.BODY_HASH, type="order.placed"),
+    )
     send(channel, queue, [1, 1, 2], message_id=None)
     with working(desk, broker):
         until(lambda: len(desk.effects()) == 2)
@@ -242,9 +246,12 @@ def test_a_queue_that_is_deleted_and_made_again_is_read_on(
 
 
 def losses(desk: Desk) -> list[str]:
-    found = desk.sql(f"select detail from {desk.table('audit')} where verb = :verb and target = :name",
-                     verb=LOST_TOPIC, name=desk.consumer.name)
-    return [(json.loads(detail) if isinstance(detail, str) else detail)["topic"] for detail, in found]
+    found = desk.sql(
+        f"select detail from {desk.table('audit')} where verb = :verb and target = :name",
+        verb=LOST_TOPIC,
+        name=desk.consumer.name,
+    )
+    return [(json.loads(detail) if isinstance(detail, str) else detail)["topic"] for (detail,) in found]
 
 
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)  # RabbitMQ 3.10 does not tell the readers of a quorum queue
@@ -290,8 +297,12 @@ class Reader:
         self.calls: list[object] = []
         self.got: list[Record] = []
         self.subscription = broker.subscribe(
-            "g", [topic], start=StartAt(), assigned=lambda given: self.calls.append(list(given)),
-            revoked=lambda gone, lost: self.calls.append((list(gone), lost)))
+            "g",
+            [topic],
+            start=StartAt(),
+            assigned=lambda given: self.calls.append(list(given)),
+            revoked=lambda gone, lost: self.calls.append((list(gone), lost)),
+        )
 
     def poll(self) -> int:
         found = self.subscription.poll(500, 0.1)
@@ -352,8 +363,10 @@ def test_operators_see_a_queue_and_cannot_move_in_it(broker: Broker, channel: An
     assert broker.read(topic, partition=0, offset=0, max_records=10) == []
     assert not broker.create_topic(topic, 1)
     refused: list[Callable[[], object]] = [
-        lambda: broker.create_topic(missing, 1), lambda: broker.starts([topic], StartAt()),
-        lambda: broker.set_position("g", RecordPosition(topic, 0, 0))]
+        lambda: broker.create_topic(missing, 1),
+        lambda: broker.starts([topic], StartAt()),
+        lambda: broker.set_position("g", RecordPosition(topic, 0, 0)),
+    ]
     for command in refused:
         with pytest.raises(ConfigError, match="queue"):
             command()
@@ -362,14 +375,17 @@ def test_operators_see_a_queue_and_cannot_move_in_it(broker: Broker, channel: An
 # What is refused
 
 
-@pytest.mark.parametrize(("options", "way_out"), [
-    ({"topic": "mails", "ordered": False}, "topic='queue:NAME'"),
-    ({"topic": ["queue:mails", "mails"], "ordered": False}, "a consumer for each kind"),
-    ({"topic": "queue:mails", "ordered": False, "at_most_once": True}, "no positions"),
-    ({"topic": "queue:mails", "ordered": False, "start": datetime(2026, 1, 1, tzinfo=UTC)}, "no positions"),
-    ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id=ForeignJson.POSITION, type="t")}, "BODY_HASH"),
-    ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id="id", key="no", type="t")}, "no key="),
-])
+@pytest.mark.parametrize(
+    ("options", "way_out"),
+    [
+        ({"topic": "mails", "ordered": False}, "topic='queue:NAME'"),
+        ({"topic": ["queue:mails", "mails"], "ordered": False}, "a consumer for each kind"),
+        ({"topic": "queue:mails", "ordered": False, "at_most_once": True}, "no positions"),
+        ({"topic": "queue:mails", "ordered": False, "start": datetime(2026, 1, 1, tzinfo=UTC)}, "no positions"),
+        ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id=ForeignJson.POSITION, type="t")}, "BODY_HASH"),
+        ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id="id", key="no", type="t")}, "no key="),
+    ],
+)
 def test_a_declaration_that_a_queue_cannot_keep_names_the_way_out(options: dict[str, Any], way_out: str) -> None:
     service = Service("shop")
     with pytest.raises(ConfigError, match=way_out):

@@ -70,7 +70,8 @@ def test_a_coroutine_that_a_decorator_hides_is_awaited(desk: Desk, way: str) -> 
         await asyncio.sleep(0)
         mark = "%s" if desk.store.dialect.name == "postgresql" else "?"
         await ctx.connection.execute(
-            f"insert into log (consumer, id, attempt) values ({mark}, {mark}, 1)", (desk.service.name, ctx.message.id))
+            f"insert into log (consumer, id, attempt) values ({mark}, {mark}, 1)", (desk.service.name, ctx.message.id)
+        )
 
     desk.declare(WAYS[way](handler))
     assert desk.consumer.is_async

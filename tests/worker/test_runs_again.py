@@ -54,6 +54,7 @@ async def test_a_handler_that_changes_its_event_gets_the_original_again(desk: De
 @pytest.mark.parametrize("how", ["execute", "executemany", "result"])
 def test_nothing_is_written_after_sqlite_has_rolled_back_by_itself(desk: Desk, how: str) -> None:
     """ON CONFLICT ROLLBACK does that, and so do RAISE(ROLLBACK) in a trigger and a full disk."""
+
     def handler(placed: Placed, ctx: Any) -> None:
         result = ctx.connection.execute("select 1")
         with suppress(sqlite3.IntegrityError):

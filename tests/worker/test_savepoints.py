@@ -22,7 +22,8 @@ from tests.worker.conftest import Booked, Desk, Placed
 
 pytestmark = pytest.mark.filterwarnings("error:.*session.commit")
 POSTGRESQL = pytest.mark.parametrize(
-    "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+    "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True
+)
 
 
 class Back(Exception):
@@ -131,6 +132,7 @@ def test_an_event_added_in_a_savepoint_that_is_rolled_back_is_not_published(desk
 
 def test_a_failed_statement_in_a_savepoint_takes_its_events_with_it(desk: Desk) -> None:
     """On PostgreSQL nothing can be written between the error and the rollback."""
+
     def handler(event: Placed, ctx: Any) -> None:
         ctx.emit(Booked("before"))
         ctx.connection.execute("savepoint mine")

@@ -92,7 +92,13 @@ def redrive_one(desk: Desk, id: str) -> None:
 def test_early_versions_wait_and_old_ones_are_ignored(desk: Desk, kind: str, keyed: bool) -> None:
     called = declare(desk, kind)
     assert desk.deliver(*records(desk, "a3 b1 a2 a1 a1x a3", keyed)) == [
-        "parked", "processed", "parked", "processed", "ignored", "duplicate"]
+        "parked",
+        "processed",
+        "parked",
+        "processed",
+        "ignored",
+        "duplicate",
+    ]
     assert drain(desk) == called == ["b1", "a1", "a2", "a3"]
     assert {attempt for _, attempt in desk.attempts()} == {1}
     assert desk.rows("id", "parked") == desk.rows("key", "blocked_keys") == []
@@ -199,8 +205,11 @@ def test_coroutines_wait_for_a_gap_in_the_harness(store: Store, effects: bool) -
 @kinds
 def test_workers_that_compete_for_a_queue(pg_store: Store, amqp_url: str, topic_prefix: str, kind: str) -> None:
     ids, queue = [f"{account}{version}" for account in "abcde" for version in range(1, 9)], f"{topic_prefix}changes"
-    with closing(Desk(pg_store)) as desk, closing(open_broker(amqp_url)) as broker, \
-            Connection(pika.URLParameters(amqp_url)) as connection:
+    with (
+        closing(Desk(pg_store)) as desk,
+        closing(open_broker(amqp_url)) as broker,
+        Connection(pika.URLParameters(amqp_url)) as connection,
+    ):
         declare(desk, kind, {id: OSError() for id in ids[::7]}, topic=f"queue:{queue}", ordered=False, retry=Retry(first_s=0))
         channel, grouped = connection.channel(), broker.grouped(pg_store)
         channel.queue_declare(queue, durable=True)
@@ -222,9 +231,14 @@ def test_the_explorer_raises_no_false_alarm(gap: Any) -> None:
     bank = Service("bank")
     right = ["3", "13", "23", "123"] if gap == "pass" else ["123"]  # "pass" drops what a later version has overtaken
     bank.consumer("lines", gap=gap).handle(Changed)(
-        lambda change, ctx: ctx.connection.execute("update lines set versions = versions || ?", [change.version]))
-    report = explore(bank, [Changed("a", version) for version in (1, 3, 2)], start=start,
-                     invariant=lambda db: db.execute("select versions from lines").fetchone()[0] in right)
+        lambda change, ctx: ctx.connection.execute("update lines set versions = versions || ?", [change.version])
+    )
+    report = explore(
+        bank,
+        [Changed("a", version) for version in (1, 3, 2)],
+        start=start,
+        invariant=lambda db: db.execute("select versions from lines").fetchone()[0] in right,
+    )
     assert not report.findings, str(report)
 
 
@@ -276,8 +290,11 @@ def test_a_careful_redrive_job_reaches_the_version_that_the_others_wait_for(desk
     admin = desk.store.admin
     desk.deliver(*records(desk, "a5 a4 a3 a2", keyed=True), *records(desk, "a1", keyed=True))
     if not by_gap:
-        desk.connection.execute(admin.change(
-            "update {s}.dead_letters set keyed = true, key = record_key where consumer = :id", id=desk.config.number))
+        desk.connection.execute(
+            admin.change(
+                "update {s}.dead_letters set keyed = true, key = record_key where consumer = :id", id=desk.config.number
+            )
+        )
     number = desk.run(redrive_jobs.start(admin, Filter(consumer=desk.consumer.name), ANNA, stop_after_failures=3))
     for _ in range(3):
         job = redrive_jobs.advance(desk.connection, admin, number)

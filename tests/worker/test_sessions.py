@@ -65,7 +65,10 @@ def test_a_session_per_message_in_the_workers_transaction(desk: Desk, sku: str) 
 
     with_factory(desk, sessionmaker()).declare(handler, retry=Retry(attempts=1))
     assert desk.deliver(desk.record("1", "a"), desk.record("2", "b"), desk.record("3", "bad"), desk.record("4", "d")) == [
-        "processed", "processed", "dead", "processed",
+        "processed",
+        "processed",
+        "dead",
+        "processed",
     ]
     assert amount(desk, sku) == [(2,)]
     assert len(set(map(id, sessions))) > 1
@@ -83,7 +86,9 @@ def test_session_commit_only_flushes_and_warns_once(desk: Desk, sku: str) -> Non
     with warnings.catch_warnings(record=True) as said:
         warnings.simplefilter("always")
         assert desk.deliver(desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")) == [
-            "processed", "dead", "processed",
+            "processed",
+            "dead",
+            "processed",
         ]
     [warning] = [w for w in said if "only flushes" in str(w.message)]
     assert (warning.filename, warning.lineno) == (__file__, handler.__code__.co_firstlineno + 2)
@@ -146,7 +151,9 @@ def test_session_rollback_ends_the_transaction_and_is_named(desk: Desk, sku: str
 
     with_factory(desk, sessionmaker()).declare(handler)
     assert desk.deliver(desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")) == [
-        "processed", "dead", "processed",
+        "processed",
+        "dead",
+        "processed",
     ]
     assert desk.rows("reason", "dead_letters") == [("transaction_ended",)]
 
@@ -317,8 +324,11 @@ def test_effects_and_ordinary_messages_of_one_batch_keep_their_order(desk: Desk)
 
     desk.consumer.handle(Booked, effects=True)(effect)
     records = [
-        desk.record("1"), desk.record("2", type="order.booked", version=1), desk.record("3"),
-        desk.record("4", type="order.booked", version=1), desk.record("5"),
+        desk.record("1"),
+        desk.record("2", type="order.booked", version=1),
+        desk.record("3"),
+        desk.record("4", type="order.booked", version=1),
+        desk.record("5"),
     ]
     assert desk.deliver(*records) == ["processed"] * 5
     assert order == ["1", "2", "3", "4", "5"]

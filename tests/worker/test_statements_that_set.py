@@ -5,12 +5,23 @@ import pytest
 from bothends.stores.postgresql.guard import _leaves
 
 SETTING = [
-    "SET search_path = a", "\n  set local a.b = 1", "-- why\nset a.b = 1", "/* why */ reset all", "select 1; set role x",
-    "select set_config('a.b', '1', true)", "create temp table t (id int)", "create local temporary table t (id int)",
+    "SET search_path = a",
+    "\n  set local a.b = 1",
+    "-- why\nset a.b = 1",
+    "/* why */ reset all",
+    "select 1; set role x",
+    "select set_config('a.b', '1', true)",
+    "create temp table t (id int)",
+    "create local temporary table t (id int)",
 ]
 OTHERS = [
-    "update stock\nset amount = 1", "update stock /* all */ set amount = 1", "create table temp (id int)", "select 1 offset 3",
-    "/**/" * 400 + ";" * 400, " /*" * 600, "--" * 900,
+    "update stock\nset amount = 1",
+    "update stock /* all */ set amount = 1",
+    "create table temp (id int)",
+    "select 1 offset 3",
+    "/**/" * 400 + ";" * 400,
+    " /*" * 600,
+    "--" * 900,
 ]
 
 

@@ -125,7 +125,10 @@ def test_a_built_in_consumer_is_never_kept_out(shop: Shop) -> None:
 
 @pytest.mark.parametrize(("turn", "marker"), [(Turn.EXCLUSIVE, (1, 1, 1)), (Turn.SHARED, (0, 1, 2))])
 def test_a_suspect_keeps_its_counts_if_another_writer_follows_its_marker(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch, turn: Turn, marker: tuple[int, int, int],
+    desk: Desk,
+    monkeypatch: pytest.MonkeyPatch,
+    turn: Turn,
+    marker: tuple[int, int, int],
 ) -> None:
     inbox, permit, seen = desk.store.inbox, Permit(), []
     mark_start = type(inbox).mark_start

@@ -22,8 +22,11 @@ pytestmark = fast_time
 
 @pytest.fixture(params=[pytest.param("kafka", marks=pytest.mark.needs("kafka")), "embedded", "memory"])
 def broker(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Broker]:
-    url = attentive(request.getfixturevalue("kafka_url")) if request.param == "kafka" else {
-        "embedded": f"embedded:///{tmp_path}/events.db", "memory": f"memory://{uuid.uuid4().hex}"}[request.param]
+    url = (
+        attentive(request.getfixturevalue("kafka_url"))
+        if request.param == "kafka"
+        else {"embedded": f"embedded:///{tmp_path}/events.db", "memory": f"memory://{uuid.uuid4().hex}"}[request.param]
+    )
     broker = open_broker(url)
     yield broker
     broker.close()
@@ -47,9 +50,7 @@ def topics_lost(desk: Desk) -> list[str]:
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-def test_every_event_of_a_topic_made_anew_is_handled_in_order(
-    desk: Desk, broker: Broker, topic: str, restarted: bool
-) -> None:
+def test_every_event_of_a_topic_made_anew_is_handled_in_order(desk: Desk, broker: Broker, topic: str, restarted: bool) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx), topic=topic, start="latest" if restarted else "earliest")
 
     def make_anew() -> None:

@@ -109,7 +109,7 @@ def test_one_that_takes_longer_ends_and_leaves_no_row_of_what_has_not_run(desk: 
 
 
 def test_what_comes_after_the_end_waits_with_it(desk: Desk) -> None:
-    """"3" has a newer version: it makes its key wait, but not for "2", which came before it."""
+    """ "3" has a newer version: it makes its key wait, but not for "2", which came before it."""
     timed(desk, 1.0)
     records = [desk.record("1", "a"), desk.record("2", "b"), desk.record("3", "b", version=3), desk.record("4", "b")]
     records += [records[0], records[1]]
@@ -266,7 +266,12 @@ def replay(desk: Desk) -> list[dict[str, int]]:
 @fast_time
 def test_duplicates_after_a_restart_share_batches_and_slow_messages_do_not(desk: Desk) -> None:
     assert replay(desk) == [
-        {"duplicate": 1}, {"duplicate": 100}, {"duplicate": 20, "processed": 1}, {"processed": 1}, {"processed": 1}]
+        {"duplicate": 1},
+        {"duplicate": 100},
+        {"duplicate": 20, "processed": 1},
+        {"processed": 1},
+        {"processed": 1},
+    ]
 
 
 @fast_time
@@ -313,4 +318,8 @@ def test_effects_that_turn_slow_give_their_batch_back_with_each_failure_stored(d
     desk.declare(handler, effects=True)
     desk._config = replace(desk.config, pace=Pace(0.05, clock))
     assert desk.deliver(*(desk.record(str(n), f"k{n}") for n in range(4))) == [
-        "processed", "parked" if fails else "processed", "open", "open"]
+        "processed",
+        "parked" if fails else "processed",
+        "open",
+        "open",
+    ]

@@ -60,9 +60,7 @@ def refusal(desk: Desk, broker: Broker, **options: Any) -> str:
     return str(refused.value)
 
 
-def test_the_second_database_is_refused_and_the_first_gets_every_event(
-    broker: Broker, deploy: Callable[[str], Desk]
-) -> None:
+def test_the_second_database_is_refused_and_the_first_gets_every_event(broker: Broker, deploy: Callable[[str], Desk]) -> None:
     production, staging = deploy("production.db"), deploy("staging.db")
     add(broker, production, 0, 20)
     first = Run(production, broker, member="m-0")

@@ -63,9 +63,13 @@ async def forget_a_row(ctx: Any) -> None:
 
 
 FORGETFUL = {
-    "cursor.execute": forget_with_a_cursor, "cursor.executemany": forget_many, "cursor.fetchone": forget_to_fetch,
-    "ctx.session.rollback": forget_a_rollback, "savepoint.rollback": forget_a_savepoints_rollback,
-    "connection.execute": forget_on_the_sessions_connection, "ctx.once": forget_once_without_effects,
+    "cursor.execute": forget_with_a_cursor,
+    "cursor.executemany": forget_many,
+    "cursor.fetchone": forget_to_fetch,
+    "ctx.session.rollback": forget_a_rollback,
+    "savepoint.rollback": forget_a_savepoints_rollback,
+    "connection.execute": forget_on_the_sessions_connection,
+    "ctx.once": forget_once_without_effects,
 }
 
 
@@ -193,7 +197,8 @@ async def forget_an_inner_function(ctx: Any) -> None:
 
 
 OWN: dict[str, tuple[str, Callable[[Any], Any]]] = {
-    "context": ("pay", pay), "session": ("pay", lambda ctx: pay(ctx.session)),
+    "context": ("pay", pay),
+    "session": ("pay", lambda ctx: pay(ctx.session)),
     "connection": ("pay", lambda ctx: pay(ctx.connection)),
     "attribute": ("Orders.save", lambda ctx: Orders(ctx.session).save()),
 }

@@ -80,11 +80,16 @@ def test_a_tombstone_reaches_old_and_new_consumers(desk: Desk, known: Any) -> No
     assert desk.declare(lambda _: None, event=known).deliver(published(desk, "1", Tombstone(V3, key="o1"))) == ["processed"]
 
 
-@pytest.mark.parametrize(("function", "said"), [
-    (lambda old: 1 / 0, "raised ZeroDivisionError"), (lambda old: None, "returned a NoneType"),
-    (lambda old: [old, old], "returned a list"), (None, "the oldest that this consumer reads is 2"),
-    (asyncio.sleep, "is asynchronous"),
-])
+@pytest.mark.parametrize(
+    ("function", "said"),
+    [
+        (lambda old: 1 / 0, "raised ZeroDivisionError"),
+        (lambda old: None, "returned a NoneType"),
+        (lambda old: [old, old], "returned a list"),
+        (None, "the oldest that this consumer reads is 2"),
+        (asyncio.sleep, "is asynchronous"),
+    ],
+)
 def test_what_cannot_be_upcast_is_dead_with_its_original_bytes(desk: Desk, function: Any, said: str) -> None:
     new, record = version(2, oldest=function is None), published(desk, "1", V1("o1", Decimal(1)))
     if function is not None:

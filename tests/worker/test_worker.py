@@ -168,7 +168,9 @@ def test_with_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker, m
 
 @real_time
 def test_many_timeouts_in_a_row_end_the_process_before_their_threads_count_as_stuck(
-    desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch,
+    desk: Desk,
+    broker: Broker,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("bothends.worker.crew._ENDS_WITHIN_S", 1000.0)
     monkeypatch.setattr("bothends.worker.crew._ENDING_MAX", 2)
@@ -335,7 +337,9 @@ def test_a_retry_changes_neither_body_nor_headers(desk: Desk, broker: Broker) ->
 
 
 def test_nothing_runs_before_the_start_markers_of_dead_workers_are_read(
-    desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch,
+    desk: Desk,
+    broker: Broker,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Meanwhile a thread looks for work by itself, and must not find the message that ended the last process."""
     ran: list[str] = []
@@ -382,7 +386,10 @@ def test_a_consumer_that_an_operator_paused_takes_nothing(desk: Desk, broker: Br
 
 @pytest.mark.parametrize("reports", [True, False], ids=["quick maintenance", "late maintenance"])
 def test_a_restart_does_not_let_a_paused_consumer_take_its_backlog(
-    desk: Desk, broker: Broker, reports: bool, monkeypatch: pytest.MonkeyPatch,
+    desk: Desk,
+    broker: Broker,
+    reports: bool,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx))
     desk.sql(f"update {desk.table('consumers')} set paused = true where id = :id returning id", id=desk.config.number)
@@ -461,6 +468,8 @@ def test_duplicates_are_counted_by_their_cause(desk: Desk, broker: Broker) -> No
     set_back(desk, broker)
     with working(desk, broker):
         until(lambda: lag(desk, broker) == 0)
-    counts = desk.sql(f"select sum(handled), sum(copies), sum(redelivered) from {desk.table('consumer_hours')} "
-                      "where consumer = :consumer", consumer=desk.config.number)
+    counts = desk.sql(
+        f"select sum(handled), sum(copies), sum(redelivered) from {desk.table('consumer_hours')} where consumer = :consumer",
+        consumer=desk.config.number,
+    )
     assert [int(count) for count in counts[0]] == [30, 20, 50]

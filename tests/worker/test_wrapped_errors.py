@@ -22,7 +22,8 @@ from tests.worker.conftest import Desk, Placed
 from tests.worker.working import join
 
 POSTGRESQL = pytest.mark.parametrize(
-    "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+    "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True
+)
 TAKE = "update stock set amount = amount - 1 where sku = 'a'"
 
 

@@ -18,7 +18,8 @@ def main(database: str, servers: str, topic: str) -> None:
     with psycopg.connect(database) as connection:
         while True:
             row = connection.execute(
-                "select id, key, body, headers from outbox order by id limit 1 for update skip locked").fetchone()
+                "select id, key, body, headers from outbox order by id limit 1 for update skip locked"
+            ).fetchone()
             if row is None:
                 connection.commit()
                 time.sleep(POLL_S)
@@ -34,7 +35,8 @@ def publish(producer: Producer, topic: str, key: str, body: str, headers: dict[s
             sys.exit(f"not delivered: {error}")
 
     producer.produce(
-        topic, body.encode(), key, headers=[(name, value.encode()) for name, value in headers.items()], on_delivery=delivered)
+        topic, body.encode(), key, headers=[(name, value.encode()) for name, value in headers.items()], on_delivery=delivered
+    )
     while len(producer):
         producer.poll(1)
 

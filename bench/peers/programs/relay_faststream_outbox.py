@@ -33,8 +33,13 @@ async def relay(engine, servers, topic):
 
     @kafka.publisher(topic)
     @outbox.subscriber(
-        "orders", max_workers=WORKERS, fetch_batch_size=BATCH, terminal_flush_batch_size=DELETES,
-        min_fetch_interval=POLL_S, max_fetch_interval=POLL_S)
+        "orders",
+        max_workers=WORKERS,
+        fetch_batch_size=BATCH,
+        terminal_flush_batch_size=DELETES,
+        min_fetch_interval=POLL_S,
+        max_fetch_interval=POLL_S,
+    )
     async def publish(body: dict, message: OutboxMessage) -> KafkaResponse:
         own = {name: message.headers[name] for name in ("tenant", "trace", "schema")}
         return KafkaResponse(message.body, headers=own)

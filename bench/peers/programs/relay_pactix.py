@@ -36,5 +36,4 @@ async def relay(asyncpg, servers, topic):
 
 if __name__ == "__main__":
     task = json.loads(sys.argv[2])
-    asyncio.run(
-        tables(task["asyncpg"]) if sys.argv[1] == "tables" else relay(task["asyncpg"], task["servers"], task["topic"]))
+    asyncio.run(tables(task["asyncpg"]) if sys.argv[1] == "tables" else relay(task["asyncpg"], task["servers"], task["topic"]))

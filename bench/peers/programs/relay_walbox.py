@@ -12,16 +12,21 @@ from walbox import ChangeKind, Walbox, WalboxOptions
 
 async def relay(database, servers, topic):
     options = WalboxOptions(
-        consumer_name="relay", dsn=database, slot_name=urlsplit(database).path[1:], publication_name="peers")
+        consumer_name="relay", dsn=database, slot_name=urlsplit(database).path[1:], publication_name="peers"
+    )
     async with (
         AIOKafkaProducer(bootstrap_servers=servers, acks="all", enable_idempotence=True) as producer,
         AsyncConnectionPool(database, min_size=1, max_size=5) as pool,
     ):
+
         async def handle(transaction, checkpoint):
             sent = [
                 await producer.send(
-                    topic, change.new["payload"].encode(), change.new["entity_id"].encode(),
-                    headers=[(name, value.encode()) for name, value in json.loads(change.new["headers"]).items()])
+                    topic,
+                    change.new["payload"].encode(),
+                    change.new["entity_id"].encode(),
+                    headers=[(name, value.encode()) for name, value in json.loads(change.new["headers"]).items()],
+                )
                 for change in transaction.changes
                 if change.table == "public.outbox" and change.kind == ChangeKind.INSERT
             ]

@@ -87,16 +87,18 @@ def deaths(m: Market) -> Iterator[Case]:
 
     m.outside.before_answer["charge-gateway"] = lambda: m.processes.end("payments")
     m.order("gateway", "vi-crianca", 1, 900)
-    yield Case("Payments dies between gateway and commit", "paid, 9.00 EUR",
-               lambda: f"{status(m, 'gateway')}, {charged(m, 'gateway')}")
+    yield Case(
+        "Payments dies between gateway and commit", "paid, 9.00 EUR", lambda: f"{status(m, 'gateway')}, {charged(m, 'gateway')}"
+    )
 
 
 def versions(m: Market) -> Iterator[Case]:
     with m.session("orders") as session, session.begin():
         session.add(Order(id="version-1", customer="anna"))
         orders.outbox.add(session, OrderPlacedV1("version-1", "anna", "girona", [Line("vi-crianca", 1, 900)]))
-    yield Case("An order of version 1 is upcast to 2", "paid, 9.00 EUR",
-               lambda: f"{status(m, 'version-1')}, {charged(m, 'version-1')}")
+    yield Case(
+        "An order of version 1 is upcast to 2", "paid, 9.00 EUR", lambda: f"{status(m, 'version-1')}, {charged(m, 'version-1')}"
+    )
 
 
 def reservations(m: Market) -> Iterator[Case]:
@@ -110,16 +112,17 @@ def reservations(m: Market) -> Iterator[Case]:
 
 def refusals(m: Market) -> Iterator[Case]:
     m.order("too-many", "formatge-curat", 4, 1450)
-    yield Case("4 ordered, 3 left: cancelled, and refunded", "3 left, refunded",
-               lambda: f"{left(m)}, {status(m, 'too-many')}")
+    yield Case("4 ordered, 3 left: cancelled, and refunded", "3 left, refunded", lambda: f"{left(m)}, {status(m, 'too-many')}")
     m.order("too-far", "carbasso", 1, 120, city="atlantis")
-    yield Case("Atlantis is not served: the same", "80 left, refunded",
-               lambda: f"{left(m, 'carbasso')}, {status(m, 'too-far')}")
+    yield Case(
+        "Atlantis is not served: the same", "80 left, refunded", lambda: f"{left(m, 'carbasso')}, {status(m, 'too-far')}"
+    )
     m.order("regretted", "tomaquet-rosa", 20, 50)
     until(lambda: status(m, "regretted"), "paid".__eq__)
     m.request("DELETE", "/orders/regretted")
-    yield Case("A customer cancels a paid order", "120 left, refunded",
-               lambda: f"{left(m, 'tomaquet-rosa')}, {status(m, 'regretted')}")
+    yield Case(
+        "A customer cancels a paid order", "120 left, refunded", lambda: f"{left(m, 'tomaquet-rosa')}, {status(m, 'regretted')}"
+    )
     old = {"order_id": "old", "customer": "anna", "lines": []}  # written before orders had a city
     with m.session("orders") as session, session.begin():
         orders.outbox.add(session, old, type="order.placed", topic=f"{m.run}.orders", key="old")
@@ -149,8 +152,11 @@ def patience(m: Market) -> Iterator[Case]:
     yield Case("The database of delivery was away", "awaiting assignment", lambda: parcel(m, "restarted"))
     with m.session("delivery") as session, session.begin():
         session.add(Courier(name="marta"))
-    yield Case("Marta begins her shift; the job finds her", "marta carries it",
-               lambda: f"{m.request('GET', f'/orders/{FIRST}')['courier']} carries it")
+    yield Case(
+        "Marta begins her shift; the job finds her",
+        "marta carries it",
+        lambda: f"{m.request('GET', f'/orders/{FIRST}')['courier']} carries it",
+    )
 
 
 def accounts(m: Market) -> Iterator[Case]:
@@ -176,6 +182,7 @@ def accounts(m: Market) -> Iterator[Case]:
 
 
 # how a case looks
+
 
 def euros(cents: int) -> str:
     return f"{cents / 100:.2f} EUR"

@@ -19,8 +19,12 @@ from .outside import Outside
 from .processes import Processes
 
 TABLES = {
-    "orders": orders.Base, "inventory": inventory.Base, "payments": payments.Base, "delivery": delivery.Base,
-    "catalogue": catalogue.Base, "analytics": analytics.Base,
+    "orders": orders.Base,
+    "inventory": inventory.Base,
+    "payments": payments.Base,
+    "delivery": delivery.Base,
+    "catalogue": catalogue.Base,
+    "analytics": analytics.Base,
 }
 SHELVES = {"tomaquet-rosa": 120, "carbasso": 80, "formatge-curat": 5, "formatge-fresc": 30, "vi-crianca": 200}
 PACKAGE = orders.__name__.rpartition(".")[0]
@@ -41,19 +45,26 @@ class Market:
         self.stock_api = f"unix:{folder}/stock.sock"
         self.api = httpx.Client(base_url="http://api", transport=httpx.HTTPTransport(uds=f"{folder}/api.sock"), timeout=10)
         self.environ = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")} | {
-            "MARKETPLACE": run, "MARKETPLACE_DEATHS": str(folder),
-            "GATEWAY_URL": self.outside.url, "MAPS_URL": self.outside.url,
+            "MARKETPLACE": run,
+            "MARKETPLACE_DEATHS": str(folder),
+            "GATEWAY_URL": self.outside.url,
+            "MAPS_URL": self.outside.url,
             "BOTHENDS_BROKER_URL": broker or f"embedded:///{folder}/events.db",
-            "BOTHENDS_GROUP_PREFIX": f"{run}-", "BOTHENDS_RUNTIME_DIR": str(folder),
+            "BOTHENDS_GROUP_PREFIX": f"{run}-",
+            "BOTHENDS_RUNTIME_DIR": str(folder),
             **{f"BOTHENDS_{name.upper()}_DATABASE_URL": url for name, url in self.urls.items()},
         }
-        self.processes = Processes({
-            "api": ["uvicorn", f"{PACKAGE}.api:app", "--uds", f"{folder}/api.sock"],
-            "stock-api": [f"{PACKAGE}.play.lost_answers", self.stock_api],
-            **{name: ["bothends", "run", APP, "--service", name] for name in TABLES},
-            "couriers": [f"{PACKAGE}.couriers"],
-            "again": ["bothends", "relay", APP, "--service", "again"],
-        }, self.environ, folder)
+        self.processes = Processes(
+            {
+                "api": ["uvicorn", f"{PACKAGE}.api:app", "--uds", f"{folder}/api.sock"],
+                "stock-api": [f"{PACKAGE}.play.lost_answers", self.stock_api],
+                **{name: ["bothends", "run", APP, "--service", name] for name in TABLES},
+                "couriers": [f"{PACKAGE}.couriers"],
+                "again": ["bothends", "relay", APP, "--service", "again"],
+            },
+            self.environ,
+            folder,
+        )
 
     def url_of(self, service: str) -> str:
         if self.server is None:
@@ -82,8 +93,10 @@ class Market:
                 engine.dispose()
             if self.server is not None:
                 for name in self.urls:  # not WITH (FORCE), which an ordinary role may not use while autovacuum is there
-                    self.on_server("select pg_terminate_backend(pid) from pg_stat_activity "
-                                   f"where datname = '{self.run}_{name}' and usename = session_user")
+                    self.on_server(
+                        "select pg_terminate_backend(pid) from pg_stat_activity "
+                        f"where datname = '{self.run}_{name}' and usename = session_user"
+                    )
                     self.on_server(f'drop database if exists "{self.run}_{name}"')
         self.outside.shutdown()
         self.outside.server_close()
@@ -106,6 +119,7 @@ class Market:
 
     def deliver_again(self, consumer: str) -> None:
         """Puts a consumer back to the first message, as if no acknowledgement had ever reached the broker."""
+
         def reset() -> bool:
             try:
                 self.bothends("consumers", "reset", consumer, "--to", "earliest", "--yes")
@@ -120,6 +134,7 @@ class Market:
 
     def settle(self) -> None:
         """Waits until every event is published and handled."""
+
         def waiting() -> Any:
             numbers = self.bothends("status")
             queues = [o["waiting"] for o in numbers["outboxes"]] + [c["lag"] + c["parked"] for c in numbers["consumers"]]
@@ -147,6 +162,7 @@ class Market:
 
     def request(self, method: str, path: str, **arguments: Any) -> dict[str, str]:
         """Asks the API of orders until it answers: it may have been killed just now."""
+
         def answered() -> httpx.Response | None:
             try:
                 answer = self.api.request(method, path, **arguments)

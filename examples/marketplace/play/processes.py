@@ -33,7 +33,8 @@ class Processes:
         command = [sys.executable, "-m", *self.commands[name]]
         with (self.folder / f"{name}.log").open("ab") as log:
             self.running[name] = subprocess.Popen(
-                command, env=dict(self.environ), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                command, env=dict(self.environ), stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
 
     def keep_running(self) -> None:
         while not self.closing.wait(0.05):

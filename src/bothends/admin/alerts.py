@@ -91,8 +91,14 @@ class Alerts:
 
     def _settings(self, where: str) -> Settings:
         """Returns the settings of the service that a finding is about."""
-        return next((one for one in self._services if where.removeprefix("outbox ") == one.service
-                     or where.startswith(f"{one.group_prefix}{one.service}.")), self._services[0])
+        return next(
+            (
+                one
+                for one in self._services
+                if where.removeprefix("outbox ") == one.service or where.startswith(f"{one.group_prefix}{one.service}.")
+            ),
+            self._services[0],
+        )
 
     def _found(self, numbers: Mapping[str, Any]) -> Iterator[_Alert]:
         for finding in findings(numbers):
@@ -113,9 +119,15 @@ class Alerts:
     def _tell(self, alert: _Alert, state: str, since_s: float) -> None:
         one = alert.finding
         told: dict[str, Any] = {
-            "id": alert.id, "kind": one.kind, "where": one.where, "what": self._app.redactor.text(one.what), "do": one.fix,
-            "since": f"{datetime.now(UTC) - timedelta(seconds=since_s):%Y-%m-%dT%H:%M:%SZ}", "owner": one.owner,
-            "runbook": one.runbook}
+            "id": alert.id,
+            "kind": one.kind,
+            "where": one.where,
+            "what": self._app.redactor.text(one.what),
+            "do": one.fix,
+            "since": f"{datetime.now(UTC) - timedelta(seconds=since_s):%Y-%m-%dT%H:%M:%SZ}",
+            "owner": one.owner,
+            "runbook": one.runbook,
+        }
         text = f"{one.where}: {told['what'].translate(_PLAIN)}"
         if state == "firing":
             _log.error("alert_firing", **told)
@@ -130,9 +142,16 @@ class Alerts:
 def _of_outbox(outbox: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]:
     behind = outbox["relays"] and outbox["in_log_bytes"] is None and (outbox["oldest_age_s"] or 0) > _BACKLOG_S
     if behind and (what := _slow(outbox["waiting"], outbox["drain_s"], settings)):
-        yield _Alert(HealthFinding(
-            f"outbox {outbox['name']}", what, "start more relays, or see why the broker is slow", "slow_drain",
-            outbox["oldest_age_s"]), settings.alert_after_s)
+        yield _Alert(
+            HealthFinding(
+                f"outbox {outbox['name']}",
+                what,
+                "start more relays, or see why the broker is slow",
+                "slow_drain",
+                outbox["oldest_age_s"],
+            ),
+            settings.alert_after_s,
+        )
 
 
 def _of_consumer(one: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]:
@@ -156,8 +175,11 @@ def _of_sources(one: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]:
         for what, fix, kind, since_s in missing.problems({**one, "verified": [source]}):
             plain = fix == fix.translate(_PLAIN)  # ids are in it, and a command that was made harmless would not work
             do = fix if plain else f"`bothends missing list --consumer {name}` has the details"
-            yield _Alert(HealthFinding(name, what, do, kind, since_s, one["owner"], one["runbook"] or ""),
-                         0 if kind == "events_missing" else settings.alert_after_s, f"{source['topic']}/{source['source']}")
+            yield _Alert(
+                HealthFinding(name, what, do, kind, since_s, one["owner"], one["runbook"] or ""),
+                0 if kind == "events_missing" else settings.alert_after_s,
+                f"{source['topic']}/{source['source']}",
+            )
 
 
 def _slow(waiting: int | None, drain_s: float | None, settings: Settings) -> str:

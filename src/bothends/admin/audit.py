@@ -18,8 +18,20 @@ from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Result, Steps, run
 
 __all__ = [
-    "COUNT_MAX", "SCAN_MAX", "Actor", "NotThere", "Refused", "TooSlow", "audit", "audit_rows", "consumer_row", "counted",
-    "in_transaction", "listed", "named", "os_user",
+    "COUNT_MAX",
+    "SCAN_MAX",
+    "Actor",
+    "NotThere",
+    "Refused",
+    "TooSlow",
+    "audit",
+    "audit_rows",
+    "consumer_row",
+    "counted",
+    "in_transaction",
+    "listed",
+    "named",
+    "os_user",
 ]
 
 T = TypeVar("T")
@@ -86,7 +98,11 @@ def audit(admin: AdminSteps, actor: Actor, verb: str, target: str, detail: Mappi
     """Writes the audit row. Call it in the transaction of the command itself."""
     yield admin.sql(
         "insert into {s}.audit (by, reason, verb, target, detail) values (:by, :reason, :verb, :target, :detail)",
-        by=actor.by, reason=actor.reason, verb=verb, target=target[:TEXT_MAX], detail=json.dumps(detail)[:16_000],
+        by=actor.by,
+        reason=actor.reason,
+        verb=verb,
+        target=target[:TEXT_MAX],
+        detail=json.dumps(detail)[:16_000],
     )._replace(rows=False)
 
 
@@ -94,7 +110,9 @@ def audit_rows(admin: AdminSteps, limit: int = 100, *, before: int | None = None
     """Returns the newest audit rows, or those before the one with this id."""
     found = yield admin.sql(
         "select id, {at:at}, by, reason, verb, target, detail from {s}.audit where id < :before order by id desc limit :limit",
-        limit=limit, before=2**63 - 1 if before is None else before)
+        limit=limit,
+        before=2**63 - 1 if before is None else before,
+    )
     return named(found, "id at by reason verb target detail")
 
 

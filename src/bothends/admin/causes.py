@@ -38,13 +38,16 @@ def causes(admin: AdminSteps, wanted: Filter = _OPEN, limit: int = 100) -> Steps
     within = replace(wanted, consumer=None, fingerprint=None, prefixes=())
     kept = within == _OPEN
     where, params = yield from conditions(admin, replace(wanted, states=()) if kept else wanted)
-    table, count, where = ("dead_counts", "sum(d.letters)", f"d.hour = 0 and {where}") if kept else (
-        "dead_letters", "count(*)", where)
+    table, count, where = (
+        ("dead_counts", "sum(d.letters)", f"d.hour = 0 and {where}") if kept else ("dead_letters", "count(*)", where)
+    )
     found = yield admin.sql(
         f"""select c.id, c.name, c.owner, d.fingerprint, {count}, {{unix}}
             from {{s}}.{table} d join {{s}}.consumers c on c.id = d.consumer where {where}
             group by c.id, c.name, c.owner, d.fingerprint having {count} > 0 order by 5 desc, 4, 2 limit :limit""",
-        **params, limit=limit)
+        **params,
+        limit=limit,
+    )
     if not found.rows:
         return []
     trends = yield from _trends(admin, [(row[0], row[3]) for row in found.rows], found.rows[0][5])
@@ -52,9 +55,16 @@ def causes(admin: AdminSteps, wanted: Filter = _OPEN, limit: int = 100) -> Steps
     for number, name, owner, fingerprint, letters, _ in found.rows:
         cause = {"consumer": number, "fingerprint": fingerprint}
         if example := (yield from _example(admin, cause, within)):  # else its last dead letter was just closed
-            rows.append({
-                "consumer": name, "owner": owner, "fingerprint": fingerprint, "count": int(letters), **example,
-                "trend": trends[number, fingerprint]})
+            rows.append(
+                {
+                    "consumer": name,
+                    "owner": owner,
+                    "fingerprint": fingerprint,
+                    "count": int(letters),
+                    **example,
+                    "trend": trends[number, fingerprint],
+                }
+            )
     return rows
 
 
@@ -66,16 +76,25 @@ def _example(admin: AdminSteps, cause: dict[str, Any], within: Filter) -> Steps[
                 h.note, h.by, h.until
             from (select id, reason, type, error, history, at {rows} order by at limit 1) a,
                  (select at {rows} order by at desc limit 1) z
-            left join {{s}}.dead_holds h on {_CAUSE} and h.until > {{unix}}""", **(params | cause))
+            left join {{s}}.dead_holds h on {_CAUSE} and h.until > {{unix}}""",
+        **(params | cause),
+    )
     if not found.rows:
         return {}
     id_, reason, type_, error, history, oldest, oldest_age_s, newest, newest_age_s, note, by, until = found.rows[0]
     runs = json.loads(history)
     return {
-        "example": id_, "reason": reason, "type": type_, "error": error.strip().rpartition("\n")[2],
+        "example": id_,
+        "reason": reason,
+        "type": type_,
+        "error": error.strip().rpartition("\n")[2],
         "place": users_line(runs[-1].get("traceback", "")) if runs else None,
         "hold": None if until is None else {"note": note, "by": by, "until": _moment(until)},
-        "oldest": oldest, "oldest_age_s": round(oldest_age_s, 1), "newest": newest, "newest_age_s": round(newest_age_s, 1)}
+        "oldest": oldest,
+        "oldest_age_s": round(oldest_age_s, 1),
+        "newest": newest,
+        "newest_age_s": round(newest_age_s, 1),
+    }
 
 
 def _trends(admin: AdminSteps, wanted: list[tuple[int, str]], now_s: float) -> Steps[dict[tuple[int, str], list[int]]]:
@@ -85,7 +104,9 @@ def _trends(admin: AdminSteps, wanted: list[tuple[int, str]], now_s: float) -> S
     fingerprints = listed(params, "fingerprint", [fingerprint for _, fingerprint in wanted])
     found = yield admin.sql(
         "select consumer, fingerprint, hour, letters from {s}.dead_counts where hour {any:hours} and consumer {any:consumers} "
-        f"and fingerprint in ({fingerprints})", **params)
+        f"and fingerprint in ({fingerprints})",
+        **params,
+    )
     trends: dict[tuple[int, str], list[int]] = defaultdict(lambda: [0] * TREND_HOURS)
     for consumer, fingerprint, hour, letters in found.rows:
         trends[consumer, fingerprint][hour - hours[0]] += letters
@@ -110,14 +131,29 @@ def of_consumer(admin: AdminSteps, consumer: int) -> Steps[dict[str, Any]]:
                     and h.until > {unix}) as quiet
                  from {s}.dead_counts k where k.hour = 0 and k.consumer = :consumer
                  group by k.fingerprint having sum(k.letters) > 0) n
-           join {s}.dead_letters d on d.id = n.oldest order by d.at desc limit :limit""", consumer=consumer, limit=_LISTED_MAX)
+           join {s}.dead_letters d on d.id = n.oldest order by d.at desc limit :limit""",
+        consumer=consumer,
+        limit=_LISTED_MAX,
+    )
     dead, on_hold, kinds, kinds_on_hold, oldest_age_s = found.rows[0][6:] if found.rows else (0, 0, 0, 0, None)
     return {
-        "dead": int(dead), "dead_on_hold": int(on_hold), "fingerprints": kinds, "fingerprints_on_hold": int(kinds_on_hold),
+        "dead": int(dead),
+        "dead_on_hold": int(on_hold),
+        "fingerprints": kinds,
+        "fingerprints_on_hold": int(kinds_on_hold),
         "oldest_dead_age_s": None if oldest_age_s is None else round(oldest_age_s, 3),
-        "causes": [{"fingerprint": fingerprint, "count": int(letters), "oldest_age_s": round(age_s, 3), "on_hold": bool(quiet),
-                    "reason": reason, "error": error}
-                   for fingerprint, letters, age_s, quiet, reason, error, *_ in found.rows]}
+        "causes": [
+            {
+                "fingerprint": fingerprint,
+                "count": int(letters),
+                "oldest_age_s": round(age_s, 3),
+                "on_hold": bool(quiet),
+                "reason": reason,
+                "error": error,
+            }
+            for fingerprint, letters, age_s, quiet, reason, error, *_ in found.rows
+        ],
+    }
 
 
 def until_of(text: str) -> datetime:
@@ -143,24 +179,32 @@ def hold(admin: AdminSteps, consumer: str, fingerprint: str, until: datetime, ac
         raise ConfigError(f"a hold cannot end at {until:%Y-%m-%d %H:%M}; give a time within the next {_HOLD_DAYS_MAX} days")
     cause = {"consumer": (yield from consumer_row(admin, consumer)).id, "fingerprint": fingerprint}
     if not (yield from _example(admin, cause, _OPEN)):
-        raise NotThere(f"{consumer} has no dead letters with the fingerprint {fingerprint!r}; "
-                       f"`bothends dead list --group fingerprint` shows the causes")
+        raise NotThere(
+            f"{consumer} has no dead letters with the fingerprint {fingerprint!r}; "
+            f"`bothends dead list --group fingerprint` shows the causes"
+        )
     changed = yield admin.sql(
         """insert into {s}.dead_holds as h (consumer, fingerprint, note, by, until)
            values (:consumer, :fingerprint, :note, :by, :until)
            on conflict (consumer, fingerprint) do update set note = excluded.note, by = excluded.by, until = excluded.until
            where h.note <> excluded.note or h.until <> excluded.until""",
-        **cause, note=actor.reason, by=actor.by, until=until.timestamp())
+        **cause,
+        note=actor.reason,
+        by=actor.by,
+        until=until.timestamp(),
+    )
     if changed.count:
-        yield from audit(admin, actor, "dead hold", f"cause {fingerprint}", {
-            "consumer": consumer, "until": _moment(until.timestamp())})
+        yield from audit(
+            admin, actor, "dead hold", f"cause {fingerprint}", {"consumer": consumer, "until": _moment(until.timestamp())}
+        )
 
 
 def release(admin: AdminSteps, consumer: str, fingerprint: str, actor: Actor) -> Steps[bool]:
     """Ends the hold of a cause. Returns False if it had none."""
     number = (yield from consumer_row(admin, consumer)).id
     ended = yield admin.sql(
-        f"delete from {{s}}.dead_holds where {_CAUSE} and until > {{unix}}", consumer=number, fingerprint=fingerprint)
+        f"delete from {{s}}.dead_holds where {_CAUSE} and until > {{unix}}", consumer=number, fingerprint=fingerprint
+    )
     if ended.count:
         yield from audit(admin, actor, "dead release", f"cause {fingerprint}", {"consumer": consumer})
     return bool(ended.count)

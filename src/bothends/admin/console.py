@@ -99,7 +99,8 @@ class Console:
                 if not found.version and not found.faults:
                     where = f" (schema {service.schema})" if store.dialect.has_schemas else ""
                     raise WrongTables(
-                        f"{mask(url)} has no tables of bothends{where}; run `bothends schema apply --app {self.app.name}`")
+                        f"{mask(url)} has no tables of bothends{where}; run `bothends schema apply --app {self.app.name}`"
+                    )
                 if not any_shape and (problem := found.problem()):
                     raise WrongTables(f"{mask(url)} {problem}")
                 self._databases[key] = Database(service.name, store, connection, self.app.redactor, self._limit_s)
@@ -116,8 +117,11 @@ class Console:
 
     def prefixes(self, database: Database, service: str | None = None) -> tuple[str, ...]:
         """Returns the prefixes of the application's services that use ``database``. Other applications may use it too."""
-        return tuple(self.prefix(one) for one in self.app.chosen(service)  # opens no other database, which may be away
-                     if self._databases.get((self.app.settings[one.name].database_url or "", one.schema)) is database)
+        return tuple(
+            self.prefix(one)
+            for one in self.app.chosen(service)  # opens no other database, which may be away
+            if self._databases.get((self.app.settings[one.name].database_url or "", one.schema)) is database
+        )
 
     def places(self, consumer: str | None, service: str | None) -> list[tuple[Database, str | None]]:
         """Returns a consumer's database and full name; without a consumer, each database of the application or service."""
@@ -131,8 +135,11 @@ class Console:
         try:
             return self.places(consumer, service)
         except ConfigError:
-            found = [one for one in self.databases(service)
-                     if consumer in {known.name for known in one.ask(recorded(one.store.admin.table))}]
+            found = [
+                one
+                for one in self.databases(service)
+                if consumer in {known.name for known in one.ask(recorded(one.store.admin.table))}
+            ]
             if not found:
                 raise
             return [(one, consumer) for one in found]
@@ -151,7 +158,8 @@ class Console:
             if consumer is None and owner in foreign:
                 raise Refused(
                     f"dead letter {number} is of {owner}, which {self.app.name} does not declare: it belongs to another "
-                    f"application, or was removed from the code; if you mean it, add --consumer {owner}")
+                    f"application, or was removed from the code; if you mean it, add --consumer {owner}"
+                )
             if consumer is not None and owner not in (consumer, name):
                 raise NotThere(f"dead letter {number} is not of {name}; it is of {owner}: name that one")
         return database, sorted(set(found.values()))

@@ -30,8 +30,24 @@ from bothends.stores.steps import Steps
 from bothends.stores.verifying import note_dropped, note_start
 
 __all__ = [
-    "LOOKED_AT_MAX", "Effect", "Move", "as_carried", "belongings", "check_handled", "consumers", "detach", "effect", "forget",
-    "forgettable", "moves", "of_worker", "reset", "set_paused", "target", "unread_retries", "workers",
+    "LOOKED_AT_MAX",
+    "Effect",
+    "Move",
+    "as_carried",
+    "belongings",
+    "check_handled",
+    "consumers",
+    "detach",
+    "effect",
+    "forget",
+    "forgettable",
+    "moves",
+    "of_worker",
+    "reset",
+    "set_paused",
+    "target",
+    "unread_retries",
+    "workers",
 ]
 
 _LIST_MAX = 1_000
@@ -44,11 +60,15 @@ def consumers(admin: AdminSteps, services: Sequence[str]) -> Steps[list[dict[str
     ``processed``: it is None for a consumer that only ``inbox.add`` has used."""
     found = yield admin.sql(
         "select name, group_name, service, owner, topics, start_at, {at:started_at}, paused, processed from {s}.consumers "
-        f"order by name limit {_LIST_MAX}")
+        f"order by name limit {_LIST_MAX}"
+    )
     rows = named(found, "consumer group service owner topics start started_at paused processed")
-    return [row | {"paused": bool(row["paused"]),
-                   "processed": None if row["topics"] == "[]" and not row["start"] else row["processed"]}
-            for row in rows if row["service"] in services]
+    return [
+        row
+        | {"paused": bool(row["paused"]), "processed": None if row["topics"] == "[]" and not row["start"] else row["processed"]}
+        for row in rows
+        if row["service"] in services
+    ]
 
 
 def workers(admin: AdminSteps, name: str) -> Steps[list[dict[str, Any]]]:
@@ -62,7 +82,8 @@ def of_worker(console: Console, name: str) -> tuple[Service, str]:
     service, full = console.consumer(name)
     if console.loop(service, full) is not None:
         raise ConfigError(
-            f"no worker has run {full}, only inbox.add has used it; stop, start or rewind the program that calls inbox.add")
+            f"no worker has run {full}, only inbox.add has used it; stop, start or rewind the program that calls inbox.add"
+        )
     return service, full
 
 
@@ -77,12 +98,15 @@ def set_paused(admin: AdminSteps, name: str, paused: bool, actor: Actor) -> Step
     """Pauses or resumes a consumer. Returns False, and writes no audit row, if it was in that state already."""
     number = (yield from consumer_row(admin, name)).id
     done = yield admin.sql(
-        "update {s}.consumers set paused = :paused where id = :id and paused <> :paused", id=number, paused=paused)
+        "update {s}.consumers set paused = :paused where id = :id and paused <> :paused", id=number, paused=paused
+    )
     if done.count != 1:
         return False
     if not paused:  # no missing version could come meanwhile
-        since = yield admin.sql("select {age:at} from {s}.audit where verb = 'consumers pause' and target = :target "
-                                "order by at desc limit 1", target=name)
+        since = yield admin.sql(
+            "select {age:at} from {s}.audit where verb = 'consumers pause' and target = :target order by at desc limit 1",
+            target=name,
+        )
         for (paused_s,) in since.rows:
             yield from wait_longer(admin, number, max(0.0, float(paused_s)), GAP_PATIENCE_MAX.total_seconds())
     yield from audit(admin, actor, "consumers pause" if paused else "consumers resume", name, {})
@@ -93,7 +117,8 @@ def detach(admin: AdminSteps, name: str, actor: Actor) -> Steps[None]:
     """Gives a copied database a new identity, since the consumer groups belong to the original."""
     yield admin.sql(
         "insert into {s}.meta (name, value) values ('id', :id) on conflict (name) do update set value = excluded.value",
-        id=uuid.uuid4().hex[:16])
+        id=uuid.uuid4().hex[:16],
+    )
     # A consumer that was carried over, and has not run since, names no database yet.
     yield admin.sql("update {s}.consumers set database = 'original' where database = '' and topics <> '[]'")
     yield from audit(admin, actor, "consumers detach", name, {})
@@ -102,11 +127,16 @@ def detach(admin: AdminSteps, name: str, actor: Actor) -> Steps[None]:
 def belongings(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
     """Counts the rows that ``forget`` would remove, by kind. Counts stop at 10,000."""
     counts = {}
-    for kind, rows in (("inbox", "inbox where"), ("effects", "effects where"), ("parked", "parked where"),
-                       ("dead", "dead_letters where state = 'open' and")):
+    for kind, rows in (
+        ("inbox", "inbox where"),
+        ("effects", "effects where"),
+        ("parked", "parked where"),
+        ("dead", "dead_letters where state = 'open' and"),
+    ):
         counts[kind] = yield from counted(admin, f"{{s}}.{rows} consumer = :consumer", consumer=consumer)
     lost = yield admin.sql(
-        "select cast(sum(count) as bigint) from {s}.manifests where consumer = :consumer and missing = true", consumer=consumer)
+        "select cast(sum(count) as bigint) from {s}.manifests where consumer = :consumer and missing = true", consumer=consumer
+    )
     return counts | ({"missing": lost.rows[0][0]} if lost.rows[0][0] else {})
 
 
@@ -122,8 +152,12 @@ def unread_retries(console: Console, service: Service, row: Recorded) -> dict[st
         lags = broker.lag(note.group, there) if (there := list(broker.topic_ids(topics))) else []
     except (ConfigError, PublishError):
         return {"retries": None}
-    return {"retries": sum(
-        max(0, lag.high - max(lag.low, lag.position, note.positions.get(f"{lag.topic}:{lag.partition}", -1))) for lag in lags)}
+    return {
+        "retries": sum(
+            max(0, lag.high - max(lag.low, lag.position, note.positions.get(f"{lag.topic}:{lag.partition}", -1)))
+            for lag in lags
+        )
+    }
 
 
 def check_handled(name: str, counts: Mapping[str, int | None]) -> None:
@@ -131,19 +165,25 @@ def check_handled(name: str, counts: Mapping[str, int | None]) -> None:
     if (retries := counts.get("retries", 0)) != 0:
         raise Refused(
             f"{name} has {'an unknown number of' if retries is None else retries} unread messages in its retry topics, which "
-            f"would never be handled; start a worker of it once, which takes them over, or add --unhandled")
+            f"would never be handled; start a worker of it once, which takes them over, or add --unhandled"
+        )
     if (queued := counts.get("queued", 0)) != 0:
-        raise Refused(f"{name} has {'an unknown number of' if queued is None else queued} messages in its queues, which would "
-                      f"be deleted; let a worker of it finish them, or add --unhandled")
+        raise Refused(
+            f"{name} has {'an unknown number of' if queued is None else queued} messages in its queues, which would "
+            f"be deleted; let a worker of it finish them, or add --unhandled"
+        )
     if lost := counts.get("missing"):
-        raise Refused(f"{name} is missing {amount(lost, 'event')}, which would never be handled; `bothends missing list` shows "
-                      f"them: let another consumer have them, or add --unhandled")
+        raise Refused(
+            f"{name} is missing {amount(lost, 'event')}, which would never be handled; `bothends missing list` shows "
+            f"them: let another consumer have them, or add --unhandled"
+        )
     if counts["parked"] or counts["dead"]:
         raise Refused(
             f"{name} has {amount(counts['parked'] or 0, 'parked message')} and "
             f"{amount(counts['dead'] or 0, 'open dead letter')}, which would never be handled. If another consumer goes on "
             f"with its work, give that one aliases=[{name!r}]; else discard them (`bothends dead discard ID --consumer {name}`)"
-            f", or add --unhandled")
+            f", or add --unhandled"
+        )
 
 
 def forget(admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = False) -> Steps[None]:
@@ -158,7 +198,9 @@ def forget(admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = Fals
         check_handled(row.name, counts)
     yield admin.sql(
         "update {s}.consumers set service = '', name = :mark, group_name = :mark, former = '[]' where id = :id",
-        id=row.id, mark=f"forgotten:{row.id}")
+        id=row.id,
+        mark=f"forgotten:{row.id}",
+    )
     yield from audit(admin, actor, "consumers forget", row.name, {"group": row.group, **counts})
 
 
@@ -176,7 +218,8 @@ def forgettable(console: Console, name: str) -> tuple[Service, Recorded | None]:
         if any(names.intersection(console.names(consumer)) for consumer in service.consumers.values()):
             raise ConfigError(
                 f"{name} is declared in {console.app.name}, and would handle every event again at its next start: remove it "
-                f"from the code first")
+                f"from the code first"
+            )
         if row is not None or (console.app.settings[service.name].broker_url and name in console.broker(service).abandoned()):
             return service, row
     console.consumer(name)  # raises an error that lists the consumers
@@ -217,8 +260,9 @@ def target(text: str) -> StartAt | int:
     except ValueError:
         at = None
     if at is None or at.tzinfo is None:
-        raise ConfigError(f"a position is earliest, latest, an offset, or a time with its zone, as 2026-03-01T12:00:00Z; "
-                          f"not {text!r}")
+        raise ConfigError(
+            f"a position is earliest, latest, an offset, or a time with its zone, as 2026-03-01T12:00:00Z; not {text!r}"
+        )
     return StartAt(at)
 
 
@@ -240,9 +284,7 @@ def moves(broker: Broker, consumer: Recorded, topics: Sequence[str], to: StartAt
     return [move for move in found if move.lag.position != move.to]
 
 
-def effect(
-    database: Database, broker: Broker, consumer: Recorded, declared: Consumer | None, moves: Sequence[Move]
-) -> Effect:
+def effect(database: Database, broker: Broker, consumer: Recorded, declared: Consumer | None, moves: Sequence[Move]) -> Effect:
     """Reads the records between the positions, at most ``LOOKED_AT_MAX``, and looks them up in the inbox."""
     again = dropped = skipped = looked_at = 0
     note = database.ask(carried(database.store.admin, consumer))
@@ -276,8 +318,11 @@ def _name(declared: Consumer | None, record: Record) -> tuple[str, str] | None:
 def reset(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], actor: Actor) -> None:
     """Sets the positions, and writes the audit row. Events that it skips do not count as missing."""
     forward = [move for move in moves if move.to > max(move.lag.position, move.lag.low)]
-    notes = [note for topic in sorted({move.lag.topic for move in forward})
-             for note in _skipping(database.store.admin, broker, consumer, [one for one in forward if one.lag.topic == topic])]
+    notes = [
+        note
+        for topic in sorted({move.lag.topic for move in forward})
+        for note in _skipping(database.store.admin, broker, consumer, [one for one in forward if one.lag.topic == topic])
+    ]
     for move in moves:
         broker.set_position(consumer.group, RecordPosition(move.lag.topic, move.lag.partition, move.to))
     for note in notes:
@@ -292,6 +337,9 @@ def _skipping(admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequ
     topic, spans = moves[0].lag.topic, [(move.lag.partition, max(move.lag.position, move.lag.low), move.to) for move in moves]
     if sum(to - begin for _, begin, to in spans) > LOOKED_AT_MAX or not has_manifests(broker, topic):
         return [partial(note_start, admin, consumer.id, topic, skipped=True)]
-    names = ([_name(None, record) for record in page if resent.find(record.headers) is None]
-             for span in spans for page in pages(broker, topic, *span))
+    names = (
+        [_name(None, record) for record in page if resent.find(record.headers) is None]
+        for span in spans
+        for page in pages(broker, topic, *span)
+    )
     return [partial(note_dropped, admin, consumer.id, list(filter(None, some))) for some in names]

@@ -82,8 +82,10 @@ def _ask(registry: Registry, contract: Contract, event: EventType, topic: str) -
     format, subject = format_of(event), subject_of(event, topic)
     accepted, mode = registry.verdict(subject, format.kind, format.text)
     if not accepted:
-        contract.breaks.append(f"the registry refuses it: the subject {subject} is in mode {mode}" + (
-            "" if contract.breaks or mode.startswith("BACKWARD") else ", and optional fields may need BACKWARD"))
+        contract.breaks.append(
+            f"the registry refuses it: the subject {subject} is in mode {mode}"
+            + ("" if contract.breaks or mode.startswith("BACKWARD") else ", and optional fields may need BACKWARD")
+        )
     elif contract.breaks:
         contract.breaks.append(f"the registry, in mode {mode}, would accept it: it checks less than this --compat")
 
@@ -105,8 +107,12 @@ def _declared(service: Service) -> list[EventType]:
     only a file declares which is not imported, since it would go unchecked, and for a handler's missing upcaster."""
     modules = [sys.modules[name] for name in sorted(modules_of(service)) if name in sys.modules]
     imported = [value for module in modules for value in vars(module).values() if isinstance(value, ModuleType)]
-    events = [handler.event for consumer in service.consumers.values() if not consumer.built_in
-              for handler in consumer.handlers.values()]
+    events = [
+        handler.event
+        for consumer in service.consumers.values()
+        if not consumer.built_in
+        for handler in consumer.handlers.values()
+    ]
     for event in events:
         check_upcasters(event)
     events += [event for module in modules + imported for event in _events_in(module)]
@@ -116,7 +122,8 @@ def _declared(service: Service) -> list[EventType]:
     if missing := missing - {event.type for event in events}:
         raise ConfigError(
             f"service {service.name} does not import the class of {', '.join(sorted(missing))}; name its module in "
-            f"Service(..., include=[...])")
+            f"Service(..., include=[...])"
+        )
     return [version for event in events if event.cls is not JobRun for version in chain(event, "up") + chain(event, "down")]
 
 

@@ -19,8 +19,25 @@ from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "INBOX", "LIST_MAX", "Filter", "DeadLetter", "conditions", "discard", "edit", "go_on", "holding", "is_held", "other_holds",
-    "let_key_go", "letters", "locked", "owners", "record_from", "record_of", "seen_now", "show",
+    "INBOX",
+    "LIST_MAX",
+    "Filter",
+    "DeadLetter",
+    "conditions",
+    "discard",
+    "edit",
+    "go_on",
+    "holding",
+    "is_held",
+    "other_holds",
+    "let_key_go",
+    "letters",
+    "locked",
+    "owners",
+    "record_from",
+    "record_of",
+    "seen_now",
+    "show",
 ]
 
 _MAY_HOLD = f"{KEY} and state = 'open' and reason not in ('conflict', 'skipped')"
@@ -138,8 +155,11 @@ def conditions(admin: AdminSteps, wanted: Filter) -> Steps[tuple[str, dict[str, 
     states = " or ".join(f"d.state = '{state}'" for state in _STATES if state in wanted.states) or "false"
     whole = len(wanted.fingerprint or "") == _FINGERPRINT_DIGITS
     every = (
-        (f"({states})", wanted.states), ("d.id {any:ids}", wanted.ids), ("d.consumer = :consumer", wanted.consumer),
-        ("d.reason = :reason", wanted.reason), ("d.at < {ago:older}", wanted.older_than_s),
+        (f"({states})", wanted.states),
+        ("d.id {any:ids}", wanted.ids),
+        ("d.consumer = :consumer", wanted.consumer),
+        ("d.reason = :reason", wanted.reason),
+        ("d.at < {ago:older}", wanted.older_than_s),
         ("d.fingerprint = :fingerprint" if whole else _begins("d.fingerprint", ":fingerprint"), wanted.fingerprint),
         (f"({' or '.join(_begins('c.name', one) for one in prefixes)})", wanted.prefixes),
         # A time in the future is from before the clock was set back.
@@ -162,7 +182,10 @@ def letters(admin: AdminSteps, wanted: Filter, *, limit: int = 100, after: str |
         params |= {"position": position, "id": int(id_)}
     found = yield admin.sql(
         f"select {_COLUMNS} from {{s}}.dead_letters d join {{s}}.consumers c on c.id = d.consumer "
-        f"where {where} order by d.position, d.id limit :limit", **params, limit=min(limit, LIST_MAX))
+        f"where {where} order by d.position, d.id limit :limit",
+        **params,
+        limit=min(limit, LIST_MAX),
+    )
     return [_letter(row) for row in found.rows]
 
 
@@ -173,7 +196,9 @@ def owners(admin: AdminSteps, ids: Sequence[int]) -> Steps[dict[int, str]]:
         params: dict[str, Any] = {}
         rows = yield admin.sql(
             f"select d.id, c.name from {{s}}.dead_letters d join {{s}}.consumers c on c.id = d.consumer "
-            f"where d.id in ({listed(params, 'id', ids[start:start + 500])})", **params)
+            f"where d.id in ({listed(params, 'id', ids[start : start + 500])})",
+            **params,
+        )
         found.update(rows.rows)
     for number in ids:
         if number not in found:
@@ -194,7 +219,8 @@ def locked(admin: AdminSteps, letter_id: int) -> Steps[DeadLetter]:
 def _one(admin: AdminSteps, letter_id: int) -> Steps[DeadLetter]:
     row = yield admin.sql(
         f"select {_COLUMNS} from {{s}}.dead_letters d join {{s}}.consumers c on c.id = d.consumer where d.id = :id",
-        id=letter_id)
+        id=letter_id,
+    )
     if not row.rows:
         raise _missing(letter_id)
     return _letter(row.rows[0])
@@ -208,20 +234,28 @@ def show(admin: AdminSteps, letter_id: int) -> Steps[dict[str, Any]]:
     """
     letter = yield from _one(admin, letter_id)
     found = yield admin.sql(
-        "select body, headers, history, hash, edited_hash, {at:changed_at} from {s}.dead_letters where id = :id", id=letter_id)
+        "select body, headers, history, hash, edited_hash, {at:changed_at} from {s}.dead_letters where id = :id", id=letter_id
+    )
     body, headers, history, hash_, edited, changed_at = found.rows[0]
     audited = yield admin.sql(
         "select {at:at}, by, verb, reason from {s}.audit where target = :target order by id desc limit 20",
-        target=f"dead letter {letter_id}")
+        target=f"dead letter {letter_id}",
+    )
     effects = yield admin.sql(
         "select name, state, key, error, runs, decided_by from {s}.effects where consumer = :consumer "
         "and message_id = :id and source = :source order by name limit 100",
-        **letter.inbox)
+        **letter.inbox,
+    )
     return {
         **letter.as_json(),
-        "body": _text(body), "headers": [[name, _text(value)] for name, value in unpack_headers(bytes(headers))],
-        "ended": _ended(letter, changed_at), "history": json.loads(history), "hash": _hex(hash_), "edited_hash": _hex(edited),
-        "audit": named(audited, "at by verb reason"), "effects": named(effects, "name state key error runs decided_by"),
+        "body": _text(body),
+        "headers": [[name, _text(value)] for name, value in unpack_headers(bytes(headers))],
+        "ended": _ended(letter, changed_at),
+        "history": json.loads(history),
+        "hash": _hex(hash_),
+        "edited_hash": _hex(edited),
+        "audit": named(audited, "at by verb reason"),
+        "effects": named(effects, "name state key error runs decided_by"),
     }
 
 
@@ -256,7 +290,9 @@ def record_of(admin: AdminSteps, letter_id: int) -> Steps[tuple[str, Record]]:
     """Returns the consumer's name, and the record as it was delivered, with the body that the dead letter has now."""
     found = yield admin.sql(
         "select c.name, d.topic, d.record_log, d.record_partition, d.record_offset, d.record_key, d.body, d.headers, "
-        "d.timestamp_ms from {s}.dead_letters d join {s}.consumers c on c.id = d.consumer where d.id = :id", id=letter_id)
+        "d.timestamp_ms from {s}.dead_letters d join {s}.consumers c on c.id = d.consumer where d.id = :id",
+        id=letter_id,
+    )
     if not found.rows:
         raise _missing(letter_id)
     consumer, *columns = found.rows[0]
@@ -264,7 +300,13 @@ def record_of(admin: AdminSteps, letter_id: int) -> Steps[tuple[str, Record]]:
 
 
 def record_from(
-    topic: str, log: str, partition: int, offset: int, key: bytes | None, body: bytes | None, headers: bytes,
+    topic: str,
+    log: str,
+    partition: int,
+    offset: int,
+    key: bytes | None,
+    body: bytes | None,
+    headers: bytes,
     timestamp_ms: int,
 ) -> Record:
     """Makes a record from the columns of a parked message or a dead letter."""
@@ -288,9 +330,17 @@ def edit(admin: AdminSteps, letter_id: int, body: bytes | None, actor: Actor) ->
     new_hash = content_hash(body)
     yield admin.sql(
         "update {s}.dead_letters set body = :body, edited_hash = :hash, changed_at = {now} where id = :id",
-        body=body, hash=new_hash, id=letter_id)
-    yield from audit(admin, actor, "dead edit", f"dead letter {letter_id}", {
-        "message_id": letter.message_id, "hash": _hex(old_hash), "edited_hash": new_hash.hex()})
+        body=body,
+        hash=new_hash,
+        id=letter_id,
+    )
+    yield from audit(
+        admin,
+        actor,
+        "dead edit",
+        f"dead letter {letter_id}",
+        {"message_id": letter.message_id, "hash": _hex(old_hash), "edited_hash": new_hash.hex()},
+    )
     return True
 
 
@@ -306,12 +356,17 @@ def discard(admin: AdminSteps, letter_id: int, actor: Actor) -> Steps[bool]:
         raise Refused(f"dead letter {letter_id} is {letter.state}: it cannot be discarded any more")
     if letter.reason != "conflict":  # else the inbox row belongs to another message
         yield admin.sql(
-            f"update {{s}}.inbox set state = 'x', changed_at = {{now}} where {INBOX} and state = 'd'", **letter.inbox)
+            f"update {{s}}.inbox set state = 'x', changed_at = {{now}} where {INBOX} and state = 'd'", **letter.inbox
+        )
     released = yield from let_key_go(admin, letter)
-    yield admin.sql(
-        "update {s}.dead_letters set state = 'discarded', changed_at = {now} where id = :id", id=letter_id)
-    yield from audit(admin, actor, "dead discard", f"dead letter {letter_id}", {
-        "consumer": letter.consumer, "message_id": letter.message_id, "key_released": released})
+    yield admin.sql("update {s}.dead_letters set state = 'discarded', changed_at = {now} where id = :id", id=letter_id)
+    yield from audit(
+        admin,
+        actor,
+        "dead discard",
+        f"dead letter {letter_id}",
+        {"consumer": letter.consumer, "message_id": letter.message_id, "key_released": released},
+    )
     return True
 
 
@@ -340,14 +395,16 @@ def holding(admin: AdminSteps, queue: dict[str, Any]) -> Steps[list[int]]:
     """Returns the dead letter that holds a held key. No later message of the key has run since, so it is the last one. But an
     unknown outcome comes first: it holds even with ``then="pass"``, where later dead letters do not."""
     rows = yield admin.sql(
-        f"select id from {{s}}.dead_letters where {_MAY_HOLD} order by reason = 'outcome_unknown' desc, position desc "
-        "limit 1", **queue)
+        f"select id from {{s}}.dead_letters where {_MAY_HOLD} order by reason = 'outcome_unknown' desc, position desc limit 1",
+        **queue,
+    )
     return [int(row[0]) for row in rows.rows]
 
 
 def go_on(admin: AdminSteps, queue: dict[str, Any]) -> Steps[None]:
     """Lets a locked key go on. It is free if no message is parked; else its first message is due now."""
     freed = yield admin.sql(
-        f"delete from {{s}}.blocked_keys where {KEY} and not exists (select 1 from {{s}}.parked where {KEY})", **queue)
+        f"delete from {{s}}.blocked_keys where {KEY} and not exists (select 1 from {{s}}.parked where {KEY})", **queue
+    )
     if not freed.count:
         yield admin.sql(f"update {{s}}.blocked_keys set state = 'retrying', next_at = {{now}} where {KEY}", **queue)

@@ -39,11 +39,14 @@ class _Matcher(SequenceMatcher[str]):
         head = _common(self._old, self._new, 0, 0)
         old, new = self._old[head:], self._new[head:]
         tail = _common(old[::-1], new[::-1], 0, 0)
-        old, new = old[:len(old) - tail], new[:len(new) - tail]
+        old, new = old[: len(old) - tail], new[: len(new) - tail]
         small = max(len(old), len(new)) <= _EXACT_MAX
         between = SequenceMatcher(None, old, new).get_matching_blocks() if small else _nearest_matches(old, new)
-        return [Match(0, 0, head), *(Match(head + i, head + j, size) for i, j, size in between if size),
-                Match(head + len(old), head + len(new), tail)]
+        return [
+            Match(0, 0, head),
+            *(Match(head + i, head + j, size) for i, j, size in between if size),
+            Match(head + len(old), head + len(new), tail),
+        ]
 
 
 def _common(old: list[str], new: list[str], i: int, j: int) -> int:
@@ -66,7 +69,7 @@ def _next_equal(old: list[str], new: list[str], i: int, j: int) -> tuple[int, in
     in_old: dict[tuple[str, ...], int] = {}
     in_new: dict[tuple[str, ...], int] = {}
     for n in range(max(len(old) - i, len(new) - j)):
-        left, right = tuple(old[i + n:i + n + 3]), tuple(new[j + n:j + n + 3])
+        left, right = tuple(old[i + n : i + n + 3]), tuple(new[j + n : j + n + 3])
         if left == right:
             return i + n, j + n
         if left in in_new:

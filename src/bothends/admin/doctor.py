@@ -32,11 +32,34 @@ from bothends.versions import chain, check_upcasters
 __all__ = ["Advice", "advise", "examine"]
 
 Examined = dict[str, list[Risk]]
-_LOSSES = frozenset({
-    "asynchronous-standby", "compaction", "dropped", "durability", "eviction", "expiration", "fsync", "full-page-writes",
-    "hidden-retention", "min-insync-replicas", "persistence", "producer-clock", "queue_limit", "queue_size", "replicas",
-    "retention", "retention-bytes", "servicebus-auto-delete", "servicebus-dead-letters", "servicebus-express",
-    "sqs-message-size", "sqs-queue-policy", "synchronous-commit", "unclean-election"})
+_LOSSES = frozenset(
+    {
+        "asynchronous-standby",
+        "compaction",
+        "dropped",
+        "durability",
+        "eviction",
+        "expiration",
+        "fsync",
+        "full-page-writes",
+        "hidden-retention",
+        "min-insync-replicas",
+        "persistence",
+        "producer-clock",
+        "queue_limit",
+        "queue_size",
+        "replicas",
+        "retention",
+        "retention-bytes",
+        "servicebus-auto-delete",
+        "servicebus-dead-letters",
+        "servicebus-express",
+        "sqs-message-size",
+        "sqs-queue-policy",
+        "synchronous-commit",
+        "unclean-election",
+    }
+)
 """The rules by which a broker, a topic or a queue can lose what was confirmed."""
 
 
@@ -52,9 +75,14 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
     """Returns the risks of each database, broker, topic and consumer, also if it has none. Topics must keep their events for
     ``outage_s`` seconds. A server that does not answer is an error, and the others are still examined."""
     app = console.app
-    found: Examined = {"settings": [
-        Risk("warning", "unknown-variable", f"{name} sets nothing", "correct its name; `bothends config` lists the settings")
-        for name in unknown_variables(app.services)]}
+    found: Examined = {
+        "settings": [
+            Risk(
+                "warning", "unknown-variable", f"{name} sets nothing", "correct its name; `bothends config` lists the settings"
+            )
+            for name in unknown_variables(app.services)
+        ]
+    }
     brokers: dict[str, Broker] = {}
     for one in app.chosen(service):
         settings = app.settings[one.name]
@@ -84,17 +112,28 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
 
 def advise(console: Console, service: str | None, examined: Examined) -> list[Advice]:
     """Recommends ``outbox_keep``, once, if a broker can lose events that are not kept."""
-    rules = sorted({risk.rule for where, risks in examined.items() if where.startswith(("broker ", "topic ", "consumer "))
-                    for risk in risks} & _LOSSES)
+    rules = sorted(
+        {
+            risk.rule
+            for where, risks in examined.items()
+            if where.startswith(("broker ", "topic ", "consumer "))
+            for risk in risks
+        }
+        & _LOSSES
+    )
     if not rules:
         return []
     whom = ", ".join(one.name for one in console.app.chosen(service) if _could_keep(one) and _publishes(console.app, one))
     if not whom and not (all(map(_could_keep, console.app.services)) and _lacks_manifests(console, service)):
         return []
-    return [Advice(
-        "outbox-keep", f"the broker may lose events that it has confirmed ({', '.join(rules)}), and no copy of them is kept",
-        f"add outbox_keep=timedelta(days=7) to the Service {f'of {whom}' if whom else 'that publishes them'}, and run "
-        "`bothends topics create`: consumers then name each lost event, and you can send it again")]
+    return [
+        Advice(
+            "outbox-keep",
+            f"the broker may lose events that it has confirmed ({', '.join(rules)}), and no copy of them is kept",
+            f"add outbox_keep=timedelta(days=7) to the Service {f'of {whom}' if whom else 'that publishes them'}, and run "
+            "`bothends topics create`: consumers then name each lost event, and you can send it again",
+        )
+    ]
 
 
 def _could_keep(service: Service) -> bool:
@@ -106,8 +145,12 @@ def _publishes(app: App, service: Service) -> bool:
     one module know the same events, which then count for those that keep events or have no consumer."""
     others = {event.type for one in app.services if one.outbox_keep or not one.consumers for event in known_events(one)}
     known = {event.type for event in known_events(service) if event.cls is not JobRun}
-    handled = {event.type for consumer in service.consumers.values() for handler in consumer.handlers.values()
-               for event in chain(handler.event, "up")}
+    handled = {
+        event.type
+        for consumer in service.consumers.values()
+        for handler in consumer.handlers.values()
+        for event in chain(handler.event, "up")
+    }
     return not service.consumers or bool(known - handled - others)
 
 
@@ -133,9 +176,16 @@ def _about(found: Examined, where: str) -> Iterator[list[Risk]]:
         if fault_of(error) is None:
             raise
         denied, said = sqlstate_of(error) == "42501", text_of(error).partition("\n")[0]
-        risks.append(Risk(
-            "error", "unusable", f"{'denied' if denied else 'a question failed'}: {said}",
-            "`bothends schema sql --grants relay=ROLE` prints the rights that a role needs" if denied else "check the server"))
+        risks.append(
+            Risk(
+                "error",
+                "unusable",
+                f"{'denied' if denied else 'a question failed'}: {said}",
+                "`bothends schema sql --grants relay=ROLE` prints the rights that a role needs"
+                if denied
+                else "check the server",
+            )
+        )
 
 
 def _error(rule: str, error: BothendsError) -> Risk:
@@ -150,8 +200,12 @@ def _of_database(database: Database) -> Iterator[Risk]:
         yield _error("schema-version", ConfigError(f"the database {problem}"))
         return
     if found.version > found.latest:  # a later release may have replaced indexes and triggers
-        yield Risk("warning", "schema-version", f"the tables have version {found.version}, and bothends knows {found.latest}",
-                   "upgrade bothends; until then it runs on them, but cannot check them for changes")
+        yield Risk(
+            "warning",
+            "schema-version",
+            f"the tables have version {found.version}, and bothends knows {found.latest}",
+            "upgrade bothends; until then it runs on them, but cannot check them for changes",
+        )
         return
     changes = database.ask(drift.missing(database.store.admin))
     for line in changes:
@@ -166,11 +220,21 @@ def _miscounted(admin: AdminSteps) -> Steps[list[Risk]]:
     real = f"select 0, consumer, fingerprint, count(*) from {admin.table('dead_letters')} where state = 'open' group by 2, 3"
     wrong = yield admin.sql(
         f"select 1 from (select hour, consumer, fingerprint, -letters as letters from {counts} where hour = 0 union all {real})"
-        " sides group by consumer, fingerprint having sum(letters) <> 0 limit 1")
-    return [] if not wrong.rows else [Risk(
-        "error", "dead-counts", "the counts of dead letters are wrong, so pages and alerts can miss some",
-        f"stop the workers, and run `delete from {counts} where hour = 0; "
-        f"insert into {counts} (hour, consumer, fingerprint, letters) {real}`")]
+        " sides group by consumer, fingerprint having sum(letters) <> 0 limit 1"
+    )
+    return (
+        []
+        if not wrong.rows
+        else [
+            Risk(
+                "error",
+                "dead-counts",
+                "the counts of dead letters are wrong, so pages and alerts can miss some",
+                f"stop the workers, and run `delete from {counts} where hour = 0; "
+                f"insert into {counts} (hour, consumer, fingerprint, letters) {real}`",
+            )
+        ]
+    )
 
 
 def _reads_avro(consumer: Consumer) -> bool:
@@ -194,9 +258,12 @@ def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[Risk]:
     elif queue_of(topic) is None:
         keep_s = broker.window(topic).keep_s
         if keep_s is not None and keep_s < outage_s:
-            yield Risk("warning", "retention",
-                       f"it keeps events for {keep_s / 3600:.3g} h, so a consumer that is down for longer loses them",
-                       f"raise its retention to {outage_s / 3600:g} h, or name the longest outage you expect with --outage")
+            yield Risk(
+                "warning",
+                "retention",
+                f"it keeps events for {keep_s / 3600:.3g} h, so a consumer that is down for longer loses them",
+                f"raise its retention to {outage_s / 3600:g} h, or name the longest outage you expect with --outage",
+            )
         yield from broker.risks(topic)
 
 
@@ -205,8 +272,12 @@ def _of_manifest_queues(console: Console, consumer: Consumer) -> Iterator[Risk]:
         if own.consumer is consumer and ((state := own.queues.state(own.group, own.topic)) is None or state.broken):
             what = f"it has no queue for {own.topic}" if state is None else f"{state.name} is broken ({state.broken})"
             # Its events still arrive, and another application may have turned the manifests on.
-            yield Risk("warning", "manifest-queue", f"{what}, so it would not notice a lost event",
-                       "run `bothends topics create`" if state is None else "`bothends topics resources` shows what it needs")
+            yield Risk(
+                "warning",
+                "manifest-queue",
+                f"{what}, so it would not notice a lost event",
+                "run `bothends topics create`" if state is None else "`bothends topics resources` shows what it needs",
+            )
 
 
 def _of_consumer(consumer: Consumer, broker: Broker | None) -> Iterator[Risk]:
@@ -220,8 +291,12 @@ def _of_consumer(consumer: Consumer, broker: Broker | None) -> Iterator[Risk]:
     if not consumer.owner and not consumer.built_in:
         yield Risk("warning", "owner", "it has no owner, so its alerts name no team", 'add owner="your-team" to the consumer')
     if consumer.at_most_once:
-        yield Risk("warning", "at-most-once", "it acknowledges before it handles, so a crash loses messages",
-                   "remove at_most_once=True, unless these messages may be lost")
+        yield Risk(
+            "warning",
+            "at-most-once",
+            "it acknowledges before it handles, so a crash loses messages",
+            "remove at_most_once=True, unless these messages may be lost",
+        )
     if broker is not None and all(broker.topic(topic).state == "ok" for topic in consumer.topics):
         try:
             keep_of(consumer, broker)

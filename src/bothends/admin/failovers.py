@@ -31,9 +31,16 @@ def losses(console: Console, service: Service, database: Database, unknown: list
     if not (found := lost or [one for one, fate in fates if fate == "kept" and not one.final]):
         return []
     at = datetime.fromtimestamp(found[0].at_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    what = (f"has lost the last events that were published before {at}" if lost else
-            f"may have lost the events that a relay published around {at}, when it was killed or cut off")
-    return [Trouble(
-        "broker_lost_events", f"a failover or a restore of the broker {what}",
-        ("" if lost else "a synchronous standby has lost nothing; else ")
-        + "add what is missing again, from the business rows; this stays for seven days")._asdict()]
+    what = (
+        f"has lost the last events that were published before {at}"
+        if lost
+        else f"may have lost the events that a relay published around {at}, when it was killed or cut off"
+    )
+    return [
+        Trouble(
+            "broker_lost_events",
+            f"a failover or a restore of the broker {what}",
+            ("" if lost else "a synchronous standby has lost nothing; else ")
+            + "add what is missing again, from the business rows; this stays for seven days",
+        )._asdict()
+    ]

@@ -22,8 +22,10 @@ Holds for slots that read the outbox table's rows."""
 
 ALLOWS = (
     ("wal_level", "set wal_level = logical on the server and restart it"),
-    ("no REPLICATION attribute", "let a superuser run `alter role ... replication` for the relay's role (on RDS: grant it "
-                                 "rds_replication)"),
+    (
+        "no REPLICATION attribute",
+        "let a superuser run `alter role ... replication` for the relay's role (on RDS: grant it rds_replication)",
+    ),
     ("max_replication_slots", "raise max_replication_slots and restart the server, or drop slots that no client reads"),
     ("max_wal_senders", "raise max_wal_senders and restart the server"),
     ("told to read elsewhere", "give all relays of this outbox the same relay_source"),
@@ -39,10 +41,17 @@ ALLOWS = (
 DUPLICATES_MIN, DUPLICATES_SHARE = 100, 0.1
 """Fewer duplicates, or a smaller share of them, are normal."""
 _DUPLICATES = (
-    ("copies", "they stand in the topic more than once",
-     "a producer or relay publishes again: see in its log whether it restarts or runs into timeouts; no effect happens twice"),
-    ("redelivered", "the broker delivered them again after workers had restarted or lost partitions",
-     "see in the workers' log why: crashes, deployments, or handlers that outlast the broker's session"),
+    (
+        "copies",
+        "they stand in the topic more than once",
+        "a producer or relay publishes again: see in its log whether it restarts or runs into timeouts; "
+        "no effect happens twice",
+    ),
+    (
+        "redelivered",
+        "the broker delivered them again after workers had restarted or lost partitions",
+        "see in the workers' log why: crashes, deployments, or handlers that outlast the broker's session",
+    ),
 )
 
 
@@ -92,35 +101,69 @@ def of_outbox(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
     oldest = status["oldest_age_s"] or 0.0
     waiting = status["waiting"] + status["delayed_due"]
     if waiting and not status["relays"]:
-        found.append(HealthFinding(name, f"{amount(waiting, 'event waits', 'events wait')} and no relay is alive",
-                             "start `bothends relay`", "no_relay", status["oldest_age_s"]))
+        found.append(
+            HealthFinding(
+                name,
+                f"{amount(waiting, 'event waits', 'events wait')} and no relay is alive",
+                "start `bothends relay`",
+                "no_relay",
+                status["oldest_age_s"],
+            )
+        )
     elif oldest > WAITING_S:
-        found.append(HealthFinding(name, f"the oldest event has waited {oldest:.0f} s", "`bothends status` shows the topic",
-                                   "outbox_late", oldest))
+        found.append(
+            HealthFinding(
+                name, f"the oldest event has waited {oldest:.0f} s", "`bothends status` shows the topic", "outbox_late", oldest
+            )
+        )
     for relay in status["relays"]:
         if relay["state"] != "ok":
-            found.append(HealthFinding(name, f"relay {relay['name']} is {relay['state']}: {relay['detail']}",
-                                 "see that the broker is up and reachable; nothing is lost meanwhile", "relay_trouble"))
+            found.append(
+                HealthFinding(
+                    name,
+                    f"relay {relay['name']} is {relay['state']}: {relay['detail']}",
+                    "see that the broker is up and reachable; nothing is lost meanwhile",
+                    "relay_trouble",
+                )
+            )
         if relay["wants"] in ("wal", "message") and relay["source"] == "poll":
             found += _polls(name, relay)
     for slot in status["slots"]:
         found += [one._replace(kind="slot") for one in _slot(name, slot, status["relays"])]
     for lost in status["slots_lost"]:
-        found.append(HealthFinding(
-            name, f"slot {lost['slot']} was lost ({lost['why']}): messages that were added between {lost['after']} and "
-            f"{lost['until']} in the log, before {lost['at']}, may not have been published",
-            "add what is missing again, from the business rows; this stays for seven days", "slot_lost"))
+        found.append(
+            HealthFinding(
+                name,
+                f"slot {lost['slot']} was lost ({lost['why']}): messages that were added between {lost['after']} and "
+                f"{lost['until']} in the log, before {lost['at']}, may not have been published",
+                "add what is missing again, from the business rows; this stays for seven days",
+                "slot_lost",
+            )
+        )
     for topic in status["topics"]:
         if topic.get("unavailable"):
             why = next(
                 (f"takes no events: {relay['detail']}" for relay in status["relays"] if topic["topic"] in relay["detail"]),
-                "is missing, denied or without a leader")
-            found.append(HealthFinding(name, f"topic {topic['topic']} {why}",
-                                 "`bothends topics check` says which are missing; `bothends topics create` makes them",
-                                 "topic_unavailable", topic["oldest_age_s"]))
+                "is missing, denied or without a leader",
+            )
+            found.append(
+                HealthFinding(
+                    name,
+                    f"topic {topic['topic']} {why}",
+                    "`bothends topics check` says which are missing; `bothends topics create` makes them",
+                    "topic_unavailable",
+                    topic["oldest_age_s"],
+                )
+            )
         if topic["dead"]:
-            found.append(HealthFinding(name, f"{amount(topic['dead'], 'dead event')} of topic {topic['topic']}",
-                                 "`bothends dead list --outbox`", "dead_events"))
+            found.append(
+                HealthFinding(
+                    name,
+                    f"{amount(topic['dead'], 'dead event')} of topic {topic['topic']}",
+                    "`bothends dead list --outbox`",
+                    "dead_events",
+                )
+            )
     return _with_troubles(name, status, found)
 
 
@@ -134,11 +177,19 @@ def _polls(name: str, relay: Mapping[str, Any]) -> list[HealthFinding]:
     if reason in ON_THE_WAY:
         return []
     waits = "; each new event waits in the log" if relay["wants"] == "message" else ""
-    fix = next((fix for part, fix in ALLOWS if part in reason),
-               "fix the reason given: the server must allow reading the log (wal_level = logical, a role with REPLICATION, a "
-               "free slot and WAL sender, a line in pg_hba.conf)")
-    return [HealthFinding(name, f"relay {relay['name']} polls, though relay_source is {relay['wants']}: {reason}{waits}",
-                    f"{fix}; the relay tries again by itself", "relay_polls")]
+    fix = next(
+        (fix for part, fix in ALLOWS if part in reason),
+        "fix the reason given: the server must allow reading the log (wal_level = logical, a role with REPLICATION, a "
+        "free slot and WAL sender, a line in pg_hba.conf)",
+    )
+    return [
+        HealthFinding(
+            name,
+            f"relay {relay['name']} polls, though relay_source is {relay['wants']}: {reason}{waits}",
+            f"{fix}; the relay tries again by itself",
+            "relay_polls",
+        )
+    ]
 
 
 def _slot(name: str, slot: Mapping[str, Any], relays: Sequence[Mapping[str, Any]]) -> list[HealthFinding]:
@@ -148,28 +199,52 @@ def _slot(name: str, slot: Mapping[str, Any], relays: Sequence[Mapping[str, Any]
         return []  # a missing slot retains nothing; a temporary one ends with its relay
     messages = slot["carries"] == "messages"
     if slot["wal_status"] == "unreserved":
-        return [HealthFinding(
-            name, f"slot {which} is unreserved: it holds back more than max_slot_wal_keep_size; the server lets go of it at "
-            "its next checkpoint", "see that a relay reads it: what it has read by then is not lost")]
+        return [
+            HealthFinding(
+                name,
+                f"slot {which} is unreserved: it holds back more than max_slot_wal_keep_size; the server lets go of it at "
+                "its next checkpoint",
+                "see that a relay reads it: what it has read by then is not lost",
+            )
+        ]
     if slot["wal_status"] == "lost":
-        return [HealthFinding(
-            name, f"slot {which} is lost: it held back more than max_slot_wal_keep_size"
-            + (", and the messages that were not read are gone" if messages else ""),
-            "see that a relay is alive: it makes a new slot, and what is in the table it finds there")]
+        return [
+            HealthFinding(
+                name,
+                f"slot {which} is lost: it held back more than max_slot_wal_keep_size"
+                + (", and the messages that were not read are gone" if messages else ""),
+                "see that a relay is alive: it makes a new slot, and what is in the table it finds there",
+            )
+        ]
     drop = f"select pg_drop_replication_slot('{which}')" + (" (what was not read is lost then)" if messages else "")
     if not relays:
-        return [] if retained < RETAINED_BYTES and not messages else [HealthFinding(
-            name, f"no relay is alive, and slot {which} holds back {size(retained)} of the write-ahead log"
-            + (", with the messages in it" if messages else ""),
-            f"start `bothends relay`; if none is to run any more: {drop}")]
+        return (
+            []
+            if retained < RETAINED_BYTES and not messages
+            else [
+                HealthFinding(
+                    name,
+                    f"no relay is alive, and slot {which} holds back {size(retained)} of the write-ahead log"
+                    + (", with the messages in it" if messages else ""),
+                    f"start `bothends relay`; if none is to run any more: {drop}",
+                )
+            ]
+        )
     # Reported even if it retains little, since that only grows.
     if ("message" if messages else "wal") not in [relay["wants"] for relay in relays]:
         drops = "relay " + " or ".join(str(relay["name"]) for relay in relays[:3]) + " drops it"
-        goes = ("start a relay with relay_source = message; what is added as a message waits until then" if messages
-                else f"the table has everything, and {drops} when it holds back more than wal_budget_mb")
-        return [HealthFinding(
-            name, f"no live relay reads slot {which}, which has {slot['carries']} and holds back {size(retained)} of the log",
-            f"{goes}; if none is to read it any more: {drop}")]
+        goes = (
+            "start a relay with relay_source = message; what is added as a message waits until then"
+            if messages
+            else f"the table has everything, and {drops} when it holds back more than wal_budget_mb"
+        )
+        return [
+            HealthFinding(
+                name,
+                f"no live relay reads slot {which}, which has {slot['carries']} and holds back {size(retained)} of the log",
+                f"{goes}; if none is to read it any more: {drop}",
+            )
+        ]
     return []
 
 
@@ -184,72 +259,152 @@ def of_consumer(status: Mapping[str, Any]) -> list[HealthFinding]:
         waits, seen_age_s = amount(waiting, "message waits", "messages wait"), status["worker_seen_age_s"]
         found.append(
             HealthFinding(name, f"{waits}, and it has never been started", "start `bothends work`", "no_worker")
-            if seen_age_s is None else
-            HealthFinding(name, f"{waits}, and no worker has been alive for {seen_age_s:.0f} s",
-                    "start `bothends work`, and see in its log why it has ended", "no_worker", seen_age_s))
+            if seen_age_s is None
+            else HealthFinding(
+                name,
+                f"{waits}, and no worker has been alive for {seen_age_s:.0f} s",
+                "start `bothends work`, and see in its log why it has ended",
+                "no_worker",
+                seen_age_s,
+            )
+        )
     elif status.get("uncounted") and not status["worker_alive"]:
-        found.append(HealthFinding(name, "no worker is alive, and the broker does not tell how many messages wait",
-                                   "start `bothends work`", "no_worker", status["worker_seen_age_s"]))
-    again = (f"`bothends missing list --consumer {name}` names the lost events" if status.get("verified")
-             else "add what is missing again, from the business rows")
+        found.append(
+            HealthFinding(
+                name,
+                "no worker is alive, and the broker does not tell how many messages wait",
+                "start `bothends work`",
+                "no_worker",
+                status["worker_seen_age_s"],
+            )
+        )
+    again = (
+        f"`bothends missing list --consumer {name}` names the lost events"
+        if status.get("verified")
+        else "add what is missing again, from the business rows"
+    )
     if status.get("positions_lost"):
-        found.append(HealthFinding(
-            name, f"the broker no longer has its position in {', '.join(status['positions_lost'][:10])}: events may be lost",
-            f"`bothends consumers reset {name} --to earliest`, and {again}", "position_lost"))
+        found.append(
+            HealthFinding(
+                name,
+                f"the broker no longer has its position in {', '.join(status['positions_lost'][:10])}: events may be lost",
+                f"`bothends consumers reset {name} --to earliest`, and {again}",
+                "position_lost",
+            )
+        )
     if len(status["applications"]) > 1:
-        found.append(HealthFinding(
-            name, f"workers with different handlers share its events, so each event reaches only one of them: "
-            f"{', '.join(status['applications'])}",
-            SHARED_CONSUMER_REMEDY, "consumer_shared"))
+        found.append(
+            HealthFinding(
+                name,
+                f"workers with different handlers share its events, so each event reaches only one of them: "
+                f"{', '.join(status['applications'])}",
+                SHARED_CONSUMER_REMEDY,
+                "consumer_shared",
+            )
+        )
     if dead := status["dead"] - status["dead_on_hold"]:
         causes = status["fingerprints"] - status["fingerprints_on_hold"]
-        found.append(HealthFinding(
-            name, f"{amount(dead, 'dead letter')} of {amount(causes, 'cause')}",
-            f"`bothends dead list --group fingerprint --consumer {name}`", "dead_letters", status["oldest_dead_age_s"]))
+        found.append(
+            HealthFinding(
+                name,
+                f"{amount(dead, 'dead letter')} of {amount(causes, 'cause')}",
+                f"`bothends dead list --group fingerprint --consumer {name}`",
+                "dead_letters",
+                status["oldest_dead_age_s"],
+            )
+        )
     if status["held_keys"]:
-        found.append(HealthFinding(name, f"{amount(status['held_keys'], 'key is', 'keys are')} held behind a dead letter",
-                             f"`bothends keys list --consumer {name}`", "held_keys", status["key_ages_s"].get("held")))
+        found.append(
+            HealthFinding(
+                name,
+                f"{amount(status['held_keys'], 'key is', 'keys are')} held behind a dead letter",
+                f"`bothends keys list --consumer {name}`",
+                "held_keys",
+                status["key_ages_s"].get("held"),
+            )
+        )
     if status["schema_keys"]:
         waits = amount(status["schema_keys"], "key waits", "keys wait")
-        found.append(HealthFinding(name, f"{waits} for a worker that knows a newer event version", "deploy the newer worker",
-                                   "newer_version", status["key_ages_s"].get("schema")))
+        found.append(
+            HealthFinding(
+                name,
+                f"{waits} for a worker that knows a newer event version",
+                "deploy the newer worker",
+                "newer_version",
+                status["key_ages_s"].get("schema"),
+            )
+        )
     found += [HealthFinding(name, *one) for one in missing.problems(status)]
     found += _stalled(name, status) + _misspelt(name, status) + _duplicates(name, status["hours"])
     if status["parked_full"]:
-        found.append(HealthFinding(
-            name, "it takes in nothing new: the limit of parked messages is reached (parked_max, parked_max_mb)",
-            f"`bothends keys list --consumer {name}` shows what they wait for; it goes on by itself when a tenth of the limit "
-            f"is free", "parked_full"))
+        found.append(
+            HealthFinding(
+                name,
+                "it takes in nothing new: the limit of parked messages is reached (parked_max, parked_max_mb)",
+                f"`bothends keys list --consumer {name}` shows what they wait for; it goes on by itself when a tenth of the "
+                f"limit is free",
+                "parked_full",
+            )
+        )
     if status["paused"]:
         pause = status["pause"] or {}
         why = f", by {pause['by']}: {pause['reason']}".removesuffix(": ") if pause else ""
-        found.append(HealthFinding(
-            name, f"the consumer is paused{why}", f"`bothends consumers resume {name}`", "paused", pause.get("age_s")))
+        found.append(
+            HealthFinding(
+                name, f"the consumer is paused{why}", f"`bothends consumers resume {name}`", "paused", pause.get("age_s")
+            )
+        )
     for lost in status["topics_lost"]:
-        found.append(HealthFinding(
-            name, f"topic {lost['topic']} was deleted and made anew, noticed at {lost['at']}: events of the old one that were "
-            f"not handled are lost", f"{again}; this stays for seven days" + (
-                ", or until all is verified" if status.get("verified") else ""), "topic_lost"))
-    return [one._replace(owner=status["owner"], runbook=status.get("runbook") or "")
-            for one in _with_troubles(name, status, found)]
+        found.append(
+            HealthFinding(
+                name,
+                f"topic {lost['topic']} was deleted and made anew, noticed at {lost['at']}: events of the old one that were "
+                f"not handled are lost",
+                f"{again}; this stays for seven days" + (", or until all is verified" if status.get("verified") else ""),
+                "topic_lost",
+            )
+        )
+    return [
+        one._replace(owner=status["owner"], runbook=status.get("runbook") or "") for one in _with_troubles(name, status, found)
+    ]
 
 
 def _stalled(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
     """Finds workers that are alive and get nowhere."""
     error, since_s = status.get("stalled_by"), status.get("stalled_s")
     if error:
-        return [HealthFinding(name, f"a worker cannot go on, and tries the same messages again: {error}",
-                              "see `outage_lasts`, `engine_broke` or `too_many_handlers_stuck` in its log; nothing is lost "
-                              "meanwhile", "stalled", since_s)]
+        return [
+            HealthFinding(
+                name,
+                f"a worker cannot go on, and tries the same messages again: {error}",
+                "see `outage_lasts`, `engine_broke` or `too_many_handlers_stuck` in its log; nothing is lost meanwhile",
+                "stalled",
+                since_s,
+            )
+        ]
     if starts := status.get("stalled_starts"):
-        return [HealthFinding(name, f"workers have started {starts} times, but no message was handled for {since_s:.0f} s",
-                              "see in their logs whether they are killed (`child_died`, a memory limit, a liveness probe), or "
-                              "wait for the broker or a lock", "stalled", since_s)]
+        return [
+            HealthFinding(
+                name,
+                f"workers have started {starts} times, but no message was handled for {since_s:.0f} s",
+                "see in their logs whether they are killed (`child_died`, a memory limit, a liveness probe), or "
+                "wait for the broker or a lock",
+                "stalled",
+                since_s,
+            )
+        ]
     if since_s:
         waits = "messages wait" if status["lag"] is None else amount(status["lag"], "message waits", "messages wait")
-        return [HealthFinding(name, f"a worker is alive and {waits}, but none was handled for {since_s:.0f} s",
-                              "see in its log whether it reaches the broker, in the database whether it waits for a lock, and "
-                              "in `bothends status` whether a crash suspect runs exclusively", "stalled", since_s)]
+        return [
+            HealthFinding(
+                name,
+                f"a worker is alive and {waits}, but none was handled for {since_s:.0f} s",
+                "see in its log whether it reaches the broker, in the database whether it waits for a lock, and "
+                "in `bothends status` whether a crash suspect runs exclusively",
+                "stalled",
+                since_s,
+            )
+        ]
     return []
 
 
@@ -257,15 +412,35 @@ def _of_job(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
     """Finds a job that does not run at its planned times."""
     job = status["job"]
     if not status["worker_alive"]:
-        return [HealthFinding(name, f"no worker runs this job, which is due at {job['next']}", "start `bothends work`",
-                              "no_worker", status["worker_seen_age_s"])]
+        return [
+            HealthFinding(
+                name,
+                f"no worker runs this job, which is due at {job['next']}",
+                "start `bothends work`",
+                "no_worker",
+                status["worker_seen_age_s"],
+            )
+        ]
     if job["clock_back_s"] > LATE_S:
-        return [HealthFinding(name, f"the database's clock went back, so the job waits until {job['next']}",
-                              "correct the clock; if it is right now, wait, or give the job a new name", "clock_back")]
+        return [
+            HealthFinding(
+                name,
+                f"the database's clock went back, so the job waits until {job['next']}",
+                "correct the clock; if it is right now, wait, or give the job a new name",
+                "clock_back",
+            )
+        ]
     if job["late_s"] > LATE_S and not status["paused"]:
         why = f": the run of {job['open']} has not finished" if job["open"] else ""
-        return [HealthFinding(name, f"the job is {job['late_s']} s late{why}", "see `bothends status` and the worker's log",
-                              "job_late", job["late_s"])]
+        return [
+            HealthFinding(
+                name,
+                f"the job is {job['late_s']} s late{why}",
+                "see `bothends status` and the worker's log",
+                "job_late",
+                job["late_s"],
+            )
+        ]
     return []
 
 
@@ -274,12 +449,17 @@ def _misspelt(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
     no finding: a consumer may wait for one rare type of a shared topic."""
     never = status.get("never_received_types", ())
     return [
-        HealthFinding(name, f"it ignores events of type {ignored['type']}, and its handler for {wanted} has never had an event",
-                f"if one is misspelt, correct it; `bothends consumers reset {name} --to earliest --dry-run` then shows what "
-                f"can still be handled. If both types exist, add a handler for {ignored['type']} that does nothing",
-                "type_misspelt")
-        for wanted in never for ignored in status["ignored_types"]
-        if _alike(wanted, ignored["type"]) and ignored["type"] not in (*never, *status["received_types"])]
+        HealthFinding(
+            name,
+            f"it ignores events of type {ignored['type']}, and its handler for {wanted} has never had an event",
+            f"if one is misspelt, correct it; `bothends consumers reset {name} --to earliest --dry-run` then shows what "
+            f"can still be handled. If both types exist, add a handler for {ignored['type']} that does nothing",
+            "type_misspelt",
+        )
+        for wanted in never
+        for ignored in status["ignored_types"]
+        if _alike(wanted, ignored["type"]) and ignored["type"] not in (*never, *status["received_types"])
+    ]
 
 
 def _alike(one: str, other: str) -> bool:
@@ -298,7 +478,7 @@ def _duplicates(name: str, hours: Sequence[Mapping[str, int]]) -> list[HealthFin
     """Finds a high share of duplicates in the last two hours, if it is twice as high as before. Latest ``hours`` first."""
     found = []
     recent = [hour for hour in hours if hour["hour"] >= hours[0]["hour"] - 1]
-    before = hours[len(recent):]
+    before = hours[len(recent) :]
     for kind, what, fix in _DUPLICATES:
         count, share = sum(hour[kind] for hour in recent), _share(recent, kind)
         if count >= DUPLICATES_MIN and share >= DUPLICATES_SHARE and share >= 2 * _share(before, kind):

@@ -20,11 +20,17 @@ def job_status(admin: AdminSteps, name: str, schedule: Schedule) -> Steps[dict[s
     last_s, _, now_s = yield from SequenceSteps(admin).job(number)
     done = yield admin.sql("select max(id) from {s}.inbox where consumer = :consumer and state = 'p'", consumer=number)
     parked = yield admin.sql(
-        "select id, error from {s}.parked where consumer = :consumer order by position limit 1", consumer=number)
+        "select id, error from {s}.parked where consumer = :consumer order by position limit 1", consumer=number
+    )
     open_run, error = parked.rows[0] if parked.rows else (None, "")
     next_s = schedule.after(last_s or now_s)
     return {
-        "schedule": schedule.text, "last_success": done.rows[0][0], "open": open_run, "error": error,
-        "next": schedule.local(next_s).isoformat(), "late_s": max(0, now_s - next_s), "clock_back_s": max(0, last_s - now_s),
+        "schedule": schedule.text,
+        "last_success": done.rows[0][0],
+        "open": open_run,
+        "error": error,
+        "next": schedule.local(next_s).isoformat(),
+        "late_s": max(0, now_s - next_s),
+        "clock_back_s": max(0, last_s - now_s),
         "next_in_s": max(0, next_s - now_s),
     }

@@ -27,22 +27,33 @@ waits for a worker that knows a newer event version. In all three, the key's lat
 """
 
 
-def keys(
-    admin: AdminSteps, consumer: str, *, state: str | None = None, limit: int = 100
-) -> Steps[list[dict[str, Any]]]:
+def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: int = 100) -> Steps[list[dict[str, Any]]]:
     """Returns the keys that wait, the longest waiting first, each with its number of messages (counted to 10,000)."""
     number = (yield from consumer_row(admin, consumer)).id
     found = yield admin.sql(
         f"""select k.topic, k.keyed, k.key, k.state, {{age:k.since}}, {{at:k.next_at}},
                (select count(*) from (select 1 from {{s}}.parked p where p.consumer = k.consumer and p.topic = k.topic
                     and p.keyed = k.keyed and p.key = k.key limit :cap) counted)
-            from {{s}}.blocked_keys k where k.consumer = :consumer {'' if state is None else 'and k.state = :state'}
-            order by k.since limit :limit""", consumer=number, limit=limit, cap=COUNT_MAX, state=state)
+            from {{s}}.blocked_keys k where k.consumer = :consumer {"" if state is None else "and k.state = :state"}
+            order by k.since limit :limit""",
+        consumer=number,
+        limit=limit,
+        cap=COUNT_MAX,
+        state=state,
+    )
     return [
-        {"consumer": consumer, "topic": topic, "key": shown(key) if keyed else None,
-         "message_id": None if keyed else shown(key), "state": _STATES.get(state_, state_), "age_s": round(age_s, 1),
-         "next_at": None if state_ == "held" else next_at, "waiting": waiting}
-        for topic, keyed, key, state_, age_s, next_at, waiting in found.rows]
+        {
+            "consumer": consumer,
+            "topic": topic,
+            "key": shown(key) if keyed else None,
+            "message_id": None if keyed else shown(key),
+            "state": _STATES.get(state_, state_),
+            "age_s": round(age_s, 1),
+            "next_at": None if state_ == "held" else next_at,
+            "waiting": waiting,
+        }
+        for topic, keyed, key, state_, age_s, next_at, waiting in found.rows
+    ]
 
 
 class _Waiting(NamedTuple):
@@ -67,17 +78,17 @@ class _Head(NamedTuple):
     hash: bytes
 
 
-def _find(
-    admin: AdminSteps, consumer: str, key: bytes, topic: str | None, lock: str = "{lock}"
-) -> Steps[_Waiting]:
+def _find(admin: AdminSteps, consumer: str, key: bytes, topic: str | None, lock: str = "{lock}") -> Steps[_Waiting]:
     number = (yield from consumer_row(admin, consumer)).id
     found = yield admin.sql(
         f"select topic, keyed, state from {{s}}.blocked_keys where consumer = :consumer and key = :key "
         f"{'' if topic is None else 'and topic = :topic'} order by topic, keyed {lock}",
-        consumer=number, key=queue_key(key), topic=topic)
+        consumer=number,
+        key=queue_key(key),
+        topic=topic,
+    )
     if not found.rows:
-        raise NotThere(
-            f"no key {shown(key)!r} waits at {consumer}; `bothends keys list --consumer {consumer}` shows them")
+        raise NotThere(f"no key {shown(key)!r} waits at {consumer}; `bothends keys list --consumer {consumer}` shows them")
     if len(found.rows) > 1:
         topics = ", ".join(sorted({row[0] for row in found.rows}))
         raise Refused(f"key {shown(key)!r} waits in several topics ({topics}); say which with --topic")
@@ -89,23 +100,38 @@ def _find(
 def _head(admin: AdminSteps, queue: dict[str, Any]) -> Steps[_Head | None]:
     found = yield admin.sql(
         f"select position, id, source, attempts + crashes, dead_letter, hash from {{s}}.parked where {KEY} "
-        "order by position limit 1 {lock}", **queue)
+        "order by position limit 1 {lock}",
+        **queue,
+    )
     return _Head(*found.rows[0]) if found.rows else None
 
 
 def show(
-    admin: AdminSteps, consumer: str, key: bytes, *, topic: str | None = None, limit: int = 100, lock: bool = False,
+    admin: AdminSteps,
+    consumer: str,
+    key: bytes,
+    *,
+    topic: str | None = None,
+    limit: int = 100,
+    lock: bool = False,
 ) -> Steps[dict[str, Any]]:
     """Returns one key: its first message, those that wait behind it in order, and the open dead letters that hold it."""
     found = yield from _find(admin, consumer, key, topic, lock="{lock}" if lock else "")
     parked = yield admin.sql(
         f"""select position, id, source, type, record_partition, record_offset, attempts, crashes, redrives, reason,
                error, {{at:parked_at}} from {{s}}.parked where {KEY} order by position limit :limit""",
-        **found.queue, limit=limit)
-    waiting = named(
-        parked, "position id source type partition offset attempts crashes redrives reason error parked_at")
-    return {"consumer": consumer, "topic": found.queue["topic"], "key": shown(key),
-            "state": _STATES.get(found.state, found.state), "waiting": waiting, "dead_letters": found.held_by}
+        **found.queue,
+        limit=limit,
+    )
+    waiting = named(parked, "position id source type partition offset attempts crashes redrives reason error parked_at")
+    return {
+        "consumer": consumer,
+        "topic": found.queue["topic"],
+        "key": shown(key),
+        "state": _STATES.get(found.state, found.state),
+        "waiting": waiting,
+        "dead_letters": found.held_by,
+    }
 
 
 def retry(admin: AdminSteps, consumer: str, key: bytes, actor: Actor, *, topic: str | None = None) -> Steps[str]:
@@ -115,8 +141,9 @@ def retry(admin: AdminSteps, consumer: str, key: bytes, actor: Actor, *, topic: 
     if redriven is not None:
         yield from redrive(admin, redriven, actor)
     yield from go_on(admin, found.queue)
-    yield from audit(admin, actor, "keys retry", f"key {shown(key)} of {consumer}", {
-        "topic": found.queue["topic"], "redriven": redriven})
+    yield from audit(
+        admin, actor, "keys retry", f"key {shown(key)} of {consumer}", {"topic": found.queue["topic"], "redriven": redriven}
+    )
     return "due now" if redriven is None else f"dead letter {redriven} redriven, due now"
 
 
@@ -132,7 +159,9 @@ def skip(admin: AdminSteps, consumer: str, key: bytes, actor: Actor, *, topic: s
         names: dict[str, Any] = {}
         yield admin.sql(
             f"update {{s}}.dead_letters set reason = 'skipped', changed_at = {{now}} "
-            f"where id in ({listed(names, 'id', found.held_by)})", **names)
+            f"where id in ({listed(names, 'id', found.held_by)})",
+            **names,
+        )
     else:
         head = yield from _head(admin, found.queue)
         if found.state == "retrying" and (head is None or not head.failures):
@@ -141,8 +170,13 @@ def skip(admin: AdminSteps, consumer: str, key: bytes, actor: Actor, *, topic: s
             yield from _end_lease(admin, found.queue)
             moved = yield from _give_up(admin, found.queue, head)
     yield from go_on(admin, found.queue)
-    yield from audit(admin, actor, "keys skip", f"key {shown(key)} of {consumer}", {
-        "topic": found.queue["topic"], "dead_letter": moved, "held_by": found.held_by})
+    yield from audit(
+        admin,
+        actor,
+        "keys skip",
+        f"key {shown(key)} of {consumer}",
+        {"topic": found.queue["topic"], "dead_letter": moved, "held_by": found.held_by},
+    )
     return "the key goes on" if moved is None else f"its first message is dead letter {moved} now; the key goes on"
 
 
@@ -156,7 +190,8 @@ def _give_up(admin: AdminSteps, queue: dict[str, Any], head: _Head) -> Steps[int
     place, letter = {**queue, "position": head.position}, head.dead_letter
     if letter is not None:
         yield admin.sql(
-            "update {s}.dead_letters set state = 'open', reason = 'skipped', changed_at = {now} where id = :id", id=letter)
+            "update {s}.dead_letters set state = 'open', reason = 'skipped', changed_at = {now} where id = :id", id=letter
+        )
     else:
         made = yield admin.sql(
             f"""insert into {{s}}.dead_letters (consumer, owner, reason, fingerprint, error, source, message_id, type,
@@ -165,12 +200,17 @@ def _give_up(admin: AdminSteps, queue: dict[str, Any], head: _Head) -> Steps[int
                 select consumer, coalesce((select owner from {{s}}.consumers c where c.id = :consumer), ''), 'skipped',
                    'skipped', error, source, id, type, hash, topic, record_log, record_partition, record_offset,
                    timestamp_ms, keyed, key, record_key, position, body, headers, attempts, crashes, redrives, history
-                from {{s}}.parked where {KEY} and position = :position returning id""", **place)
+                from {{s}}.parked where {KEY} and position = :position returning id""",
+            **place,
+        )
         letter = int(made.rows[0][0])
     yield admin.sql(f"delete from {{s}}.parked where {KEY} and position = :position", **place)
     yield admin.sql(
         f"update {{s}}.inbox set state = 'd', changed_at = {{now}} where {INBOX} and state = 'k'",
-        consumer=queue["consumer"], id=head.id, source=head.source)
+        consumer=queue["consumer"],
+        id=head.id,
+        source=head.source,
+    )
     return letter
 
 
@@ -181,7 +221,9 @@ def record_of_head(admin: AdminSteps, consumer: str, key: bytes, *, topic: str |
         return (yield from record_of(admin, found.held_by[0]))[1]
     row = yield admin.sql(
         f"select topic, record_log, record_partition, record_offset, record_key, body, headers, timestamp_ms "
-        f"from {{s}}.parked where {KEY} order by position limit 1", **found.queue)
+        f"from {{s}}.parked where {KEY} order by position limit 1",
+        **found.queue,
+    )
     return record_from(*row.rows[0]) if row.rows else None
 
 
@@ -202,12 +244,25 @@ def replace(
         raise Refused(f"nothing waits behind key {shown(key)!r}; `bothends keys retry` lets it go on")
     yield admin.sql(
         f"update {{s}}.parked set body = :body where {KEY} and position = :position",
-        **found.queue, position=head.position, body=body)
+        **found.queue,
+        position=head.position,
+        body=body,
+    )
     yield from _end_lease(admin, found.queue)
     yield from go_on(admin, found.queue)
-    yield from audit(admin, actor, "keys replace", f"key {shown(key)} of {consumer}", {
-        "topic": found.queue["topic"], "message_id": head.id, "source": head.source, "hash": bytes(head.hash).hex(),
-        "edited_hash": content_hash(body).hex()})
+    yield from audit(
+        admin,
+        actor,
+        "keys replace",
+        f"key {shown(key)} of {consumer}",
+        {
+            "topic": found.queue["topic"],
+            "message_id": head.id,
+            "source": head.source,
+            "hash": bytes(head.hash).hex(),
+            "edited_hash": content_hash(body).hex(),
+        },
+    )
     return f"{head.id} has its new body, due now"
 
 

@@ -92,8 +92,11 @@ def gauges(console: Console, numbers: Mapping[str, Any]) -> Values:
     for consumer in numbers["consumers"]:
         name = consumer["consumer"]
         declared = console.declared(name)
-        database = console.database(declared.service if declared is not None else next(
-            one for one in console.app.services if name.startswith(console.prefix(one))))
+        database = console.database(
+            declared.service
+            if declared is not None
+            else next(one for one in console.app.services if name.startswith(console.prefix(one)))
+        )
         more = database.ask(_more(database.store.admin, name, declared.timeout_s if declared is not None else 0.0))
         found |= _of_consumer(consumer | more)
     return {series: [float(value)] for series, value in found.items()}
@@ -101,8 +104,10 @@ def gauges(console: Console, numbers: Mapping[str, Any]) -> Values:
 
 def _of_outbox(outbox: Mapping[str, Any]) -> dict[Series, float]:
     plain = {
-        "relays_alive": len(outbox["relays"]), "outbox_pending": outbox["waiting"] + outbox["held"] + outbox["delayed_due"],
-        "outbox_oldest_age_seconds": outbox["oldest_age_s"] or 0, "outbox_dead": outbox["dead"],
+        "relays_alive": len(outbox["relays"]),
+        "outbox_pending": outbox["waiting"] + outbox["held"] + outbox["delayed_due"],
+        "outbox_oldest_age_seconds": outbox["oldest_age_s"] or 0,
+        "outbox_dead": outbox["dead"],
         "outbox_troubles": len(outbox["troubles"]) + sum(relay["state"] != "ok" for relay in outbox["relays"]),
         "outbox_delayed": max(0, outbox["delayed"] - outbox["delayed_due"]),
         "outbox_retained_bytes": max((slot["retained_bytes"] or 0 for slot in outbox["slots"]), default=0),
@@ -121,11 +126,17 @@ def _of_outbox(outbox: Mapping[str, Any]) -> dict[Series, float]:
 def _of_consumer(one: Mapping[str, Any]) -> dict[Series, float]:
     name, job = one["consumer"], one.get("job")
     plain = {
-        "consumer_alive": one["worker_alive"], "consumer_paused": one["paused"], "parked_messages": one["parked"],
-        "parked_keys": one["parked_keys"], "parked_oldest_age_seconds": one["oldest_parked_age_s"] or 0,
-        "parked_full": one["parked_full"], "held_keys": one["held_keys"], "dead_letter_causes": one["fingerprints"],
+        "consumer_alive": one["worker_alive"],
+        "consumer_paused": one["paused"],
+        "parked_messages": one["parked"],
+        "parked_keys": one["parked_keys"],
+        "parked_oldest_age_seconds": one["oldest_parked_age_s"] or 0,
+        "parked_full": one["parked_full"],
+        "held_keys": one["held_keys"],
+        "dead_letter_causes": one["fingerprints"],
         "consumer_troubles": len(one["troubles"]) + (one["stalled_by"] is not None or one["stalled_s"] is not None),
-        "dead_letters_on_hold": one["dead_on_hold"], "dead_letter_oldest_age_seconds": one["oldest_dead_age_s"] or 0,
+        "dead_letters_on_hold": one["dead_on_hold"],
+        "dead_letter_oldest_age_seconds": one["oldest_dead_age_s"] or 0,
     }
     plain |= _of_verification(one)
     if job is not None:
@@ -173,24 +184,32 @@ def _more(admin: AdminSteps, name: str, timeout_s: float) -> Steps[dict[str, Any
     keys = f"{{s}}.blocked_keys where {mine} and state <> 'held' and next_at <= (select {{ago:ago_s}})"
     due_keys = yield from counted(admin, keys, name=name, ago_s=-SOON_S)
     due = yield from counted(
-        admin, f"(select * from {keys} limit :cap) due join {{s}}.parked using (consumer, topic, key, keyed)",
-        name=name, ago_s=-SOON_S)
+        admin,
+        f"(select * from {keys} limit :cap) due join {{s}}.parked using (consumer, topic, key, keyed)",
+        name=name,
+        ago_s=-SOON_S,
+    )
     # A start marker that is older than a handler may run was left by a dead worker.
     runs = yield admin.sql(
         f"select worker, messages from {{s}}.runs where {mine} and not voided and opened > {{ago:ago_s}} limit 1000",
-        name=name, ago_s=min(timeout_s, 86_400.0))
+        name=name,
+        ago_s=min(timeout_s, 86_400.0),
+    )
     dead = yield admin.sql(
         f"""select reason, sum(letters) from (
                 select sum(letters) as letters,
                     (select reason from {{s}}.dead_letters d where d.consumer = n.consumer and d.fingerprint = n.fingerprint
                      and state = 'open' order by at limit 1) as reason
                 from {{s}}.dead_counts n where hour = 0 and {mine} group by consumer, fingerprint) causes
-            where reason is not null group by reason""", name=name)
+            where reason is not null group by reason""",
+        name=name,
+    )
     # Workers carry on redrive jobs, so an unfinished one must keep a worker alive.
     jobs = yield admin.sql("select consumers from {s}.redrive_jobs where next_at is not null and state = 'running' limit 1000")
-    redriving = int(any(name in json.loads(consumers) for consumers, in jobs.rows))
+    redriving = int(any(name in json.loads(consumers) for (consumers,) in jobs.rows))
     return {
-        "due": max(due, redriving), "due_keys": max(due_keys, redriving),
+        "due": max(due, redriving),
+        "due_keys": max(due_keys, redriving),
         "dead_by_reason": {reason: count for reason, count in dead.rows},
         "running": len({tuple(message) for _, messages in runs.rows for message in json.loads(messages)}),
         "busy_workers": len({worker for worker, _ in runs.rows}),

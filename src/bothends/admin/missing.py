@@ -22,7 +22,15 @@ from bothends.stores.troubles import Trouble
 from bothends.stores.verifying import Source
 
 __all__ = [
-    "SILENT_S", "cannot_verify", "dismiss", "events", "manifest_topics", "overview", "problems", "unheard", "verification",
+    "SILENT_S",
+    "cannot_verify",
+    "dismiss",
+    "events",
+    "manifest_topics",
+    "overview",
+    "problems",
+    "unheard",
+    "verification",
 ]
 
 SILENT_S = 600.0
@@ -66,9 +74,13 @@ def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: 
     if verified and not others:
         recent = yield admin.sql(
             "select distinct source from (select source from {s}.inbox where consumer = :consumer and state = 'p' "
-            "order by changed_at desc limit :most) recent order by source", consumer=number, most=_RECENT_MAX)
-        others = [f"source {source}: {no_manifests}" for (source,) in recent.rows
-                  if source not in {one["source"] for one in verified}][:_IDS_SHOWN]
+            "order by changed_at desc limit :most) recent order by source",
+            consumer=number,
+            most=_RECENT_MAX,
+        )
+        others = [
+            f"source {source}: {no_manifests}" for (source,) in recent.rows if source not in {one["source"] for one in verified}
+        ][:_IDS_SHOWN]
     return {"verified": verified, "not_verified": others}
 
 
@@ -77,7 +89,10 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
     rows = "from {s}.manifests where consumer = :consumer and origin {any:origins}"
     totals = yield admin.sql(
         "select {unix}, min(since), min(case when missing then since end), "
-        f"cast(coalesce(sum(case when missing then count end), 0) as bigint) {rows}", consumer=consumer, origins=origins)
+        f"cast(coalesce(sum(case when missing then count end), 0) as bigint) {rows}",
+        consumer=consumer,
+        origins=origins,
+    )
     [(now_s, open_since, missing_since, missing)] = totals.rows
     gaps = [gap for one in family for gap in one.gaps]
     until = min(time for time in (latest.until, open_since, *(gap.since for gap in gaps)) if time is not None)
@@ -86,15 +101,24 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
         few = missing <= _IDS_SHOWN and not gaps
         found = yield admin.sql(
             f"select number, {'pages' if few else 'null'} {rows} and missing = true order by id limit :most",
-            consumer=consumer, origins=origins, most=_MANIFESTS_MAX)
+            consumer=consumer,
+            origins=origins,
+            most=_MANIFESTS_MAX,
+        )
         numbers += [(number, number) for number, _ in found.rows]
         ids = [id for _, pages in found.rows if few for _, _, id in _events(manifests.decode_pages(pages))]
     repair = _command(latest, numbers, ids, group) if numbers else None
     return {
-        "topic": latest.topic, "source": latest.source, "since": rfc3339(min(one.since for one in family)),
-        "until": rfc3339(until), "age_s": round(max(0.0, now_s - until), 1), "ended": latest.ended,
-        "missing": missing, "missing_since": missing_since and rfc3339(missing_since),
-        "missing_age_s": missing_since and round(max(0.0, now_s - missing_since), 1), "repair": repair,
+        "topic": latest.topic,
+        "source": latest.source,
+        "since": rfc3339(min(one.since for one in family)),
+        "until": rfc3339(until),
+        "age_s": round(max(0.0, now_s - until), 1),
+        "ended": latest.ended,
+        "missing": missing,
+        "missing_since": missing_since and rfc3339(missing_since),
+        "missing_age_s": missing_since and round(max(0.0, now_s - missing_since), 1),
+        "repair": repair,
         "manifests_missing": sum(gap.last - gap.first + 1 for gap in gaps),
         "unverified": sum(one.unverified for one in family),
         "silent_s": round(max(0.0, latest.checked_at - max(one.quiet_since for one in family)), 1),
@@ -105,8 +129,22 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
 def _command(of: Source, numbers: Sequence[tuple[int, int]], ids: Sequence[str], group: str) -> str:
     """Returns one command for missing events and manifests: after a second one, earlier events could be late."""
     named = [word for id in dict.fromkeys(ids) for word in ("--id", id)] if all(map(_can_be_typed, ids)) else []
-    return shlex.join(["bothends", "outbox", "resend", "--source", of.source, "--topic", of.topic, "--manifests",
-                       text_of(numbers), *named, "--for", group])
+    return shlex.join(
+        [
+            "bothends",
+            "outbox",
+            "resend",
+            "--source",
+            of.source,
+            "--topic",
+            of.topic,
+            "--manifests",
+            text_of(numbers),
+            *named,
+            "--for",
+            group,
+        ]
+    )
 
 
 def _can_be_typed(id: str) -> bool:
@@ -120,15 +158,27 @@ def _events(pages: Iterable[manifests.Page]) -> list[tuple[float, str, str]]:
 def unheard(admin: AdminSteps, consumer: Mapping[str, Any], sent: Iterable[KeptTopic]) -> Steps[list[Trouble]]:
     """Finds a consumer that has had none of the manifests that an outbox has ``sent`` for a long time."""
     heard = {(one["topic"], one["source"]) for one in consumer["verified"]}
-    lacking = [one for one in sent if one.topic in consumer["topics"] and (one.topic, one.source) not in heard
-               and not one.ended and one.listed_at - one.began > SILENT_S]
+    lacking = [
+        one
+        for one in sent
+        if one.topic in consumer["topics"]
+        and (one.topic, one.source) not in heard
+        and not one.ended
+        and one.listed_at - one.began > SILENT_S
+    ]
     if not lacking or not consumer["worker_alive"]:
         return []
     starts = yield from seen(admin, "start", (yield from consumer_row(admin, consumer["consumer"])).id)
     if min(starts.values(), default=SILENT_S) < SILENT_S / 5:
         return []
-    return [Trouble("not_verified", f"none of the manifests of {one.source} for topic {one.topic} has come",
-                    "`bothends topics check` shows what is missing; workers need the right to read them") for one in lacking]
+    return [
+        Trouble(
+            "not_verified",
+            f"none of the manifests of {one.source} for topic {one.topic} has come",
+            "`bothends topics check` shows what is missing; workers need the right to read them",
+        )
+        for one in lacking
+    ]
 
 
 def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | None]]:
@@ -140,26 +190,44 @@ def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | Non
         if one["missing"]:
             state = "overdue" if one["overdue"] else "lost"  # a queue cannot prove that a message will never come
             once = "; if this database was restored, its records of ctx.once are gone too" if status.get("has_effects") else ""
-            found.append((
-                f"{amount(one['missing'], 'event')} {of} {'is' if one['missing'] == 1 else 'are'} {state}, the first "
-                f"published at {one['missing_since']}{once}",
-                f"{there}: `{one['repair']}`; `bothends missing list --consumer {name}` names them",
-                "events_missing", one["missing_age_s"]))
+            found.append(
+                (
+                    f"{amount(one['missing'], 'event')} {of} {'is' if one['missing'] == 1 else 'are'} {state}, the first "
+                    f"published at {one['missing_since']}{once}",
+                    f"{there}: `{one['repair']}`; `bothends missing list --consumer {name}` names them",
+                    "events_missing",
+                    one["missing_age_s"],
+                )
+            )
         if one["manifests_missing"]:
-            found.append((
-                f"{amount(one['manifests_missing'], 'manifest')} {of} never came, so events may be lost",
-                f"{there}: `{one['repair']}`", "manifests_missing", one["age_s"]))
+            found.append(
+                (
+                    f"{amount(one['manifests_missing'], 'manifest')} {of} never came, so events may be lost",
+                    f"{there}: `{one['repair']}`",
+                    "manifests_missing",
+                    one["age_s"],
+                )
+            )
         if one["ended"] or not status["worker_alive"]:
             continue
         if one["silent_s"] > SILENT_S:
-            found.append((
-                f"no manifest {of} has come for {one['silent_s'] / 60:.0f} min, so its events may be lost too",
-                f"see `bothends health` {there}; if it is gone for good: {give_up}", "not_verified", one["silent_s"]))
+            found.append(
+                (
+                    f"no manifest {of} has come for {one['silent_s'] / 60:.0f} min, so its events may be lost too",
+                    f"see `bothends health` {there}; if it is gone for good: {give_up}",
+                    "not_verified",
+                    one["silent_s"],
+                )
+            )
         elif one["checked_age_s"] > SILENT_S and min(status["start_ages_s"], default=SILENT_S) >= SILENT_S / 10:
-            found.append((
-                f"no worker has compared the events {of} for {one['checked_age_s'] / 60:.0f} min",
-                f"see `not_verified` in a worker's log, and `bothends topics check`; to verify them no more: {give_up}",
-                "not_verified", one["checked_age_s"]))
+            found.append(
+                (
+                    f"no worker has compared the events {of} for {one['checked_age_s'] / 60:.0f} min",
+                    f"see `not_verified` in a worker's log, and `bothends topics check`; to verify them no more: {give_up}",
+                    "not_verified",
+                    one["checked_age_s"],
+                )
+            )
     return found
 
 
@@ -173,9 +241,20 @@ def events(admin: AdminSteps, name: str, limit: int) -> Steps[list[dict[str, Any
         if not (some := (yield from verifying.open_manifests(admin, row.id, missing=True, after=after, most=20))):
             break
         after = some[-1].id
-        found += [{"consumer": row.name, "topic": sources[one.origin].topic, "source": sources[one.origin].source, "id": id,
-                   "type": type_, "published": rfc3339(at), "manifest": one.number}
-                  for one in some if one.origin in sources for at, type_, id in _events(one.pages)]
+        found += [
+            {
+                "consumer": row.name,
+                "topic": sources[one.origin].topic,
+                "source": sources[one.origin].source,
+                "id": id,
+                "type": type_,
+                "published": rfc3339(at),
+                "manifest": one.number,
+            }
+            for one in some
+            if one.origin in sources
+            for at, type_, id in _events(one.pages)
+        ]
     return found[:limit]
 
 
@@ -192,10 +271,12 @@ def overview(console: Console, consumer: str | None, service: str | None, limit:
                 verified += [{"consumer": row.name, **one} for one in state["verified"]]
                 found += database.ask(events(admin, row.name, limit)) if state["verified"] else []
     return {
-        "events": found, "missing": sum(one["missing"] for one in verified),
+        "events": found,
+        "missing": sum(one["missing"] for one in verified),
         "manifests_missing": sum(one["manifests_missing"] for one in verified),
         "repairs": [one["repair"] for one in verified if one["repair"]],
-        "verified": verified}
+        "verified": verified,
+    }
 
 
 def dismiss(admin: AdminSteps, name: str, actor: Actor) -> Steps[dict[str, int]]:
@@ -205,7 +286,8 @@ def dismiss(admin: AdminSteps, name: str, actor: Actor) -> Steps[dict[str, int]]
     yield from admin.lock(f"manifests {row.id}")
     gone = yield admin.sql(
         "delete from {s}.manifests where consumer = :consumer and missing = true returning origin, count, pages",
-        consumer=row.id)
+        consumer=row.id,
+    )
     now_s = (yield admin.sql("select {unix}")).rows[0][0]
     counts = {"events": sum(count for _, count, _ in gone.rows), "manifests": 0, "silent_sources": 0}
     for one in (yield from verifying.sources(admin, row.id)):
@@ -214,7 +296,10 @@ def dismiss(admin: AdminSteps, name: str, actor: Actor) -> Steps[dict[str, int]]
         counts["silent_sources"] += silent
         yield admin.change(
             "update {s}.sources set gaps = '[]', ended = :ended, unverified = unverified + :more where id = :id",
-            id=one.id, ended=one.ended or silent, more=sum(count for origin, count, _ in gone.rows if origin == one.id))
+            id=one.id,
+            ended=one.ended or silent,
+            more=sum(count for origin, count, _ in gone.rows if origin == one.id),
+        )
         if one.gaps:  # their events are unknown, so their whole time is given up
             yield from verifying.note_start(admin, row.id, one.topic, skipped=True, ahead_s=one.until - now_s)
             yield from verifying.verify_from(admin, row.id, one, one.until)

@@ -24,7 +24,10 @@ _NAMED_MAX = 10_000
 def _held(admin: AdminSteps, which: str, limit: int, **params: Any) -> Steps[list[dict[str, Any]]]:
     found = yield admin.sql(
         "select seq, id, source, type, topic, key, state, attempts, reason, error, owner_request, {at:held_at}, {at:next_at} "
-        f"from {{s}}.held where {which} order by seq limit :limit", limit=limit, **params)
+        f"from {{s}}.held where {which} order by seq limit :limit",
+        limit=limit,
+        **params,
+    )
     rows = named(found, "seq id source type topic key state attempts reason error request at next_at")
     return [{**row, "key": shown(row["key"])} for row in rows]
 
@@ -36,8 +39,7 @@ def dead(admin: AdminSteps, *, seqs: Sequence[int] = (), limit: int = 100) -> St
     """
     params: dict[str, Any] = {}
     names = listed(params, "seq", seqs[:_NAMED_MAX])
-    rows = yield from _held(
-        admin, f"state = 'dead' {f'and seq in ({names})' if names else ''}", len(seqs) or limit, **params)
+    rows = yield from _held(admin, f"state = 'dead' {f'and seq in ({names})' if names else ''}", len(seqs) or limit, **params)
     if missing := sorted(set(seqs) - {row["seq"] for row in rows}):
         raise NotThere(f"no event {missing[0]} is dead in the outbox; `bothends dead list --outbox` shows them")
     return rows
@@ -75,7 +77,10 @@ def request_key(
 def _head(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[int]:
     found = yield admin.sql(
         f"select topic, min(seq) from {{s}}.held where key = :key and state <> 'behind' and not passed "
-        f"{'' if topic is None else 'and topic = :topic'} group by topic order by topic", key=key, topic=topic)
+        f"{'' if topic is None else 'and topic = :topic'} group by topic order by topic",
+        key=key,
+        topic=topic,
+    )
     if not found.rows:
         raise NotThere(f"no key {shown(key)!r} waits in the outbox; `bothends keys list --outbox` shows them")
     if len(found.rows) > 1:
@@ -83,9 +88,7 @@ def _head(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[int]:
     return int(found.rows[0][1])
 
 
-def replace(
-    admin: AdminSteps, key: bytes, body: bytes | None, actor: Actor, *, topic: str | None = None
-) -> Steps[str]:
+def replace(admin: AdminSteps, key: bytes, body: bytes | None, actor: Actor, *, topic: str | None = None) -> Steps[str]:
     """Gives the dead first event of a key another body, keeps its id, and requests its retry.
 
     The event must be dead: of others, a relay may have a copy in memory.
@@ -96,9 +99,13 @@ def replace(
         raise Refused(f"event {seq} is still being tried; replace it once it is dead")
     id_, old = row.rows[0]
     yield admin.sql(
-        "update {s}.held set body = :body, owner_request = 'retry' where seq = :seq and state = 'dead'",
-        body=body, seq=seq)
-    yield from audit(admin, actor, "outbox replace", f"event {seq}", {
-        "id": id_, "hash": content_hash(None if old is None else bytes(old)).hex(),
-        "edited_hash": content_hash(body).hex()})
+        "update {s}.held set body = :body, owner_request = 'retry' where seq = :seq and state = 'dead'", body=body, seq=seq
+    )
+    yield from audit(
+        admin,
+        actor,
+        "outbox replace",
+        f"event {seq}",
+        {"id": id_, "hash": content_hash(None if old is None else bytes(old)).hex(), "edited_hash": content_hash(body).hex()},
+    )
     return f"event {seq} has its new body; a relay publishes it"

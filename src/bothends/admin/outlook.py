@@ -52,8 +52,11 @@ class History:
 
     def curve(self, name: str, place: str = "") -> list[tuple[float, int]]:
         """Returns (seconds before the latest sample, value), the oldest first."""
-        return [(round(self._samples[-1][0] - at, 1), value) for at, values in self._samples
-                if (value := values.get((name, place))) is not None]
+        return [
+            (round(self._samples[-1][0] - at, 1), value)
+            for at, values in self._samples
+            if (value := values.get((name, place))) is not None
+        ]
 
     def growth_per_s(self, name: str, place: str) -> float | None:
         """Returns how fast a number has risen (or fallen, below 0) lately. None unless it has done so in each third of that
@@ -77,8 +80,9 @@ def _of_consumer(console: Console, status: Mapping[str, Any], history: History) 
         return
     most = console.app.settings[declared.service.name].parked_max
     if (parks := history.growth_per_s("parked", name) or 0) > 0 and status["parked"] < most:
-        yield Forecast(name, f"it stops taking new messages, at {most:,} parked ones (parked_max)",
-                       (most - status["parked"]) / parks)
+        yield Forecast(
+            name, f"it stops taking new messages, at {most:,} parked ones (parked_max)", (most - status["parked"]) / parks
+        )
     if status["lag"] and (grows := history.growth_per_s("lag", name) or 0) > 0:
         try:
             windows = [console.answering_broker(declared.service).window(topic) for topic in status["topics"]]
@@ -87,5 +91,8 @@ def _of_consumer(console: Console, status: Mapping[str, Any], history: History) 
         for topic, keep_s, _ in windows:
             if keep_s:
                 kept = keep_s * (grows + status["processed_per_s"])  # what comes in while the topic keeps a record
-                yield Forecast(name, f"the broker may delete unread events of {topic} (its retention)",
-                               max(0.0, (kept - status["lag"]) / grows))
+                yield Forecast(
+                    name,
+                    f"the broker may delete unread events of {topic} (its retention)",
+                    max(0.0, (kept - status["lag"]) / grows),
+                )

@@ -33,19 +33,34 @@ from bothends.stores.steps import Steps, run
 from bothends.stores.verifying import start_row, unsettled_s
 
 __all__ = [
-    "Purged", "inbox_cutoff_s", "keep_of", "note_purgeable", "purge", "purge_forgotten", "purge_given_ids", "purge_history",
+    "Purged",
+    "inbox_cutoff_s",
+    "keep_of",
+    "note_purgeable",
+    "purge",
+    "purge_forgotten",
+    "purge_given_ids",
+    "purge_history",
     "purge_inbox",
 ]
 
 _BATCH_FIRST, _BATCH_MIN, _BATCH_MAX = 200, 20, 2_000
 _SLOW_S, _QUICK_S = 0.25, 0.05
 _KEYS = {
-    "inbox": "consumer, id, source", "blocked_keys": "consumer, topic, key, keyed",
+    "inbox": "consumer, id, source",
+    "blocked_keys": "consumer, topic, key, keyed",
     "sequences": "consumer, topic, key",
-    "parked": "consumer, topic, key, keyed, position", "dead_letters": "id", "runs": "id",
-    "effects": "consumer, message_id, source, name", "consumer_hours": "consumer, hour",
-    "dead_counts": "id", "dead_holds": "consumer, fingerprint",
-    "sources": "id", "manifests": "id", "dropped": "consumer, id, source", "resent_keys": "consumer, resend, topic, key",
+    "parked": "consumer, topic, key, keyed, position",
+    "dead_letters": "id",
+    "runs": "id",
+    "effects": "consumer, message_id, source, name",
+    "consumer_hours": "consumer, hour",
+    "dead_counts": "id",
+    "dead_holds": "consumer, fingerprint",
+    "sources": "id",
+    "manifests": "id",
+    "dropped": "consumer, id, source",
+    "resent_keys": "consumer, resend, topic, key",
 }
 """The tables with rows of consumers, each with its primary key."""
 
@@ -53,32 +68,51 @@ _KEYS = {
 def _limited(table: str, key: str, rows: str) -> str:
     """Returns a statement that deletes up to ``:limit`` of ``rows``, and waits for no lock. Without MATERIALIZED, PostgreSQL
     may choose again for each row, and exceed the limit."""
-    return (f"delete from {{s}}.{table} where ({key}) in (with chosen as materialized ("
-            f"select {key} from {{s}}.{table} e where {rows} limit :limit {{skipof:e}}) select * from chosen)")
+    return (
+        f"delete from {{s}}.{table} where ({key}) in (with chosen as materialized ("
+        f"select {key} from {{s}}.{table} e where {rows} limit :limit {{skipof:e}}) select * from chosen)"
+    )
 
 
-_INBOX = _limited("inbox", "consumer, id, source", """
-    consumer = :consumer and state = 'p' and changed_at < {ago:cutoff_s} and expires is null order by changed_at""")
+_INBOX = _limited(
+    "inbox",
+    "consumer, id, source",
+    """
+    consumer = :consumer and state = 'p' and changed_at < {ago:cutoff_s} and expires is null order by changed_at""",
+)
 _EXPIRED = _limited("inbox", "consumer, id, source", "expires < (select {unix}) order by expires")
 _OF_SOURCE = "(cast(:source as text) is null or e.source = :source)"
 _OF_SERVICE = "(cast(:service as text) is null or e.consumer + 0 in (select id from {s}.consumers where service = :service))"
 _GIVEN_IDS = _limited("given_ids", "id, source", _OF_SOURCE + " and given_at < {ago:keep_s} order by given_at")
-_LETTERS = _limited("dead_letters", "id", _OF_SERVICE + """
-    and state in ('done', 'discarded') and changed_at < {ago:keep_s} order by changed_at""")
+_LETTERS = _limited(
+    "dead_letters",
+    "id",
+    _OF_SERVICE
+    + """
+    and state in ('done', 'discarded') and changed_at < {ago:keep_s} order by changed_at""",
+)
 # The record of an outside call must outlive its message's inbox row: otherwise a later copy would make the call again.
-_EFFECTS = _limited("effects", "consumer, message_id, source, name", _OF_SERVICE + """
+_EFFECTS = _limited(
+    "effects",
+    "consumer, message_id, source, name",
+    _OF_SERVICE
+    + """
     and e.changed_at < {ago:keep_s} and e.state in ('completed', 'refused', 'not_sent')
     and not exists (select 1 from {s}.inbox i where i.consumer = e.consumer and i.id = e.message_id and i.source = e.source)
     and not exists (select 1 from {s}.dead_letters d where d.consumer = e.consumer and d.message_id = e.message_id
                     and d.state in ('open', 'redriven'))
-    order by e.changed_at""")
+    order by e.changed_at""",
+)
 _REQUESTS = _limited("requests", "id, source", _OF_SOURCE + " and deadline < {ago:keep_s} order by deadline")
 _JOBS = _limited("redrive_jobs", "id", "next_at is null and changed_at < {ago:keep_s}")
 _TRENDS = _limited("dead_counts", "id", "hour between 1 and (select cast({unix} / 3600 as bigint) - 48)")
 _HOLDS = _limited("dead_holds", "consumer, fingerprint", "until < {unix}")
 _KEPT = _limited("kept", "id", "source = :source and at < (select {unix} - :keep_s) and manifest is not null order by at")
-_DROPPED = _limited("dropped", "consumer, id, source",
-                    "consumer = :consumer and at < (select purged_until from {s}.consumers where id = :consumer)")
+_DROPPED = _limited(
+    "dropped",
+    "consumer, id, source",
+    "consumer = :consumer and at < (select purged_until from {s}.consumers where id = :consumer)",
+)
 _PROBES = _limited("resent_keys", "consumer, resend, topic, key", _OF_SERVICE + " and at < (select {unix} - :keep_s)")
 _PAGES_AT_ONCE = 20
 """A kept page may have megabytes, so a batch has this share of the usual rows."""
@@ -118,16 +152,24 @@ def keep_of(consumer: Consumer, broker: Broker | None) -> float | None:
 
 
 def purge(
-    connection: Connection, admin: AdminSteps, keeps: Mapping[str, float | None], settings: Settings, *,
-    retentions: Sequence[Retention], purged: Purged, history: bool = True, keep_going: Callable[[], bool] = _always,
+    connection: Connection,
+    admin: AdminSteps,
+    keeps: Mapping[str, float | None],
+    settings: Settings,
+    *,
+    retentions: Sequence[Retention],
+    purged: Purged,
+    history: bool = True,
+    keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Purges what one service has: inboxes, given ids, and history. ``keeps``: the answer of ``keep_of`` by full name.
     ``retentions``: the answer of ``retentions_beside``."""
     known = run(recorded(admin.table), connection)
     for name, keep_s in keeps.items():
         if keep_s is not None and (row := by_name(known, name)) is not None:
-            purge_inbox(connection, admin, row.id, name, keep_s, grace_s=settings.purge_grace_s, purged=purged,
-                        keep_going=keep_going)
+            purge_inbox(
+                connection, admin, row.id, name, keep_s, grace_s=settings.purge_grace_s, purged=purged, keep_going=keep_going
+            )
             _batches(connection, "dropped events", purged, keep_going, partial(_delete, admin, _DROPPED, consumer=row.id))
     _batches(connection, "expired inbox rows", purged, keep_going, partial(_delete, admin, _EXPIRED))
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)
@@ -142,7 +184,8 @@ def purge(
 
     for source, sharing in [(own.source, same_source), *([(None, every)] if all_told else [])]:
         purge_given_ids(
-            connection, admin, max(one.given_ids_s for one in sharing), source=source, purged=purged, keep_going=keep_going)
+            connection, admin, max(one.given_ids_s for one in sharing), source=source, purged=purged, keep_going=keep_going
+        )
         if history:
             remove("requests", _REQUESTS, max(one.history_s for one in sharing), source=source)
     if history:
@@ -157,13 +200,23 @@ def inbox_cutoff_s(admin: AdminSteps, consumer: int, keep_s: float, grace_s: flo
     """Returns the age from which rows are removed: it counts from the newest activity older than ``grace_s``. None: no rows."""
     last = yield admin.sql(
         "select {age:changed_at} from {s}.inbox where consumer = :consumer and state = 'p' "
-        "and changed_at < {ago:grace_s} order by changed_at desc limit 1", consumer=consumer, grace_s=grace_s)
+        "and changed_at < {ago:grace_s} order by changed_at desc limit 1",
+        consumer=consumer,
+        grace_s=grace_s,
+    )
     return float(last.rows[0][0]) + keep_s if last.rows else None
 
 
 def purge_inbox(
-    connection: Connection, admin: AdminSteps, consumer: int, name: str, keep_s: float, *, grace_s: float,
-    purged: Purged, keep_going: Callable[[], bool] = _always,
+    connection: Connection,
+    admin: AdminSteps,
+    consumer: int,
+    name: str,
+    keep_s: float,
+    *,
+    grace_s: float,
+    purged: Purged,
+    keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes a consumer's processed rows older than ``keep_s``, until none is left or ``keep_going()`` returns False."""
     grace_s = max(grace_s, run(unsettled_s(admin, consumer, _UNSETTLED_MAX_S), connection))
@@ -185,7 +238,9 @@ def note_purgeable(admin: AdminSteps, consumer: int, keep_s: float) -> Steps[Non
     if (cutoff_s := (yield from inbox_cutoff_s(admin, consumer, keep_s, 0.0))) is not None:
         oldest = yield admin.sql(
             "select {age:changed_at} from {s}.inbox where consumer = :consumer and state = 'p' and expires is null "
-            "order by changed_at limit 1", consumer=consumer)
+            "order by changed_at limit 1",
+            consumer=consumer,
+        )
         yield from _note_purge(admin, consumer, max([cutoff_s, *(float(age_s) for (age_s,) in oldest.rows)]), keep_s)
 
 
@@ -194,11 +249,15 @@ def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, keep_s: float
     yield admin.change(
         "update {s}.consumers set purged_until = {unix} - :age_s where id = :consumer and purged_until < {unix} - :age_s and ("
         "purged_until > 0 or started_at < {ago:age_s} or exists (select 1 from {s}.inbox where consumer = :consumer and "
-        "state = 'p' and changed_at < {ago:age_s}))", consumer=consumer, age_s=cutoff_s - min(_SKEW_S, keep_s / 4))
+        "state = 'p' and changed_at < {ago:age_s}))",
+        consumer=consumer,
+        age_s=cutoff_s - min(_SKEW_S, keep_s / 4),
+    )
 
 
 def purge_kept(connection: Connection, admin: AdminSteps, *, purged: Purged, keep_going: Callable[[], bool] = _always) -> None:
     """Removes the published events that are older than their source's ``outbox_keep``, page by page."""
+
     def pages(source: str, keep_s: float, limit: int) -> Steps[int]:
         most = max(1, limit // _PAGES_AT_ONCE)
         count = yield from _delete(admin, _KEPT, most, source=source, keep_s=keep_s)
@@ -210,7 +269,11 @@ def purge_kept(connection: Connection, admin: AdminSteps, *, purged: Purged, kee
 
 
 def purge_history(
-    connection: Connection, admin: AdminSteps, keep_s: float | None, *, purged: Purged,
+    connection: Connection,
+    admin: AdminSteps,
+    keep_s: float | None,
+    *,
+    purged: Purged,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes closed dead letters, finished outside calls whose inbox row is gone, requests, redrive jobs and audit rows, all
@@ -223,13 +286,19 @@ def purge_history(
 
 
 def purge_forgotten(
-    connection: Connection, admin: AdminSteps, *, purged: Purged, keep_going: Callable[[], bool] = _always,
+    connection: Connection,
+    admin: AdminSteps,
+    *,
+    purged: Purged,
+    keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes every row of the consumers that ``consumers forget`` has marked, and then the consumers."""
     for one in [one for one in run(recorded(admin.table), connection) if not one.service]:
         for table, key in _KEYS.items():
-            text = f"delete from {{s}}.{table} where ({key}) in " \
-                   f"(select {key} from {{s}}.{table} where consumer = :consumer limit :limit)"
+            text = (
+                f"delete from {{s}}.{table} where ({key}) in "
+                f"(select {key} from {{s}}.{table} where consumer = :consumer limit :limit)"
+            )
             _batches(connection, table.replace("_", " "), purged, keep_going, partial(_delete, admin, text, consumer=one.id))
         if keep_going():
             text = "delete from {s}.meta where name like :rows"
@@ -240,7 +309,12 @@ def purge_forgotten(
 
 
 def purge_given_ids(
-    connection: Connection, admin: AdminSteps, keep_s: float, *, source: str | None = None, purged: Purged,
+    connection: Connection,
+    admin: AdminSteps,
+    keep_s: float,
+    *,
+    source: str | None = None,
+    purged: Purged,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes ids that callers gave for ``source`` (None: any) more than ``keep_s`` ago. They may then be used again."""

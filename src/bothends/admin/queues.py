@@ -23,8 +23,16 @@ from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble, backlog_old
 
 __all__ = [
-    "UNREAD_FIX", "ConsumerQueue", "backlog", "check_no_relay", "consumer_queues", "left_behind", "manifest_queues",
-    "resources", "risks", "unread",
+    "UNREAD_FIX",
+    "ConsumerQueue",
+    "backlog",
+    "check_no_relay",
+    "consumer_queues",
+    "left_behind",
+    "manifest_queues",
+    "resources",
+    "risks",
+    "unread",
 ]
 
 UNREAD_FIX = "delete it at the broker once no running release reads it, or let the consumer read that topic again"
@@ -56,7 +64,8 @@ def manifest_queues(console: Console, service: str | None) -> Iterator[ConsumerQ
     sent = {topic for one in console.app.chosen(service) if planned and one.outbox_keep is not None for topic in declared(one)}
     for own in planned:
         if (topic := topic_for(own.topic)) in manifest_topics(own.consumer) and (
-                topic in sent or has_manifests(console.answering_broker(own.consumer.service), own.topic)):
+            topic in sent or has_manifests(console.answering_broker(own.consumer.service), own.topic)
+        ):
             yield own._replace(group=group_for(own.group), topic=topic)
 
 
@@ -76,16 +85,21 @@ def unread(consumer: Consumer, group: str, broker: Broker, note: Callable[[str],
 
 def check_no_relay(console: Console, planned: Sequence[ConsumerQueue]) -> None:
     """Raises Refused if a relay could publish to a new topic before its queues exist: those events would reach no consumer."""
-    missing = [one.topic for one in planned if queue_of(one.topic) is None
-               and console.answering_broker(one.consumer.service).topic(one.topic).state == "missing"]
+    missing = [
+        one.topic
+        for one in planned
+        if queue_of(one.topic) is None and console.answering_broker(one.consumer.service).topic(one.topic).state == "missing"
+    ]
     for service in console.app.services if missing else ():
         try:
             database = console.database(service)
         except (ConfigError, StoreUnavailable):  # as where the broker is set up before any database
             continue
         if database.ask(_relay_lives(database.store.admin)):
-            raise Refused(f"a relay of {service.name} is alive, and would publish to {missing[0]} before its queues exist, "
-                          f"which loses those events; stop the relays, run this command, and start them again")
+            raise Refused(
+                f"a relay of {service.name} is alive, and would publish to {missing[0]} before its queues exist, "
+                f"which loses those events; stop the relays, run this command, and start them again"
+            )
 
 
 def _relay_lives(admin: AdminSteps) -> Steps[bool]:
@@ -99,8 +113,13 @@ def left_behind(console: Console, service: Service, row: Recorded) -> dict[str, 
         return {}
     broker, database = console.answering_broker(service), console.database(service)
     own = database.ask(database.store.inbox.database())
-    states = [state for topic in row.topics if queue_of(topic) is None and (queues := queues_for(broker, topic)) is not None
-              and (state := queues.state(row.group, topic)) is not None]
+    states = [
+        state
+        for topic in row.topics
+        if queue_of(topic) is None
+        and (queues := queues_for(broker, topic)) is not None
+        and (state := queues.state(row.group, topic)) is not None
+    ]
     if any(state.owner is not None and state.owner.id != own for state in states):
         return None
     return {"queued": None if any(one.waiting is None for one in states) else sum(one.waiting or 0 for one in states)}
@@ -114,8 +133,11 @@ def resources(console: Console, service: str | None, note: Callable[[str], objec
         if broker.features.positions or (queues := queues_for(broker, topic)) is None:
             raise ConfigError(f"the broker of {one.name} needs only its topics, which `bothends topics check` lists")
         groups = [console.group(consumer) for consumer in one.consumers.values() if topic in consumer.topics]
-        groups += [group_for(console.group(consumer)) for consumer in console.app.declared(service)
-                   if topic in manifest_topics(consumer)]
+        groups += [
+            group_for(console.group(consumer))
+            for consumer in console.app.declared(service)
+            if topic in manifest_topics(consumer)
+        ]
         found += [new for new in queues.resources(topic, groups) if new not in found] if use.needed else []
     planned = {topic for _, topic, _ in in_use(console, service, lambda _: None)}
     try:
@@ -146,10 +168,14 @@ def backlog(consumer: dict[str, Any], broker: Broker) -> float:
             gaps.append(f"it has no queue for {topic}, and never gets the events that are published meanwhile")
     found = [old for one in states if (old := backlog_old(one.name, one.oldest_s, one.keep_s))]
     if gaps:
-        found.append(Trouble(
-            "topic_unavailable", f"the lag is unknown: {', '.join(gaps)}",
-            "`bothends topics check` says why; `bothends topics create` makes the consumer's own queues, and the program that "
-            "fills a queue declares it. Unread messages of a deleted one are lost"))
+        found.append(
+            Trouble(
+                "topic_unavailable",
+                f"the lag is unknown: {', '.join(gaps)}",
+                "`bothends topics check` says why; `bothends topics create` makes the consumer's own queues, and the program "
+                "that fills a queue declares it. Unread messages of a deleted one are lost",
+            )
+        )
     elif any(one.waiting is None for one in states):
         consumer["uncounted"] = True
     else:
@@ -179,8 +205,9 @@ def risks(consumer: Consumer, group: Callable[[], str], broker: Broker, outage_s
 def _of_unread(consumer: Consumer, group: str, broker: Broker) -> Iterator[Risk]:
     notes: list[str] = []
     for topic, state in unread(consumer, group, broker, notes.append).items():
-        yield Risk("warning", "unread-queue", f"it no longer reads {topic}, and its queue {state.name} goes on filling",
-                   UNREAD_FIX)
+        yield Risk(
+            "warning", "unread-queue", f"it no longer reads {topic}, and its queue {state.name} goes on filling", UNREAD_FIX
+        )
     yield from (Risk("unknown", "unread-queue", one, "run this command with the right to list queues") for one in notes)
 
 
@@ -194,9 +221,14 @@ def _of_queue(consumer: Consumer, state: QueueState, outage_s: float) -> Sequenc
     except ConfigError as error:
         found.append(_refused(error))
     if state.keep_s is not None and state.keep_s < outage_s:
-        found.append(Risk(
-            "warning", "retention", f"{state.name} keeps events for {state.keep_s / 3600:.3g} h, so a longer outage loses them",
-            f"raise its retention to {outage_s / 3600:g} h, or name the longest outage you expect with --outage"))
+        found.append(
+            Risk(
+                "warning",
+                "retention",
+                f"{state.name} keeps events for {state.keep_s / 3600:.3g} h, so a longer outage loses them",
+                f"raise its retention to {outage_s / 3600:g} h, or name the longest outage you expect with --outage",
+            )
+        )
     return found
 
 

@@ -49,8 +49,11 @@ def restart_consumers(console: Console, service: Service, actor: Actor) -> list[
         row, broker = console.recorded(service, *console.names(consumer)), console.answering_broker(service)
         if row is None or not row.topics:
             continue
-        moves = [move for move in consumers.moves(broker, row, consumer.topics, StartAt(), None)
-                 if not move.lag.low <= move.lag.position <= move.lag.high]
+        moves = [
+            move
+            for move in consumers.moves(broker, row, consumer.topics, StartAt(), None)
+            if not move.lag.low <= move.lag.position <= move.lag.high
+        ]
         if moves:
             consumers.reset(console.database(service), broker, row, moves, actor)
             found.append(row.name)

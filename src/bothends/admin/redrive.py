@@ -65,9 +65,7 @@ def decision(text: str) -> Decision:
     return Decision(name, "done", result.encode())
 
 
-def redrive(
-    admin: AdminSteps, letter_id: int, actor: Actor, decisions: Mapping[str, Decision] | None = None
-) -> Steps[Outcome]:
+def redrive(admin: AdminSteps, letter_id: int, actor: Actor, decisions: Mapping[str, Decision] | None = None) -> Steps[Outcome]:
     """Redrives one dead letter.
 
     Raises Refused for a conflict (a message with the same id was processed with other content), and for an outside call
@@ -86,23 +84,35 @@ def redrive(
     if outcome != "redriven":
         yield from let_key_go(admin, letter)
         state = "done" if outcome == "already_done" else "redriven"
-        yield admin.sql("update {s}.dead_letters set state = :state, changed_at = {now} where id = :id",
-                        state=state, id=letter_id)
+        yield admin.sql(
+            "update {s}.dead_letters set state = :state, changed_at = {now} where id = :id", state=state, id=letter_id
+        )
         return outcome
     yield from _park(admin, letter)
     yield admin.sql(
         "update {s}.dead_letters set state = 'redriven', redrives = redrives + 1, changed_at = {now} where id = :id",
-        id=letter_id)
-    yield from audit(admin, actor, "dead redrive", f"dead letter {letter_id}", {
-        "consumer": letter.consumer, "message_id": letter.message_id, "redrives": letter.redrives + 1,
-        "effects": {name: d.verdict for name, d in (decisions or {}).items()}})
+        id=letter_id,
+    )
+    yield from audit(
+        admin,
+        actor,
+        "dead redrive",
+        f"dead letter {letter_id}",
+        {
+            "consumer": letter.consumer,
+            "message_id": letter.message_id,
+            "redrives": letter.redrives + 1,
+            "effects": {name: d.verdict for name, d in (decisions or {}).items()},
+        },
+    )
     return "redriven"
 
 
 def _decide(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decision], actor: Actor) -> Steps[None]:
     where = "consumer = :consumer and message_id = :id and source = :source"
     open_ = yield admin.sql(
-        f"select name from {{s}}.effects where {where} and state in ('unknown', 'in_progress') {{lock}}", **letter.inbox)
+        f"select name from {{s}}.effects where {where} and state in ('unknown', 'in_progress') {{lock}}", **letter.inbox
+    )
     undecided = sorted({row[0] for row in open_.rows} - set(decisions))
     if letter.reason == "outcome_unknown" and undecided:
         raise Refused(
@@ -118,15 +128,20 @@ def _decide(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decis
             f"result = case when :state = 'completed' then cast(:result as {admin.blob}) else result end where {where} "
             f"and name = :name "
             f"and (state in ('unknown', 'in_progress', 'not_sent') or decided_by = 'done' and :verdict = 'done')",
-            **letter.inbox, name=name, state=state, verdict=made.verdict, result=made.result)
+            **letter.inbox,
+            name=name,
+            state=state,
+            verdict=made.verdict,
+            result=made.result,
+        )
         if changed.count == 0:
-            raise Refused(
-                f"dead letter {letter.id} has no open effect {name!r}; `bothends dead show {letter.id}` lists them")
+            raise Refused(f"dead letter {letter.id} has no open effect {name!r}; `bothends dead show {letter.id}` lists them")
 
 
 def _inbox_back(admin: AdminSteps, letter: DeadLetter) -> Steps[Outcome]:
     changed = yield admin.sql(
-        f"update {{s}}.inbox set state = 'k', changed_at = {{now}} where {INBOX} and state in ('d', 'x')", **letter.inbox)
+        f"update {{s}}.inbox set state = 'k', changed_at = {{now}} where {INBOX} and state in ('d', 'x')", **letter.inbox
+    )
     if changed.count:
         return "redriven"
     row = yield admin.sql(f"select state from {{s}}.inbox where {INBOX}", **letter.inbox)
@@ -146,7 +161,9 @@ def _park(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
         yield admin.sql(
             "insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at) "
             "values (:consumer, :topic, :keyed, :key, 'retrying', {now}) "
-            "on conflict (consumer, topic, key, keyed) do update set state = 'retrying', next_at = {now}", **queue)
+            "on conflict (consumer, topic, key, keyed) do update set state = 'retrying', next_at = {now}",
+            **queue,
+        )
     # The hash stays that of the original body, with which copies from the broker's log are compared.
     yield admin.sql(
         f"""insert into {{s}}.parked (consumer, topic, keyed, key, position, source, id, type, hash, record_log,
@@ -156,7 +173,10 @@ def _park(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
                record_log, record_partition, record_offset, timestamp_ms, record_key, body, headers, 0, 0, redrives + 1, id,
                reason, error, history
            from {{s}}.dead_letters where id = :id
-           on conflict do nothing""", **queue, id=letter.id)
+           on conflict do nothing""",
+        **queue,
+        id=letter.id,
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,7 +189,11 @@ class Sorted:
 
 
 def sort(
-    connection: Connection, admin: AdminSteps, broker_of: Callable[[str], Broker | None], letters: Sequence[DeadLetter], *,
+    connection: Connection,
+    admin: AdminSteps,
+    broker_of: Callable[[str], Broker | None],
+    letters: Sequence[DeadLetter],
+    *,
     read_max: int = READ_MAX,
 ) -> Sorted:
     """Runs ``sorting`` without a time limit."""
@@ -177,7 +201,10 @@ def sort(
 
 
 def sorting(
-    admin: AdminSteps, broker_of: Callable[[str], Broker | None], letters: Sequence[DeadLetter], read_max: int,
+    admin: AdminSteps,
+    broker_of: Callable[[str], Broker | None],
+    letters: Sequence[DeadLetter],
+    read_max: int,
 ) -> Steps[Sorted]:
     """Sorts ``letters`` into ready and overtaken ones. ``broker_of`` gives the broker of a consumer; without one, each dead
     letter whose key is not held counts as unsure."""
@@ -222,8 +249,11 @@ def _overtaken(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], r
     for page in pages(broker, topic, partition, begin, end):
         for record in page:
             for id_, offset in by_key.get(record.key, ()):
-                if offset < record.origin.offset and id_ not in found and (
-                        yield from _was_processed(admin, one.consumer_id, record.headers, ignored)):
+                if (
+                    offset < record.origin.offset
+                    and id_ not in found
+                    and (yield from _was_processed(admin, one.consumer_id, record.headers, ignored))
+                ):
                     found.add(id_)
     return found, end >= position and not expired
 
@@ -239,5 +269,8 @@ def _was_processed(admin: AdminSteps, consumer: int, headers: Headers, ignored: 
         return True  # a foreign format: handled, since the group's position is past it
     found = yield admin.sql(
         "select state from {s}.inbox where consumer = :consumer and id = :id and source = :source",
-        consumer=consumer, id=names["ce_id"], source=names["ce_source"])
+        consumer=consumer,
+        id=names["ce_id"],
+        source=names["ce_source"],
+    )
     return found.rows[0][0] == "p" if found.rows else names.get("ce_type") not in ignored  # no row: ignored, or purged since

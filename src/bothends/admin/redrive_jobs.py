@@ -37,13 +37,30 @@ _LOOK_S, _TAKE_OVER_S, _UNATTENDED_S = 0.2, 3.0, 10.0
 _LOCK_S, _FROZEN_S = 0.2, 10.0
 """Seconds that a batch waits for a lock, and that it keeps its own if its process freezes."""
 _COUNTS = ("waiting", "done", "failed_again", "skipped", "refused")
-_FIELDS = ("id", "state", "by", "reason", "consumers", "fingerprint", "rate", "stop_after_failures", "total", *_COUNTS,
-           "refusals")
+_FIELDS = (
+    "id",
+    "state",
+    "by",
+    "reason",
+    "consumers",
+    "fingerprint",
+    "rate",
+    "stop_after_failures",
+    "total",
+    *_COUNTS,
+    "refusals",
+)
 
 
 def start(
-    admin: AdminSteps, wanted: Filter, actor: Actor, *, most: int = JOB_MAX, rate: float | None = None,
-    stop_after_failures: int | None = None, decisions: Mapping[str, Decision] | None = None,
+    admin: AdminSteps,
+    wanted: Filter,
+    actor: Actor,
+    *,
+    most: int = JOB_MAX,
+    rate: float | None = None,
+    stop_after_failures: int | None = None,
+    decisions: Mapping[str, Decision] | None = None,
 ) -> Steps[int]:
     """Starts a job for the first ``most`` (at most ``JOB_MAX``) dead letters that ``wanted`` selects, and returns its number.
 
@@ -60,8 +77,14 @@ def start(
         """insert into {s}.redrive_jobs (request, by, reason, fingerprint, decisions, rate, stop_after_failures, at, changed_at)
            values (:request, :by, :reason, :fingerprint, :decisions, :rate, :failures, {now}, {now})
            on conflict do nothing returning id""",
-        request=request, by=actor.by, reason=actor.reason, fingerprint=wanted.fingerprint or "", rate=rate,
-        decisions=json.dumps([str(one) for one in (decisions or {}).values()]), failures=stop_after_failures)
+        request=request,
+        by=actor.by,
+        reason=actor.reason,
+        fingerprint=wanted.fingerprint or "",
+        rate=rate,
+        decisions=json.dumps([str(one) for one in (decisions or {}).values()]),
+        failures=stop_after_failures,
+    )
     if not made.rows:
         return int((yield admin.sql("select id from {s}.redrive_jobs where request = :request", request=request)).rows[0][0])
     number = int(made.rows[0][0])
@@ -69,22 +92,36 @@ def start(
         f"""insert into {{s}}.redrive_letters (job, position, letter, state, redrives)
             select :job, d.position, d.id, d.state, d.redrives from {{s}}.dead_letters d
             join {{s}}.consumers c on c.id = d.consumer where {where} order by d.position, d.id limit :most""",
-        **params, job=number, most=max(0, min(most, JOB_MAX)))
+        **params,
+        job=number,
+        most=max(0, min(most, JOB_MAX)),
+    )
     consumers = [wanted.consumer] if wanted.consumer else (yield from _consumers(admin, number))
     yield admin.change(
         "update {s}.redrive_jobs set total = :total, consumers = :consumers, state = :state, "
         "next_at = case when :busy then {now} end where id = :job",
-        job=number, total=chosen.count, consumers=json.dumps(consumers), busy=chosen.count > 0,
-        state="running" if chosen.count else "finished")
-    yield from audit(admin, actor, "dead redrive", f"redrive job {number}", {
-        "consumers": consumers, "total": chosen.count, "rate": rate, "stop_after_failures": stop_after_failures})
+        job=number,
+        total=chosen.count,
+        consumers=json.dumps(consumers),
+        busy=chosen.count > 0,
+        state="running" if chosen.count else "finished",
+    )
+    yield from audit(
+        admin,
+        actor,
+        "dead redrive",
+        f"redrive job {number}",
+        {"consumers": consumers, "total": chosen.count, "rate": rate, "stop_after_failures": stop_after_failures},
+    )
     return number
 
 
 def _consumers(admin: AdminSteps, number: int) -> Steps[list[str]]:
     found = yield admin.sql(
         "select name from {s}.consumers where id in (select distinct (select consumer from {s}.dead_letters where id = letter) "
-        "from {s}.redrive_letters where job = :job) order by name", job=number)
+        "from {s}.redrive_letters where job = :job) order by name",
+        job=number,
+    )
     return [name for (name,) in found.rows]
 
 
@@ -109,11 +146,21 @@ def jobs(admin: AdminSteps, limit: int = 20, prefixes: Sequence[str] = ()) -> St
 def _read(admin: AdminSteps, which: str, **params: Any) -> Steps[list[dict[str, Any]]]:
     found = yield admin.sql(
         f"select {', '.join(_FIELDS)}, {{at:at}}, {{at:changed_at}}, state = 'running' and next_at < {{ago:silent_s}} "
-        f"from {{s}}.redrive_jobs {which}", **params, silent_s=_UNATTENDED_S)
+        f"from {{s}}.redrive_jobs {which}",
+        **params,
+        silent_s=_UNATTENDED_S,
+    )
     return [
-        row | {"consumers": json.loads(row["consumers"]), "refusals": json.loads(row["refusals"]), "left": _left(row),
-               "unattended": bool(row["unattended"]), "redriven": row["waiting"] + row["done"] + row["failed_again"]}
-        for row in named(found, f"{' '.join(_FIELDS)} at changed_at unattended")]
+        row
+        | {
+            "consumers": json.loads(row["consumers"]),
+            "refusals": json.loads(row["refusals"]),
+            "left": _left(row),
+            "unattended": bool(row["unattended"]),
+            "redriven": row["waiting"] + row["done"] + row["failed_again"],
+        }
+        for row in named(found, f"{' '.join(_FIELDS)} at changed_at unattended")
+    ]
 
 
 def _left(row: Mapping[str, Any]) -> int:
@@ -123,7 +170,8 @@ def _left(row: Mapping[str, Any]) -> int:
 def cancel(admin: AdminSteps, number: int, actor: Actor) -> Steps[bool]:
     """Ends a job. What it has redriven still runs; the rest stays dead. Returns False if it had ended already."""
     ended = yield admin.sql(
-        "update {s}.redrive_jobs set state = 'cancelled', changed_at = {now} where id = :job and state = 'running'", job=number)
+        "update {s}.redrive_jobs set state = 'cancelled', changed_at = {now} where id = :job and state = 'running'", job=number
+    )
     found = yield from job(admin, number)
     if ended.count:
         yield from audit(admin, actor, "dead cancel", f"redrive job {number}", {"left": found["left"]})
@@ -140,7 +188,10 @@ def take_over(admin: AdminSteps, number: int) -> Steps[bool]:
     """Keeps other workers from taking over a job that is due. Returns False if one was quicker."""
     taken = yield admin.sql(
         "update {s}.redrive_jobs set next_at = {in:keep_s} where id in "
-        "(select id from {s}.redrive_jobs where id = :job and next_at <= {now} {skip})", job=number, keep_s=_TAKE_OVER_S)
+        "(select id from {s}.redrive_jobs where id = :job and next_at <= {now} {skip})",
+        job=number,
+        keep_s=_TAKE_OVER_S,
+    )
     return bool(taken.count)
 
 
@@ -176,7 +227,8 @@ def advance(connection: Connection, admin: AdminSteps, number: int) -> dict[str,
 def _batch(admin: AdminSteps, number: int) -> Steps[None]:
     yield from admin.give_way(_LOCK_S, _FROZEN_S)
     locked = yield admin.sql(
-        "select decisions, paced, {unix} from {s}.redrive_jobs where id = :job and next_at is not null {skip}", job=number)
+        "select decisions, paced, {unix} from {s}.redrive_jobs where id = :job and next_at is not null {skip}", job=number
+    )
     if not locked.rows:
         return
     decisions, paced, now_s = locked.rows[0]
@@ -200,11 +252,17 @@ def _batch(admin: AdminSteps, number: int) -> Steps[None]:
     else:
         yield admin.change("delete from {s}.redrive_letters where job = :job and sent = 0", job=number)
     yield admin.change(
-        f"""update {{s}}.redrive_jobs set {', '.join(f'{name} = :{name}' for name in _COUNTS)}, state = :state, paced = :paced,
+        f"""update {{s}}.redrive_jobs set {", ".join(f"{name} = :{name}" for name in _COUNTS)}, state = :state, paced = :paced,
                 refusals = :refusals, next_at = case when :busy then {{in:keep_s}} end,
                 changed_at = case when :moved then {{now}} else changed_at end where id = :job""",
-        **{name: row[name] for name in ("state", *_COUNTS)}, refusals=json.dumps(row["refusals"]), paced=paced, job=number,
-        busy=row["state"] == "running" or row["waiting"] > 0, keep_s=_TAKE_OVER_S, moved=row != before)
+        **{name: row[name] for name in ("state", *_COUNTS)},
+        refusals=json.dumps(row["refusals"]),
+        paced=paced,
+        job=number,
+        busy=row["state"] == "running" or row["waiting"] > 0,
+        keep_s=_TAKE_OVER_S,
+        moved=row != before,
+    )
 
 
 def _count_results(admin: AdminSteps, row: dict[str, Any]) -> Steps[int]:
@@ -219,14 +277,19 @@ def _count_results(admin: AdminSteps, row: dict[str, Any]) -> Steps[int]:
                        and b.topic = d.topic and b.key = d.key and b.keyed = d.keyed) not in ('held', 'gap') then 'runnable'
                    else 'held' end
                from {s}.dead_letters d where d.id = i.letter)
-           from {s}.redrive_letters i where i.job = :job and i.sent = 1""", job=row["id"])
+           from {s}.redrive_letters i where i.job = :job and i.sent = 1""",
+        job=row["id"],
+    )
     ended = {letter: result or "skipped" for letter, result in found.rows if result not in ("held", "runnable")}
     for result in ended.values():
         row[result] += 1
         row["waiting"] -= 1
     if ended:
-        yield admin.change("delete from {s}.redrive_letters where job = :job and sent = 1 and letter {any:ended}",
-                           job=row["id"], ended=admin.values(ended))
+        yield admin.change(
+            "delete from {s}.redrive_letters where job = :job and sent = 1 and letter {any:ended}",
+            job=row["id"],
+            ended=admin.values(ended),
+        )
     return sum(result == "runnable" for _, result in found.rows)
 
 
@@ -234,14 +297,21 @@ def _send(admin: AdminSteps, row: dict[str, Any], count: int, decisions: Mapping
     """Redrives the next ``count`` dead letters, and counts them in ``row``."""
     found = yield admin.sql(
         "select position, letter, state, redrives from {s}.redrive_letters where job = :job and sent = 0 "
-        "order by position, letter limit :count", job=row["id"], count=count)
+        "order by position, letter limit :count",
+        job=row["id"],
+        count=count,
+    )
     for position, letter, state, redrives in found.rows:
         now = yield admin.sql("select state, redrives from {s}.dead_letters where id = :id {lock}", id=letter)
         result = (yield from _redrive(admin, row, letter, decisions)) if now.rows == [(state, redrives)] else "skipped"
         row[result] += 1
         change = "update {s}.redrive_letters set sent = 1" if result == "waiting" else "delete from {s}.redrive_letters"
-        yield admin.change(f"{change} where job = :job and sent = 0 and position = :position and letter = :letter",
-                           job=row["id"], position=position, letter=letter)
+        yield admin.change(
+            f"{change} where job = :job and sent = 0 and position = :position and letter = :letter",
+            job=row["id"],
+            position=position,
+            letter=letter,
+        )
 
 
 def _redrive(admin: AdminSteps, row: dict[str, Any], letter: int, decisions: Mapping[str, Decision]) -> Steps[str]:

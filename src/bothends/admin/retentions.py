@@ -30,8 +30,11 @@ class Retention(NamedTuple):
 def retentions_beside(app: App, service: Service) -> list[Retention]:
     """Returns the retention of each service of the application that uses the same tables as ``service``, itself included."""
     place = app.settings[service.name].database_url, service.schema
-    return [Retention(one.name, one.source, settings.history_keep_days * _DAY_S, settings.given_id_keep_days * _DAY_S)
-            for one in app.services if ((settings := app.settings[one.name]).database_url, one.schema) == place]
+    return [
+        Retention(one.name, one.source, settings.history_keep_days * _DAY_S, settings.given_id_keep_days * _DAY_S)
+        for one in app.services
+        if ((settings := app.settings[one.name]).database_url, one.schema) == place
+    ]
 
 
 def record(admin: AdminSteps, ours: Sequence[Retention]) -> Steps[dict[str, Retention]]:
@@ -42,6 +45,9 @@ def record(admin: AdminSteps, ours: Sequence[Retention]) -> Steps[dict[str, Rete
         if found.get(one.service) != one:
             yield admin.change(
                 "insert into {s}.meta (name, value) values (:name, :value) on conflict (name) do update "
-                "set value = excluded.value", name=_ROW + one.service, value=json.dumps(one))
+                "set value = excluded.value",
+                name=_ROW + one.service,
+                value=json.dumps(one),
+            )
             found[one.service] = one
     return found

@@ -18,10 +18,14 @@ from bothends.stores.steps import Steps, run
 __all__ = ["Tables", "apply", "losses", "not_rolling", "tables_of"]
 
 _ROWS = (
-    ("held where state <> 'dead'", "held event", None), ("held where state = 'dead'", "dead event", None),
-    ("delayed", "delayed event", None), ("parked", "parked message", None),
-    ("dead_letters where state = 'open'", "open dead letter", None), ("inbox", "inbox row", None),
-    ("effects", "effect's record", "effects' records"), ("audit", "audit row", None),
+    ("held where state <> 'dead'", "held event", None),
+    ("held where state = 'dead'", "dead event", None),
+    ("delayed", "delayed event", None),
+    ("parked", "parked message", None),
+    ("dead_letters where state = 'open'", "open dead letter", None),
+    ("inbox", "inbox row", None),
+    ("effects", "effect's record", "effects' records"),
+    ("audit", "audit row", None),
 )
 """The rows that matter, with the noun for one of them and for several."""
 _KEPT, _KEPT_SINCE = ("kept where count > 0", "page of kept events", "pages of kept events"), 8
@@ -51,8 +55,11 @@ def tables_of(app: App, service: str | None) -> list[Tables]:
 def not_rolling(stores: Sequence[Store], to: int | None) -> list[str]:
     """Returns a notice for each database whose workers and relays must be stopped before it goes to version ``to``. Raises
     ConfigError if one of the databases cannot go there, so that none is changed."""
-    return [f"{mask(store.url)} allows no rolling upgrade: {schema.NOT_ROLLING}"
-            for store in stores if not schema.plan(store, schema.shape(store), to).rolling]
+    return [
+        f"{mask(store.url)} allows no rolling upgrade: {schema.NOT_ROLLING}"
+        for store in stores
+        if not schema.plan(store, schema.shape(store), to).rolling
+    ]
 
 
 def apply(tables: Tables, to: int | None) -> dict[str, Any]:
@@ -71,8 +78,13 @@ def apply(tables: Tables, to: int | None) -> dict[str, Any]:
     if tables.by_message and not schema.status(store).pending:
         with closing(store.connect(name="bothends schema")) as connection:
             slot = run(store.relay.log(messages=True).slots.prepare(), connection)
-    return {"service": tables.service, "database": mask(store.url), "applied": applied, "slot": slot,
-            "newer": found.version > found.latest}
+    return {
+        "service": tables.service,
+        "database": mask(store.url),
+        "applied": applied,
+        "slot": slot,
+        "newer": found.version > found.latest,
+    }
 
 
 def losses(stores: Sequence[Store], to: int) -> list[str]:
@@ -84,8 +96,10 @@ def losses(stores: Sequence[Store], to: int) -> list[str]:
             found = schema.shape(store, connection=connection)
             if found.start > to:
                 rows = run(_rows(store.admin, found.start), connection) if to == 0 else [_LATER]
-                lost.append(f"{mask(store.url)} goes from version {found.version} down to {to} and loses "
-                            f"{', '.join(rows) or 'tables that are empty'}.")
+                lost.append(
+                    f"{mask(store.url)} goes from version {found.version} down to {to} and loses "
+                    f"{', '.join(rows) or 'tables that are empty'}."
+                )
     return lost
 
 

@@ -60,13 +60,23 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
             rows = database.ask(consumer_status(admin))
             jobs = {name for c in app.declared(one.name) if c.schedule is not None for name in console.names(c)}
             ours = {name for c in app.declared(one.name) for name in console.names(c)}
-            mine = [row for row in rows if row["consumer"] in jobs or (
-                row["topics"] and (row["consumer"] in ours or row["consumer"].startswith(console.prefix(one))))]
-            loops += [{"consumer": row["consumer"], "processed_per_s": row["processed_per_s"]}
-                      for row in rows if row not in mine and not row["topics"] and row["consumer"].startswith(f"{one.name}.")]
+            mine = [
+                row
+                for row in rows
+                if row["consumer"] in jobs
+                or (row["topics"] and (row["consumer"] in ours or row["consumer"].startswith(console.prefix(one))))
+            ]
+            loops += [
+                {"consumer": row["consumer"], "processed_per_s": row["processed_per_s"]}
+                for row in rows
+                if row not in mine and not row["topics"] and row["consumer"].startswith(f"{one.name}.")
+            ]
             known = [row for row in database.ask(recorded(admin.table)) if row.topics or row.name in jobs]
-            mine += [_never_started(app.full_name(c), c, database.ask(noted(admin))) for c in app.declared(one.name)
-                     if by_name(known, *console.names(c)) is None]
+            mine += [
+                _never_started(app.full_name(c), c, database.ask(noted(admin)))
+                for c in app.declared(one.name)
+                if by_name(known, *console.names(c)) is None
+            ]
             for row in mine:
                 if (job := console.declared(row["consumer"])) is not None and job.schedule is not None:
                     row["job"] = database.ask(job_status(admin, row["consumer"], job.schedule))
@@ -76,8 +86,11 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
             warned += warnings.declared(app.settings[one.name].group_prefix, app.declared(one.name))
         except BothendsError as error:
             outboxes.append({"name": one.name, "error": str(error), "wrong_tables": isinstance(error, WrongTables)})
-            unknown.append(HealthFinding(one.name, str(error), _TABLES_FIX, "tables") if isinstance(error, WrongTables)
-                           else unreachable(one.name, str(error)))
+            unknown.append(
+                HealthFinding(one.name, str(error), _TABLES_FIX, "tables")
+                if isinstance(error, WrongTables)
+                else unreachable(one.name, str(error))
+            )
             continue
         if outbox:
             seen.add(id(database))
@@ -95,7 +108,8 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
             declared = console.declared(consumer["consumer"])
             consumer["runbook"] = declared.runbook if declared is not None else None
             consumer["never_received_types"] = sorted(
-                set(declared.handlers if declared is not None else ()) - set(consumer["received_types"]))
+                set(declared.handlers if declared is not None else ()) - set(consumer["received_types"])
+            )
             if not consumer["topics"]:
                 consumer |= {"lag": 0, "lag_shares": 0, "drain_s": 0.0}
             elif broker is not None:
@@ -108,8 +122,15 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
     names |= {consumer["group"] for consumer in consumers if consumer["consumer"] in names}
     names |= set(map(group_for, names))
     abandoned = _abandoned(brokers, names, unknown)
-    return {"app": app.name, "outboxes": outboxes, "consumers": consumers, "loops": loops, "abandoned": abandoned,
-            "warnings": [one._asdict() for one in warned], **unread(unknown)}
+    return {
+        "app": app.name,
+        "outboxes": outboxes,
+        "consumers": consumers,
+        "loops": loops,
+        "abandoned": abandoned,
+        "warnings": [one._asdict() for one in warned],
+        **unread(unknown),
+    }
 
 
 def unread(unknown: Sequence[HealthFinding]) -> dict[str, Any]:
@@ -134,7 +155,10 @@ def _add_verification(consumer: dict[str, Any], database: Database, declared: Co
 
 
 def _add_unheard(
-    console: Console, consumers: list[dict[str, Any]], databases: dict[str, Database], outboxes: list[Database],
+    console: Console,
+    consumers: list[dict[str, Any]],
+    databases: dict[str, Database],
+    outboxes: list[Database],
     unknown: list[HealthFinding],
 ) -> None:
     """Only where producer and consumer are in one application is it known that manifests are due."""
@@ -146,7 +170,8 @@ def _add_unheard(
             declared, database = console.declared(consumer["consumer"]), databases[consumer["consumer"]]
             if declared is not None and not missing.cannot_verify(declared):
                 consumer["troubles"] += [
-                    one._asdict() for one in database.ask(missing.unheard(database.store.admin, consumer, sent))]
+                    one._asdict() for one in database.ask(missing.unheard(database.store.admin, consumer, sent))
+                ]
     except BothendsError as error:
         unknown.append(unreachable("manifests", str(error)))
 
@@ -160,21 +185,28 @@ def _add_lag(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFindi
         unknown.append(unreachable(name, f"the lag is unknown: {error}"))
         return
     consumer["positions_lost"] = [
-        f"{one.topic}[{one.partition}]" for one in partitions
-        if one.position >= 0 and not one.low <= one.position <= one.high and not consumer["worker_alive"]]
+        f"{one.topic}[{one.partition}]"
+        for one in partitions
+        if one.position >= 0 and not one.low <= one.position <= one.high and not consumer["worker_alive"]
+    ]
     if gaps:
-        consumer["troubles"].append(Trouble(
-            "topic_unavailable", f"the lag is unknown: {', '.join(gaps)}",
-            "`bothends topics check` says why; `bothends topics create` makes a missing topic, and the program that fills a "
-            "queue declares it. Unread messages of a deleted one are lost")._asdict())
+        consumer["troubles"].append(
+            Trouble(
+                "topic_unavailable",
+                f"the lag is unknown: {', '.join(gaps)}",
+                "`bothends topics check` says why; `bothends topics create` makes a missing topic, and the program that fills "
+                "a queue declares it. Unread messages of a deleted one are lost",
+            )._asdict()
+        )
         return
     lags = [(one.topic, max(0, one.high - max(one.position, one.low))) for one in partitions]
     consumer["lag"] = sum(lag for _, lag in lags)
     # How many workers can share the lag: a partition has one reader, a queue any number.
     consumer["lag_shares"] = sum(min(1, lag) if queue_of(topic) is None else lag for topic, lag in lags)
     try:
-        _add_pace(consumer, patience_s, partial(_waited_s, broker, partitions),
-                  has_ages=not any(map(queue_of, consumer["topics"])))
+        _add_pace(
+            consumer, patience_s, partial(_waited_s, broker, partitions), has_ages=not any(map(queue_of, consumer["topics"]))
+        )
     except (PublishError, PositionLost) as error:
         unknown.append(unreachable(name, f"its next record cannot be read: {error}"))
 
@@ -229,10 +261,16 @@ def _left_out(broker: Broker, topic: str, partitions: Sequence[Lag], *, needed: 
 def _waited_s(broker: Broker, partitions: Sequence[Lag]) -> float:
     """Returns the age of the oldest next record in the partitions with the most lag. Lag alone says too little: it may be a
     record that has just come, or the marker of a Kafka transaction."""
-    behind = sorted((offset - one.high, one.topic, one.partition, offset) for one in partitions
-                    if (offset := max(one.position, one.low)) < one.high and queue_of(one.topic) is None)
-    records = [record for _, topic, partition, offset in behind[:_LOOKED_MAX]
-               for record in broker.read(topic, partition=partition, offset=offset, max_records=1)]
+    behind = sorted(
+        (offset - one.high, one.topic, one.partition, offset)
+        for one in partitions
+        if (offset := max(one.position, one.low)) < one.high and queue_of(one.topic) is None
+    )
+    records = [
+        record
+        for _, topic, partition, offset in behind[:_LOOKED_MAX]
+        for record in broker.read(topic, partition=partition, offset=offset, max_records=1)
+    ]
     return max((time.time() - record.timestamp_ms / 1000 for record in records if record.timestamp_ms > 0), default=0.0)
 
 
@@ -265,7 +303,9 @@ def outbox_status(admin: AdminSteps) -> Steps[dict[str, Any]]:
     held = yield admin.sql(
         """select topic, state, count(*), min(time) from
            (select topic, state, time from {s}.held order by seq limit :cap) counted
-           group by topic, state""", cap=COUNT_MAX)
+           group by topic, state""",
+        cap=COUNT_MAX,
+    )
     for topic, state, count, oldest in held.rows:
         row = topics.setdefault(topic, {"topic": topic, "waiting": 0, "oldest_age_s": None, "held": 0, "dead": 0})
         row["dead" if state == "dead" else "held"] += count
@@ -279,26 +319,45 @@ def outbox_status(admin: AdminSteps) -> Steps[dict[str, Any]]:
     relays = yield admin.sql(
         """select r.name, r.host, r.pid, r.state, r.detail, r.wants, r.source, r.reason, {age:r.started_at},
                (select count(*) from {s}.relay_lanes l where l.relay = r.id)
-           from {s}.relays r where r.lease_until > {now} order by r.id limit 100""")
+           from {s}.relays r where r.lease_until > {now} order by r.id limit 100"""
+    )
     slots = [
-        {"slot": slot, "carries": "messages" if messages else "rows", "position": position, "active": bool(active),
-         "wal_status": wal_status or "missing", "retained_bytes": retained, "temporary": temporary}
-        for slot, messages, position, active, wal_status, retained, temporary in (yield from admin.slots()).rows]
+        {
+            "slot": slot,
+            "carries": "messages" if messages else "rows",
+            "position": position,
+            "active": bool(active),
+            "wal_status": wal_status or "missing",
+            "retained_bytes": retained,
+            "temporary": temporary,
+        }
+        for slot, messages, position, active, wal_status, retained, temporary in (yield from admin.slots()).rows
+    ]
     unread = [s["retained_bytes"] or 0 for s in slots if s["carries"] == "messages" and s["wal_status"] != "missing"]
     lost = yield from _lost(admin, "lost the slot")
     debezium, late = yield from debezium_status(admin, COUNT_MAX)
     ages = [t["oldest_age_s"] for t in topics.values() if t["oldest_age_s"] is not None]
     return {
-        "waiting": waiting, "at_least": at_least, "oldest_age_s": _rounded(max(ages, default=None)),
-        "held": sum(t["held"] for t in topics.values()), "dead": sum(t["dead"] for t in topics.values()),
-        "delayed": delayed, "delayed_due": due, "in_per_s": _rounded(rate_in), "out_per_s": _rounded(rate_out),
-        "in_log_bytes": sum(unread) if unread else None, "debezium": debezium,
+        "waiting": waiting,
+        "at_least": at_least,
+        "oldest_age_s": _rounded(max(ages, default=None)),
+        "held": sum(t["held"] for t in topics.values()),
+        "dead": sum(t["dead"] for t in topics.values()),
+        "delayed": delayed,
+        "delayed_due": due,
+        "in_per_s": _rounded(rate_in),
+        "out_per_s": _rounded(rate_out),
+        "in_log_bytes": sum(unread) if unread else None,
+        "debezium": debezium,
         "drain_s": None if unread or debezium else _rounded(drain_s(waiting, rate_in, rate_out)),
         "topics": [{**t, "oldest_age_s": _rounded(t["oldest_age_s"])} for _, t in sorted(topics.items())],
-        "relays": [{**row, "up_s": round(row["up_s"], 1)}
-                   for row in named(relays, "name host pid state detail wants source reason up_s lanes")],
+        "relays": [
+            {**row, "up_s": round(row["up_s"], 1)}
+            for row in named(relays, "name host pid state detail wants source reason up_s lanes")
+        ],
         "troubles": troubles.present((yield from noted(admin)), [OUTBOX], 0.0 if relays.rows else None) + late,
-        "slots": slots, "slots_lost": [{"at": at, "slot": slot, "why": why, **detail} for at, slot, why, detail in lost[:10]],
+        "slots": slots,
+        "slots_lost": [{"at": at, "slot": slot, "why": why, **detail} for at, slot, why, detail in lost[:10]],
     }
 
 
@@ -317,8 +376,7 @@ def _rounded(value: float | None) -> float | None:
 
 
 def _rates(admin: AdminSteps) -> Steps[tuple[float, float]]:
-    out = yield admin.sql(
-        "select {age:at}, published from {s}.relay_progress order by id desc limit :cap", cap=_RECENT_MAX)
+    out = yield admin.sql("select {age:at}, published from {s}.relay_progress order by id desc limit :cap", cap=_RECENT_MAX)
     rate_out = rate_per_s([r[0] for r in out.rows], [r[1] for r in out.rows], window_s=_WINDOW_S)
     came = yield admin.recent_times(_RECENT_MAX)
     ages = sorted(age for age in (_age_s(row[0]) for row in came.rows) if age is not None)
@@ -332,7 +390,11 @@ def _lost(admin: AdminSteps, verb: str) -> Steps[list[tuple[str, str, str, dict[
     """Returns what processes have found missing in the last days: (time, slot or consumer, reason, details)."""
     found = yield admin.sql(
         "select {at:at}, target, reason, detail from {s}.audit where verb = :verb and at > {ago:since_s} "
-        "order by at desc limit :cap", cap=_RECENT_MAX, verb=verb, since_s=_LOST_S)
+        "order by at desc limit :cap",
+        cap=_RECENT_MAX,
+        verb=verb,
+        since_s=_LOST_S,
+    )
     return [(at, target, reason, json.loads(detail)) for at, target, reason, detail in found.rows]
 
 
@@ -343,7 +405,8 @@ def consumer_status(admin: AdminSteps) -> Steps[list[dict[str, Any]]]:
     """
     found = yield admin.sql(
         "select id, name, group_name, owner, paused, parked_full, {age:seen_at}, former, topics, {age:started_at} "
-        "from {s}.consumers order by name limit 1000")
+        "from {s}.consumers order by name limit 1000"
+    )
     lost = yield from _lost(admin, LOST_TOPIC)
     reported = yield from noted(admin)
     rows = []
@@ -351,12 +414,17 @@ def consumer_status(admin: AdminSteps) -> Steps[list[dict[str, Any]]]:
         keys = yield admin.sql(
             """select state, count(*), max({age:since}) from
                (select state, since from {s}.blocked_keys where consumer = :consumer limit :cap) counted group by state
-            """, consumer=number, cap=COUNT_MAX)
+            """,
+            consumer=number,
+            cap=COUNT_MAX,
+        )
         parked = yield from counted(admin, "{s}.parked where consumer = :consumer", consumer=number)
         dead = yield from causes.of_consumer(admin, number)
         received = yield admin.sql(
             "select hour, handled, copies, redelivered from {s}.consumer_hours where consumer = :consumer order by hour desc "
-            "limit 25", consumer=number)
+            "limit 25",
+            consumer=number,
+        )
         apps = yield from applications(admin, number)
         received_types = yield from seen(admin, "received", number)
         ignored = yield from seen(admin, "ignored", number)
@@ -364,30 +432,50 @@ def consumer_status(admin: AdminSteps) -> Steps[list[dict[str, Any]]]:
         starts = yield from seen(admin, "start", number)
         progress_s = min([*received_types.values(), *ignored.values()], default=math.inf)
         states = {state: count for state, count, _ in keys.rows}
-        rows.append({
-            "consumer": name, "group": group, "owner": owner, "paused": bool(paused), "topics": json.loads(topics),
-            "parked_keys": sum(states.values()), "held_keys": states.get("held", 0),
-            "schema_keys": states.get("schema", 0),
-            "oldest_parked_age_s": _rounded(max((age for _, _, age in keys.rows), default=None)),
-            "parked": parked, "parked_full": bool(full),
-            "worker_alive": seen_age_s <= WORKER_GONE_S, "worker_seen_age_s": _rounded(max(0.0, seen_age_s)),
-            "applications": apps, "received_types": sorted(received_types),
-            "ignored_types": [{"type": type_, "age_s": _rounded(age)} for type_, age in ignored.items() if age < _LOST_S],
-            **dead, "key_ages_s": {state: _rounded(age) for state, _, age in keys.rows},
-            "pause": (yield from _pause(admin, name)) if paused else None,
-            "processed_per_s": _rounded((yield from _processed_per_s(admin, number))),
-            "lag": None, "drain_s": None, "hours": named(received, "hour handled copies redelivered"),
-            "topics_lost": [
-                {"at": at, "topic": detail["topic"]} for at, target, _, detail in lost
-                if target in (name, *json.loads(former))][:10],
-            "positions_lost": [], "idle_s": _rounded(min(age_s, progress_s)),
-            "stalled_s": None, "stalled_by": next((error for error, age in stalls.items() if age <= WORKER_GONE_S), None),
-            "stalled_starts": None, "exclusive": (yield from _exclusive(admin, number)),
-            "progress_age_s": None if progress_s == math.inf else _rounded(progress_s),
-            "start_ages_s": [_rounded(age) for age in starts.values() if age < progress_s],
-            "troubles": [*troubles.present(reported, [name, *json.loads(former)], seen_age_s),
-                         *(yield from troubles.crashes(admin, number))],
-        })
+        rows.append(
+            {
+                "consumer": name,
+                "group": group,
+                "owner": owner,
+                "paused": bool(paused),
+                "topics": json.loads(topics),
+                "parked_keys": sum(states.values()),
+                "held_keys": states.get("held", 0),
+                "schema_keys": states.get("schema", 0),
+                "oldest_parked_age_s": _rounded(max((age for _, _, age in keys.rows), default=None)),
+                "parked": parked,
+                "parked_full": bool(full),
+                "worker_alive": seen_age_s <= WORKER_GONE_S,
+                "worker_seen_age_s": _rounded(max(0.0, seen_age_s)),
+                "applications": apps,
+                "received_types": sorted(received_types),
+                "ignored_types": [{"type": type_, "age_s": _rounded(age)} for type_, age in ignored.items() if age < _LOST_S],
+                **dead,
+                "key_ages_s": {state: _rounded(age) for state, _, age in keys.rows},
+                "pause": (yield from _pause(admin, name)) if paused else None,
+                "processed_per_s": _rounded((yield from _processed_per_s(admin, number))),
+                "lag": None,
+                "drain_s": None,
+                "hours": named(received, "hour handled copies redelivered"),
+                "topics_lost": [
+                    {"at": at, "topic": detail["topic"]}
+                    for at, target, _, detail in lost
+                    if target in (name, *json.loads(former))
+                ][:10],
+                "positions_lost": [],
+                "idle_s": _rounded(min(age_s, progress_s)),
+                "stalled_s": None,
+                "stalled_by": next((error for error, age in stalls.items() if age <= WORKER_GONE_S), None),
+                "stalled_starts": None,
+                "exclusive": (yield from _exclusive(admin, number)),
+                "progress_age_s": None if progress_s == math.inf else _rounded(progress_s),
+                "start_ages_s": [_rounded(age) for age in starts.values() if age < progress_s],
+                "troubles": [
+                    *troubles.present(reported, [name, *json.loads(former)], seen_age_s),
+                    *(yield from troubles.crashes(admin, number)),
+                ],
+            }
+        )
     return rows
 
 
@@ -395,16 +483,24 @@ def _exclusive(admin: AdminSteps, consumer: int) -> Steps[list[dict[str, Any]]]:
     """Returns the crash suspects that keep all other handlers of their process waiting for their whole run."""
     found = yield admin.sql(
         "select messages, worker, {age:opened} from {s}.runs where consumer = :consumer and alone and lapses >= :lapses "
-        "and not voided order by id limit 10", consumer=consumer, lapses=LAPSES_MAX)
-    return [{"source": source, "id": id, "worker": worker, "age_s": _rounded(max(0.0, age_s))}
-            for messages, worker, age_s in found.rows for source, id in json.loads(messages)[:1]]
+        "and not voided order by id limit 10",
+        consumer=consumer,
+        lapses=LAPSES_MAX,
+    )
+    return [
+        {"source": source, "id": id, "worker": worker, "age_s": _rounded(max(0.0, age_s))}
+        for messages, worker, age_s in found.rows
+        for source, id in json.loads(messages)[:1]
+    ]
 
 
 def _pause(admin: AdminSteps, consumer: str) -> Steps[dict[str, Any] | None]:
     """Returns who has paused a consumer, why, and how long ago."""
     found = yield admin.sql(
         "select by, reason, {age:at} from {s}.audit where verb = 'consumers pause' and target = :target "
-        "order by at desc limit 1", target=consumer)
+        "order by at desc limit 1",
+        target=consumer,
+    )
     return next(iter(named(found, "by reason age_s")), None)
 
 
@@ -413,7 +509,11 @@ def _processed_per_s(admin: AdminSteps, consumer: int) -> Steps[float]:
     found = yield admin.sql(
         """select count(*), count(case when changed_at >= {ago:window_s} then 1 end), {age:min(changed_at)} from
            (select changed_at from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit :cap) r
-        """, consumer=consumer, cap=_RECENT_MAX, window_s=_WINDOW_S)
+        """,
+        consumer=consumer,
+        cap=_RECENT_MAX,
+        window_s=_WINDOW_S,
+    )
     [(rows, within, oldest_s)] = found.rows
     return float(within / (max(oldest_s, 0.001) if within == rows > 1 else _WINDOW_S))
 
@@ -421,12 +521,42 @@ def _processed_per_s(admin: AdminSteps, consumer: int) -> Steps[float]:
 def _never_started(name: str, consumer: Consumer, reported: Sequence[Noted]) -> dict[str, Any]:
     """Returns the numbers of a consumer that has never run on this database, in the form of ``consumer_status``."""
     return {
-        "consumer": name, "group": name, "owner": consumer.owner or "", "paused": False, "topics": list(consumer.topics),
-        "parked_keys": 0, "held_keys": 0, "schema_keys": 0, "oldest_parked_age_s": None, "parked": 0, "parked_full": False,
-        "worker_alive": False, "worker_seen_age_s": None, "applications": [], "dead": 0, "fingerprints": 0,
-        "oldest_dead_age_s": None, "processed_per_s": 0.0, "lag": None, "drain_s": None, "topics_lost": [], "hours": [],
-        "positions_lost": [], "dead_on_hold": 0, "fingerprints_on_hold": 0, "causes": [], "key_ages_s": {}, "pause": None,
-        "received_types": [], "ignored_types": [], "idle_s": None, "stalled_s": None, "stalled_by": None, "exclusive": [],
-        "progress_age_s": None, "start_ages_s": [], "stalled_starts": None,
+        "consumer": name,
+        "group": name,
+        "owner": consumer.owner or "",
+        "paused": False,
+        "topics": list(consumer.topics),
+        "parked_keys": 0,
+        "held_keys": 0,
+        "schema_keys": 0,
+        "oldest_parked_age_s": None,
+        "parked": 0,
+        "parked_full": False,
+        "worker_alive": False,
+        "worker_seen_age_s": None,
+        "applications": [],
+        "dead": 0,
+        "fingerprints": 0,
+        "oldest_dead_age_s": None,
+        "processed_per_s": 0.0,
+        "lag": None,
+        "drain_s": None,
+        "topics_lost": [],
+        "hours": [],
+        "positions_lost": [],
+        "dead_on_hold": 0,
+        "fingerprints_on_hold": 0,
+        "causes": [],
+        "key_ages_s": {},
+        "pause": None,
+        "received_types": [],
+        "ignored_types": [],
+        "idle_s": None,
+        "stalled_s": None,
+        "stalled_by": None,
+        "exclusive": [],
+        "progress_age_s": None,
+        "start_ages_s": [],
+        "stalled_starts": None,
         "troubles": troubles.present(reported, [name], None),
     }

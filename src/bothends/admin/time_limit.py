@@ -37,8 +37,10 @@ def limited(steps: Steps[T], connection: Connection, limit_s: float) -> Steps[T]
         return (yield from steps)
     except Exception as error:
         if late.is_set() and fault_of(error) is not None:
-            raise TooSlow(f"the database did not answer within {limit_s:g} s{failure}; select less, or see whether it is "
-                          f"overloaded or a table is locked") from error
+            raise TooSlow(
+                f"the database did not answer within {limit_s:g} s{failure}; select less, or see whether it is "
+                f"overloaded or a table is locked"
+            ) from error
         raise
     finally:
         ended.set()

@@ -24,8 +24,22 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Flow", "Use", "declared", "delete", "events_beside", "flows", "forget_manifests", "has_manifests", "in_use",
-    "known_events", "needs_broker", "partitions_of", "readable", "users_of", "uses", "waiting",
+    "Flow",
+    "Use",
+    "declared",
+    "delete",
+    "events_beside",
+    "flows",
+    "forget_manifests",
+    "has_manifests",
+    "in_use",
+    "known_events",
+    "needs_broker",
+    "partitions_of",
+    "readable",
+    "users_of",
+    "uses",
+    "waiting",
 ]
 
 _EVENTS_MAX, _FILES_MAX, _SIZE_MAX = 10_000, 2_000, 1_000_000
@@ -139,8 +153,10 @@ def flows(console: Console, service: str | None, newest: int) -> list[Flow]:
         for type_, handler in consumer.handlers.items():
             for topic in consumer.topics if handler.event.topic is None else [handler.event.topic]:
                 handled.setdefault((topic, type_), []).append(consumer.name)
-    return [Flow(type_, topic, sorted(added.get((topic, type_), ())), handled.get((topic, type_), []))
-            for topic, type_ in sorted(added.keys() | handled.keys())]
+    return [
+        Flow(type_, topic, sorted(added.get((topic, type_), ())), handled.get((topic, type_), []))
+        for topic, type_ in sorted(added.keys() | handled.keys())
+    ]
 
 
 def _default_of(service: Service) -> str:
@@ -158,7 +174,8 @@ def waiting(admin: AdminSteps) -> Steps[dict[str, int]]:
     for rows in ("{s}.held where state <> 'dead'", "{s}.delayed"):
         found = yield admin.sql(
             f"select topic, count(*) from (select topic from {rows} order by seq limit :cap) counted group by topic",
-            cap=COUNT_MAX)
+            cap=COUNT_MAX,
+        )
         for topic, count in found.rows:
             counts[topic] = counts.get(topic, 0) + count
     return counts
@@ -229,7 +246,8 @@ def modules_of(service: Service) -> set[str]:
     names = set(service.include)
     names.update(h.function.__module__ for c in service.consumers.values() if not c.built_in for h in c.handlers.values())
     names.update(
-        name for name, module in list(sys.modules.items())
+        name
+        for name, module in list(sys.modules.items())
         if any(value is service for value in list(getattr(module, "__dict__", {}).values()))
     )
     # Django's app holds the service too. With it, each start of a worker would search all of bothends for events.
@@ -274,8 +292,13 @@ def events_beside(modules: Mapping[str, str]) -> dict[str, str | None]:
         if one.makes_service and own_name not in modules:
             continue
         if any((module in modules and name not in classes) or f"{module}.{name}" in modules for module, name in one.imports):
-            imported = (event for module, name in one.imports if module in files
-                        for event in files[module].events if name in ("", "*", event[2]))
+            imported = (
+                event
+                for module, name in one.imports
+                if module in files
+                for event in files[module].events
+                if name in ("", "*", event[2])
+            )
             for type_, topic, _ in (*one.events, *imported):
                 found.setdefault(type_, topic)
     return found
@@ -309,8 +332,11 @@ def _parsed(name: str, path: Path, size: int, changed_ns: int) -> _File:
     except (OSError, ValueError, SyntaxError, RecursionError):
         return _File([], set())  # a file that cannot be parsed cannot be imported either
     package = name.split(".") if path.name == "__init__.py" else name.split(".")[:-1]
-    called = {ast.unparse(node.func) for node in ast.walk(tree) if isinstance(node, ast.Call)
-              and isinstance(node.func, ast.Name | ast.Attribute)}
+    called = {
+        ast.unparse(node.func)
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name | ast.Attribute)
+    }
     imports = set(_imports(tree, package))
     makes_service = "bothends.Service" in called or ("Service" in called and ("bothends", "Service") in imports)
     return _File(list(_marked(tree)), imports, makes_service)

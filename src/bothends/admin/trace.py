@@ -40,18 +40,30 @@ _CONSUMERS_MAX = 1_000
 _INBOX = {"p": "processed", "k": "parked", "d": "dead", "x": "discarded"}
 _AT_CONSUMERS = (
     ("inbox", "{s}.inbox where id", "source, state, {at:changed_at}", "source state at"),
-    ("parked", "{s}.parked where id",
-     "source, topic, record_partition, record_offset, attempts, reason, error, {at:parked_at}",
-     "source topic partition offset attempts reason error at"),
-    ("dead letter", "{s}.dead_letters where message_id",
-     "id, source, state, topic, record_partition, record_offset, attempts, redrives, reason, error, {at:at}",
-     "dead_letter source state topic partition offset attempts redrives reason error at"),
-    ("effect", "{s}.effects where message_id",
-     "name, source, state, key, runs, {at:changed_at}", "effect source state key runs at"),
+    (
+        "parked",
+        "{s}.parked where id",
+        "source, topic, record_partition, record_offset, attempts, reason, error, {at:parked_at}",
+        "source topic partition offset attempts reason error at",
+    ),
+    (
+        "dead letter",
+        "{s}.dead_letters where message_id",
+        "id, source, state, topic, record_partition, record_offset, attempts, redrives, reason, error, {at:at}",
+        "dead_letter source state topic partition offset attempts redrives reason error at",
+    ),
+    (
+        "effect",
+        "{s}.effects where message_id",
+        "name, source, state, key, runs, {at:changed_at}",
+        "effect source state key runs at",
+    ),
 )
 """Where a consumer has an event: the place, its rows, their columns, and the names of these."""
 _CONTENT = {
-    "outbox": "outbox where id", "outbox (held)": "held where id", "outbox (delayed)": "delayed where id",
+    "outbox": "outbox where id",
+    "outbox (held)": "held where id",
+    "outbox (delayed)": "delayed where id",
     "parked": "parked where consumer = :consumer and id",
     "dead letter": "dead_letters where consumer = :consumer and message_id",
 }
@@ -66,7 +78,8 @@ def trace(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
     for number, name, *_ in consumers:
         for place, rows, columns, names in _AT_CONSUMERS:
             there = yield admin.sql(
-                f"select {columns} from {rows} = :id and consumer = :consumer limit 100", consumer=number, id=event_id)
+                f"select {columns} from {rows} = :id and consumer = :consumer limit 100", consumer=number, id=event_id
+            )
             found += [{"where": place, "consumer": name, **row} for row in named(there, names)]
     for source in sorted({str(entry["source"]) for entry in found})[:10]:
         for consumer in consumers:
@@ -88,7 +101,8 @@ def _added(admin: AdminSteps, table: str, ids: list[str], about: dict[str, Any])
     params: dict[str, Any] = {}
     rows = yield admin.sql(
         f"select id, source, type, topic, key, time from {{s}}.{table} where id in ({listed(params, 'id', ids)}) limit 1000",
-        **params)
+        **params,
+    )
     return [{**about, **row, "key": shown(row["key"])} for row in named(rows, "id source type topic key at")]
 
 
@@ -102,16 +116,28 @@ def caused_earlier(databases: list[Database], event_id: str, life: list[dict[str
                 possible |= dict.fromkeys(database.ask(_caused(database.store.admin, row, entry["source"], event_id)), entry)
     ids = sorted(possible.keys() - {entry.get("id") for entry in life})
     found = {id_: source for one in databases if ids for id_, source in one.ask(_received(one.store.admin, ids))}
-    return [{**{name: entry[name] for name in ("service", "consumer", "at")}, "where": "caused", "id": id_,
-             "source": found[id_], "type": None} for id_, entry in possible.items() if id_ in found]
+    return [
+        {
+            **{name: entry[name] for name in ("service", "consumer", "at")},
+            "where": "caused",
+            "id": id_,
+            "source": found[id_],
+            "type": None,
+        }
+        for id_, entry in possible.items()
+        if id_ in found
+    ]
 
 
 def _received(admin: AdminSteps, ids: list[str]) -> Steps[list[tuple[Any, ...]]]:
     found, params = list[tuple[Any, ...]](), dict[str, Any]()
     names = listed(params, "id", ids[:10_000])
     for consumer in (yield from recorded(admin.table)):
-        rows = yield admin.sql(f"select id, source from {{s}}.inbox where consumer = :consumer and id in ({names}) limit 1000",
-                               consumer=consumer.id, **params)
+        rows = yield admin.sql(
+            f"select id, source from {{s}}.inbox where consumer = :consumer and id in ({names}) limit 1000",
+            consumer=consumer.id,
+            **params,
+        )
         found += rows.rows
     return found
 
@@ -121,18 +147,31 @@ def content(admin: AdminSteps, event_id: str, entry: dict[str, Any]) -> Steps[di
     if (rows := _CONTENT.get(entry["where"])) is None:
         return None
     number = (yield from consumer_row(admin, entry["consumer"])).id if "consumer" in entry else None
-    found = yield admin.sql(f"select body, headers from {{s}}.{rows} = :id and source = :source limit 1",
-                            id=event_id, source=entry["source"], consumer=number)
-    return next(({"body": None if body is None else bytes(body),
-                  "headers": [[name, shown(value)] for name, value in unpack_headers(bytes(headers))] if headers else []}
-                 for body, headers in found.rows), None)
+    found = yield admin.sql(
+        f"select body, headers from {{s}}.{rows} = :id and source = :source limit 1",
+        id=event_id,
+        source=entry["source"],
+        consumer=number,
+    )
+    return next(
+        (
+            {
+                "body": None if body is None else bytes(body),
+                "headers": [[name, shown(value)] for name, value in unpack_headers(bytes(headers))] if headers else [],
+            }
+            for body, headers in found.rows
+        ),
+        None,
+    )
 
 
 def of_event(console: Console, service: str | None, event_id: str) -> list[dict[str, Any]]:
     """Returns the history of ``event_id`` in all databases, as ``trace`` does."""
     return in_order(
-        {"service": database.name, **row} for database in console.databases(service)
-        for row in database.ask(trace(database.store.admin, event_id)))
+        {"service": database.name, **row}
+        for database in console.databases(service)
+        for row in database.ask(trace(database.store.admin, event_id))
+    )
 
 
 class Found(NamedTuple):
@@ -148,11 +187,15 @@ def _in_tables(admin: AdminSteps, key: bytes) -> Steps[list[Found]]:
     """Returns events of ``key`` that are still in the outbox, or that are parked or dead at a consumer."""
     found: dict[str, Found] = {}
     for table, id_, column, at in (
-        ("outbox", "id", "key", "time"), ("held", "id", "key", "time"), ("delayed", "id", "key", "time"),
-        ("parked", "id", "record_key", "{at:parked_at}"), ("dead_letters", "message_id", "record_key", "{at:at}"),
+        ("outbox", "id", "key", "time"),
+        ("held", "id", "key", "time"),
+        ("delayed", "id", "key", "time"),
+        ("parked", "id", "record_key", "{at:parked_at}"),
+        ("dead_letters", "message_id", "record_key", "{at:at}"),
     ):
         rows = yield admin.sql(
-            f"select {id_}, type, {at} from {{s}}.{table} where {column} = :key limit {_KEY_EVENTS_MAX}", key=key)
+            f"select {id_}, type, {at} from {{s}}.{table} where {column} = :key limit {_KEY_EVENTS_MAX}", key=key
+        )
         for row in rows.rows:
             found.setdefault(row[0], Found(row[0], row[1], row[2], table))
     return list(found.values())
@@ -165,23 +208,38 @@ def _waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> Steps[
     for table in ("outbox", "held"):
         rows = yield admin.sql(
             f"select id, type, time, '{table}' from (select id, type, time, key from {{s}}.{table} order by seq desc "
-            f"limit {SCAN_MAX}) latest where key = :key limit {_KEY_EVENTS_MAX}", key=key)
+            f"limit {SCAN_MAX}) latest where key = :key limit {_KEY_EVENTS_MAX}",
+            key=key,
+        )
         found += map(Found._make, rows.rows)
     for consumer in (yield from recorded(admin.table)):
         note = yield from carried(admin, consumer)
         topics = dict.fromkeys(consumer.topics + (note.topics if note is not None else ()))
         for topic in topics if consumer.name.startswith(prefixes) else ():
-            for select in ("id, type, {at:parked_at}, 'parked' from {s}.parked where",
-                           "message_id, type, {at:at}, 'dead letters' from {s}.dead_letters where state = 'open' and"):
-                rows = yield admin.sql(f"select {select} {KEY} limit {_KEY_EVENTS_MAX}",
-                                       consumer=consumer.id, topic=topic, keyed=True, key=queue_key(key))
+            for select in (
+                "id, type, {at:parked_at}, 'parked' from {s}.parked where",
+                "message_id, type, {at:at}, 'dead letters' from {s}.dead_letters where state = 'open' and",
+            ):
+                rows = yield admin.sql(
+                    f"select {select} {KEY} limit {_KEY_EVENTS_MAX}",
+                    consumer=consumer.id,
+                    topic=topic,
+                    keyed=True,
+                    key=queue_key(key),
+                )
                 found += map(Found._make, rows.rows)
     return found
 
 
 def of_key(
-    console: Console, service: str | None, key: bytes, newest: int, *, advance: Callable[[], object],
-    note: Callable[[str], object], whole_tables: bool = True,
+    console: Console,
+    service: str | None,
+    key: bytes,
+    newest: int,
+    *,
+    advance: Callable[[], object],
+    note: Callable[[str], object],
+    whole_tables: bool = True,
 ) -> list[Found]:
     """Returns each event of ``key`` once, in order of time: from the tables, and from the ``newest`` records of each
     partition. Calls ``advance`` after each page, and ``note`` for a broker that does not answer."""

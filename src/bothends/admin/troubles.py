@@ -49,8 +49,14 @@ def crashes(admin: AdminSteps, consumer: int) -> Steps[list[dict[str, Any]]]:
            and r.crashes + r.lapses > case when r.alone then 0 else 1 end
            and exists (select 1 from {pairs:r.messages} m where not exists (select 1 from {s}.inbox i
                where i.consumer = r.consumer and i.source = m.source and i.id = m.id and i.state <> 'k')) limit 1""",
-        consumer=consumer, since_s=RECENT_S)
-    return [Trouble(
-        "crashing", "its process has died again and again while it handled the same message",
-        "see `child_died` in the log, and look for a memory limit; if the crashes go on, the message becomes a dead letter",
-    )._asdict() for _ in found.rows]
+        consumer=consumer,
+        since_s=RECENT_S,
+    )
+    return [
+        Trouble(
+            "crashing",
+            "its process has died again and again while it handled the same message",
+            "see `child_died` in the log, and look for a memory limit; if the crashes go on, the message becomes a dead letter",
+        )._asdict()
+        for _ in found.rows
+    ]

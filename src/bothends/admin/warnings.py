@@ -22,6 +22,12 @@ def stored(admin: AdminSteps, places: Mapping[str, str]) -> Steps[list[HealthFin
 
 def declared(prefix: str, consumers: Sequence[Consumer]) -> list[HealthFinding]:
     return [
-        HealthFinding(prefix + one.name, 'Retry(mode="block") is ignored: a failed message holds only its own key',
-                      "give messages that must stay in order the same key, and remove mode=", "retry_mode_ignored")
-        for one in consumers if asks_to_block(one.retry)]
+        HealthFinding(
+            prefix + one.name,
+            'Retry(mode="block") is ignored: a failed message holds only its own key',
+            "give messages that must stay in order the same key, and remove mode=",
+            "retry_mode_ignored",
+        )
+        for one in consumers
+        if asks_to_block(one.retry)
+    ]

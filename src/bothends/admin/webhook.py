@@ -60,8 +60,9 @@ class Webhook:
                     self.waiting.popleft()
                     break
             else:
-                _log.error("alert_not_sent", host=self._host, why=failure, waiting=len(self.waiting),
-                           effect="it is tried again")
+                _log.error(
+                    "alert_not_sent", host=self._host, why=failure, waiting=len(self.waiting), effect="it is tried again"
+                )
                 return
 
     def _post(self, alert: dict[str, Any]) -> str:

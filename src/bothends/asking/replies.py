@@ -47,10 +47,13 @@ def declare_replies(consumer: Callable[..., Any], topic: str, source: str, schem
         by_bothends = REQUEST_ID in headers
         id, version = headers.get(REQUEST_ID if by_bothends else "ce_correlationid", ""), headers.get("ce_dataversion", "")
         reply = Reply(
-            headers.get("ce_type", "") if by_bothends else "", int(version[:9]) if version.isdecimal() else 1,
-            bytes(body or b""))
+            headers.get("ce_type", "") if by_bothends else "",
+            int(version[:9]) if version.isdecimal() else 1,
+            bytes(body or b""),
+        )
         if headers.get(REQUEST_SOURCE, source) != source or not join(
-                ctx.connection, lambda dialect: record_reply(_store(f"{dialect}://", schema).admin, source, id, reply)):
+            ctx.connection, lambda dialect: record_reply(_store(f"{dialect}://", schema).admin, source, id, reply)
+        ):
             _log.warning("reply_unexpected", request=id, effect="this service knows no such request; the reply is dropped")
 
     replies = consumer("replies", topic=topic, format=_AnyRecord(id=ForeignJson.POSITION, type=_TYPE), inbox=False)

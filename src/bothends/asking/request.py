@@ -35,8 +35,16 @@ class Request:
     """One call of ``ask``. Making it raises the errors that need no database."""
 
     def __init__(
-        self, outbox: Outbox, reply_to: str | None, command: object, *, reply: type[Any], timeout_s: float, id: str | None,
-        expires: bool, **options: str | None,
+        self,
+        outbox: Outbox,
+        reply_to: str | None,
+        command: object,
+        *,
+        reply: type[Any],
+        timeout_s: float,
+        id: str | None,
+        expires: bool,
+        **options: str | None,
     ) -> None:
         if reply_to is None:
             name = outbox.service
@@ -67,14 +75,17 @@ class Request:
         if begun:
             raise EffectNotAllowed(
                 "ask would keep the handler's transaction open while it waits; register the handler with effects=True and ask "
-                "before ctx.begin(), or send the command with ctx.emit and handle what follows as an event")
+                "before ctx.begin(), or send the command with ctx.emit and handle what follows as an event"
+            )
         if not has_id:
             raise EffectNotAllowed(
-                "a handler may run again, and would then send a second request; give ask an id= that is made from the event")
+                "a handler may run again, and would then send a second request; give ask an id= that is made from the event"
+            )
         if self._row.type in waiting:
             raise EffectNotAllowed(
                 f"the consumer of {self._row.type} is itself waiting for this handler, so it may have no free thread; move "
-                f"that command to a consumer of its own")
+                f"that command to a consumer of its own"
+            )
         self._headers.append((WAITING, json.dumps(waiting).encode()))
 
     def send(self, store: Store, ahead_s: float = 0.0) -> Steps[Reply | None]:
@@ -96,14 +107,18 @@ class Request:
         if reply is None:
             raise ReplyTimeout(
                 f"{named} has no reply after {self.timeout_s:g} s, and may have been carried out{trouble}; ask again with "
-                f"id={self.id!r}, or see `bothends requests show {self.id}`", self.id)
+                f"id={self.id!r}, or see `bothends requests show {self.id}`",
+                self.id,
+            )
         if reply.type == FAILED:
             failed: Failed = codec_for(Failed).decode(reply.body)
             raise RequestFailed(f"{named} failed ({failed.reason}): {failed.error}", self.id, failed.reason)
         if reply.type and (reply.type != expected.type or reply.version > expected.version):
             raise Undecodable(
                 f"{named} was answered with {reply.type} version {reply.version}, not {expected.type} version "
-                f"{expected.version}; give reply= the class that the handler replies with", reason="schema")
+                f"{expected.version}; give reply= the class that the handler replies with",
+                reason="schema",
+            )
         version = reply.version if reply.type else None
         answer = event_of(Message(self.id, self.source, expected.type, body=reply.body, version=version), expected, answer=True)
         if answer is DROPPED:

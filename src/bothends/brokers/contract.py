@@ -20,8 +20,21 @@ from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 
 __all__ = [
-    "BatchReport", "Broker", "Checked", "DatabaseId", "Features", "Outgoing", "Partition", "Publisher", "QueueState",
-    "Queues", "Resource", "StartAt", "Subscription", "TopicState", "queues_for",
+    "BatchReport",
+    "Broker",
+    "Checked",
+    "DatabaseId",
+    "Features",
+    "Outgoing",
+    "Partition",
+    "Publisher",
+    "QueueState",
+    "Queues",
+    "Resource",
+    "StartAt",
+    "Subscription",
+    "TopicState",
+    "queues_for",
 ]
 
 
@@ -227,9 +240,16 @@ class Broker(Protocol):
         ...
 
     def subscribe(
-        self, group: str, topics: Sequence[str], *, start: StartAt, member: str | None = None,
-        assigned: Callable[[Sequence[Partition]], None], revoked: Callable[[Sequence[Partition], bool], None],
-        at_most_once: bool = False, database: DatabaseId | None = None,
+        self,
+        group: str,
+        topics: Sequence[str],
+        *,
+        start: StartAt,
+        member: str | None = None,
+        assigned: Callable[[Sequence[Partition]], None],
+        revoked: Callable[[Sequence[Partition], bool], None],
+        at_most_once: bool = False,
+        database: DatabaseId | None = None,
     ) -> Subscription:
         """Joins ``group`` and returns the subscription. The group accepts members of one ``database`` only:
         ``Subscription.poll`` raises ConfigError if the group belongs to another one."""
@@ -347,8 +367,14 @@ class Queues(Protocol):
         ...
 
     def subscribe(
-        self, group: str, topics: Sequence[str], *, ordered: bool, database: DatabaseId | None,
-        assigned: Callable[[Sequence[Partition]], None], revoked: Callable[[Sequence[Partition], bool], None],
+        self,
+        group: str,
+        topics: Sequence[str],
+        *,
+        ordered: bool,
+        database: DatabaseId | None,
+        assigned: Callable[[Sequence[Partition]], None],
+        revoked: Callable[[Sequence[Partition], bool], None],
     ) -> Subscription:
         """As ``Broker.subscribe``. With ``ordered``, ``poll`` raises ConfigError for a queue that can break a key's order."""
         ...

@@ -126,8 +126,11 @@ class DatabaseRecords:
             _log.warning("broker_failed_over", topic=topic, effect="its latest records are lost if the standby was behind")
         confirmed, lost = self._confirmed, []
         if confirmed.history != appended.history:
-            lost = [f"{topic}[{number}]" for (topic, number), (log, end) in sorted(confirmed.ends.items())
-                    if self._since_failover(Receipt(confirmed.history, topic, number, log, end)) == "lost"]
+            lost = [
+                f"{topic}[{number}]"
+                for (topic, number), (log, end) in sorted(confirmed.ends.items())
+                if self._since_failover(Receipt(confirmed.history, topic, number, log, end)) == "lost"
+            ]
             confirmed.history, confirmed.ends = appended.history, {}
         confirmed.ends |= {Partition(topic, number): (log, end) for topic, number, log, end in appended.ends}
         confirmed.latest = Receipt(appended.history, *appended.ends[-1])
@@ -135,7 +138,8 @@ class DatabaseRecords:
             raise ConfigError(
                 f"a failover or a restore of the broker has lost confirmed records of {len(lost)} partitions "
                 f"({', '.join(lost[:_NAMED])}). Start this relay again. Unless the outbox is in the broker's database, publish "
-                f"the latest events again. A synchronous standby prevents this")
+                f"the latest events again. A synchronous standby prevents this"
+            )
 
     def fate(self, receipt: Receipt) -> Fate:
         return "no_failover" if receipt.history == self._tables.history() else self._since_failover(receipt)
@@ -175,8 +179,10 @@ class DatabaseRecords:
         rows = page.rows if log is None or not max_records else _unbroken(partition, offset, page)
         if log is not None and (rows[-1][0] + 1 if rows else offset) == page.high:
             self._quiet[partition] = (log, page.high)
-        return [Record(RecordPosition(topic, number, at), key, value, _headers(headers), at_ms, page.log)
-                for at, at_ms, key, value, headers in rows]
+        return [
+            Record(RecordPosition(topic, number, at), key, value, _headers(headers), at_ms, page.log)
+            for at, at_ms, key, value, headers in rows
+        ]
 
     def version(self) -> int:
         if not self._tables.listens or time.monotonic() >= self._look_all_at:
@@ -226,8 +232,14 @@ def _unbroken(partition: Partition, offset: int, page: LogPage) -> list[tuple[in
             return rows
         resume = page.rows[0][0] if page.rows else page.stops
         what = f"another program has deleted the records {first} to {resume - 1} before this consumer read them"
-    raise PositionLost(topic, number, position=offset, low=page.low, high=page.high, what=(
-        f"{what}. Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} --to {resume}"))
+    raise PositionLost(
+        topic,
+        number,
+        position=offset,
+        low=page.low,
+        high=page.high,
+        what=(f"{what}. Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} --to {resume}"),
+    )
 
 
 class DatabaseBroker(RecordsBroker):

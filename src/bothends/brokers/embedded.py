@@ -197,8 +197,10 @@ class FileLog(GroupsInRows):
             )
             if made.rowcount == 0:
                 return False
-            connection.executemany("insert into partitions (topic, number) values (?, ?)",
-                                   [(_number_of(connection, topic), number) for number in range(partitions)])
+            connection.executemany(
+                "insert into partitions (topic, number) values (?, ?)",
+                [(_number_of(connection, topic), number) for number in range(partitions)],
+            )
             return True
 
     def delete(self, topic: str) -> None:
@@ -242,7 +244,8 @@ class FileLog(GroupsInRows):
     def ends(self, topic: str) -> list[tuple[int, int]]:
         with self._file.reading() as connection:
             return connection.execute(
-                "select low, high from partitions join topics on id = topic where name = ? order by number", [topic]).fetchall()
+                "select low, high from partitions join topics on id = topic where name = ? order by number", [topic]
+            ).fetchall()
 
     def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
         """Returns up to 8 MiB of records, and at least one if there is any."""
@@ -250,7 +253,8 @@ class FileLog(GroupsInRows):
         with self._file.reading() as connection:
             ends = connection.execute(
                 "select low, high, topic, log from partitions join topics on id = topic where name = ? and number = ? "
-                "and log = coalesce(?, log)", [name, number, log],
+                "and log = coalesce(?, log)",
+                [name, number, log],
             ).fetchone()
             if ends is None:
                 return []
@@ -263,7 +267,8 @@ class FileLog(GroupsInRows):
             size = 0
             cursor = connection.execute(
                 "select offset, key, value, headers, at_ms from records where topic = ? and number = ? and offset >= ? "
-                "order by offset limit ?", [topic, number, offset, max_records],
+                "order by offset limit ?",
+                [topic, number, offset, max_records],
             )
             for at, key, value, packed, at_ms in cursor:
                 records.append(Record(RecordPosition(name, number, at), key, value, _unpack(packed), at_ms, log))
@@ -299,7 +304,8 @@ class FileLog(GroupsInRows):
         )
         gone = connection.execute(
             "delete from records where topic = ?1 and number = ?2 and offset in (select offset from records "
-            "where topic = ?1 and number = ?2 and offset < ?3 order by offset limit ?4)", [topic, number, before, TRIM_ROWS],
+            "where topic = ?1 and number = ?2 and offset < ?3 order by offset limit ?4)",
+            [topic, number, before, TRIM_ROWS],
         )
         return gone.rowcount == TRIM_ROWS
 
@@ -313,11 +319,14 @@ class FileLog(GroupsInRows):
             read_by_all = connection.execute(
                 "select t.id, p.number, min(position) from bothends_group_positions p join topics t using (log) "
                 "group by t.id, p.number union all select topic, number, high from partitions where topic not in "
-                "(select id from topics join bothends_group_positions using (log))").fetchall()
+                "(select id from topics join bothends_group_positions using (log))"
+            ).fetchall()
             for topic, number, read_to in read_by_all:
                 last = connection.execute(
                     "select max(offset) from (select offset, at_ms from records where topic = ? and number = ? and offset < ? "
-                    "order by offset limit ?) where at_ms < ?", [topic, number, read_to, TRIM_ROWS, before_ms]).fetchone()[0]
+                    "order by offset limit ?) where at_ms < ?",
+                    [topic, number, read_to, TRIM_ROWS, before_ms],
+                ).fetchone()[0]
                 if last is not None:
                     more = self._trim(connection, topic, number, last + 1) or more
         self._expire_at = now if more else now + _EXPIRE_EVERY_S
@@ -339,11 +348,15 @@ class FileLog(GroupsInRows):
 
     def abandoned(self) -> dict[str, int]:
         with self._file.reading() as connection:
-            return dict(connection.execute(
-                "select group_name, sum(max(0, high - position)) as unread from bothends_group_positions p "
-                "join topics t using (log) join partitions e on e.topic = t.id and e.number = p.number "
-                "where group_name not in (select group_name from bothends_group_members where abs(? - seen) <= ?) "
-                "group by group_name having unread > 0 order by group_name", [boot_clock(), LEASE_S]).fetchall())
+            return dict(
+                connection.execute(
+                    "select group_name, sum(max(0, high - position)) as unread from bothends_group_positions p "
+                    "join topics t using (log) join partitions e on e.topic = t.id and e.number = p.number "
+                    "where group_name not in (select group_name from bothends_group_members where abs(? - seen) <= ?) "
+                    "group by group_name having unread > 0 order by group_name",
+                    [boot_clock(), LEASE_S],
+                ).fetchall()
+            )
 
     def close(self) -> None:
         self._file.close()

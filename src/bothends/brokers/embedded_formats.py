@@ -72,14 +72,17 @@ def prepare(connection: sqlite3.Connection, path: str) -> None:
 
 def _format(connection: sqlite3.Connection, path: str) -> int:
     found, application, has_tables = connection.execute(
-        "select *, exists (select 1 from sqlite_master) from pragma_user_version, pragma_application_id").fetchone()
+        "select *, exists (select 1 from sqlite_master) from pragma_user_version, pragma_application_id"
+    ).fetchone()
     if not found and not has_tables:
         return 0
     if application != _APPLICATION_ID or not found:
         raise ConfigError(f"{path!r} is a database, but no bothends log: give the broker a file of its own")
     if found != FORMAT and found not in _FROM:
-        raise ConfigError(f"the log {path!r} was written by another version of bothends (format {found}, this one has "
-                          f"{FORMAT}); upgrade bothends")
+        raise ConfigError(
+            f"the log {path!r} was written by another version of bothends (format {found}, this one has "
+            f"{FORMAT}); upgrade bothends"
+        )
     return int(found)
 
 
@@ -89,15 +92,23 @@ def _wait_for_first_release(connection: sqlite3.Connection, path: str) -> None:
     first = None
     while True:
         connection.execute("begin deferred")  # one snapshot: another process may upgrade the file at any time
-        seen = None if _format(connection, path) != 1 else connection.execute(
-            "select max(seen) from members where boot = ? and abs(? - seen) <= ?", [boot_id(), boot_clock(), _FORMAT_1_LEASE_S]
-        ).fetchone()[0]
+        seen = (
+            None
+            if _format(connection, path) != 1
+            else connection.execute(
+                "select max(seen) from members where boot = ? and abs(? - seen) <= ?",
+                [boot_id(), boot_clock(), _FORMAT_1_LEASE_S],
+            ).fetchone()[0]
+        )
         connection.execute("commit")
         if seen is None:
             return
         if first not in (None, seen):
             raise PublishError(
                 f"workers of the first release are reading the log {path!r}, and cannot read today's format; stop them, and "
-                "the log upgrades itself", blame=Blame.BROKER, reason="earlier_release")
+                "the log upgrades itself",
+                blame=Blame.BROKER,
+                reason="earlier_release",
+            )
         first = seen
         time.sleep(_LOOK_AGAIN_S)

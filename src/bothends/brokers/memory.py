@@ -98,8 +98,11 @@ class MemoryLog:
             if failures:
                 return failures
             if self._count + len(records) > RECORDS_MAX:
-                raise PublishError(f"the memory log holds {self._count} records, at most {RECORDS_MAX}: trim it or delete "
-                                   f"topics", blame=Blame.BROKER, reason="full")
+                raise PublishError(
+                    f"the memory log holds {self._count} records, at most {RECORDS_MAX}: trim it or delete topics",
+                    blame=Blame.BROKER,
+                    reason="full",
+                )
             now_ms = time.time_ns() // 1_000_000
             for name, key, value, headers in records:
                 topic = self._topics[name]
@@ -128,7 +131,7 @@ class MemoryLog:
             if not low <= offset <= high:
                 raise PositionLost(*partition, position=offset, low=low, high=high)
             start = offset - low
-            return topic.records[partition.number][start:start + max_records]
+            return topic.records[partition.number][start : start + max_records]
 
     def trim(self, partition: Partition, before: int) -> None:
         with self._changed:
@@ -194,8 +197,11 @@ class MemoryLog:
                 group.epochs.update(taken)
                 surplus += [Partition(topic, number) for number in due.give_up]
                 wanting = wanting or due.wanting
-            held = {p: Claim(self._topics[p.topic].about.id, group.epochs[p], group.positions[p])
-                    for p, name in group.claims.items() if name == member.name}
+            held = {
+                p: Claim(self._topics[p.topic].about.id, group.epochs[p], group.positions[p])
+                for p, name in group.claims.items()
+                if name == member.name
+            }
             return Assignment(held, surplus, wanting)
 
     def _start(self, group: _Group, topic: str, member: Member, *, anew: bool) -> None:
@@ -209,8 +215,11 @@ class MemoryLog:
     def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
         with self._changed:
             found = self._groups[group]
-            mine = {p for p, claim in claims.items() if p in found.positions and claim.epoch == found.epochs[p]
-                    and claim.log == self._topics[p.topic].about.id}
+            mine = {
+                p
+                for p, claim in claims.items()
+                if p in found.positions and claim.epoch == found.epochs[p] and claim.log == self._topics[p.topic].about.id
+            }
             found.positions |= {p: max(found.positions[p], claims[p].position) for p in mine}
             return mine
 

@@ -25,35 +25,47 @@ BUDGET = 2_000
 
 
 def check(
-    app: AppArgument = None, app_option: AppOption = None,
+    app: AppArgument = None,
+    app_option: AppOption = None,
     cases: Annotated[
         list[str] | None, typer.Option("--case", metavar="NAME", help="Only this case; may be given more than once.")
     ] = None,
     calls: Annotated[
-        list[str] | None, typer.Option(
-            "--call", metavar="ARGUMENTS", help="For a function: \"7, reason='late'\". For a view or a route: 'POST /pay "
-            "card=1'. May be given more than once.")
+        list[str] | None,
+        typer.Option(
+            "--call",
+            metavar="ARGUMENTS",
+            help="For a function: \"7, reason='late'\". For a view or a route: 'POST /pay "
+            "card=1'. May be given more than once.",
+        ),
     ] = None,
     answers: Annotated[
-        list[str] | None, typer.Option(
-            "--answer", metavar="'URL STATUS BODY'", help="What a server answers to a function. May be given more than once.")
+        list[str] | None,
+        typer.Option(
+            "--answer", metavar="'URL STATUS BODY'", help="What a server answers to a function. May be given more than once."
+        ),
     ] = None,
     then: Annotated[
         str | None, typer.Option(metavar="MODULE:FUNCTION", help="Runs an hour after a function's calls, such as a sweeper.")
     ] = None,
     user: Annotated[str | None, typer.Option(metavar="NAME", help="Django's user who is logged in.")] = None,
     ignore: Annotated[
-        list[str] | None, typer.Option(
-            metavar="NAME", help="A table, column or call that may differ: orders.attempts, send_mail. May be given more than "
-            "once.")
+        list[str] | None,
+        typer.Option(
+            metavar="NAME",
+            help="A table, column or call that may differ: orders.attempts, send_mail. May be given more than once.",
+        ),
     ] = None,
     depth: Annotated[int, typer.Option(min=1, max=2, help="2: pairs of faults as well.")] = 1,
     budget: Annotated[int, typer.Option(min=3, max=10_000_000, help="Runs of each case, at most.")] = BUDGET,
     seed: Annotated[int, typer.Option(help="The same seed gives the same story.")] = 0,
     database: Annotated[
-        str | None, typer.Option(
-            metavar="URL", help="PostgreSQL: left alone, a scratch database is made on its server. SQLite: overwritten. "
-            "[default: the services' own PostgreSQL, else SQLite in memory]")
+        str | None,
+        typer.Option(
+            metavar="URL",
+            help="PostgreSQL: left alone, a scratch database is made on its server. SQLite: overwritten. "
+            "[default: the services' own PostgreSQL, else SQLite in memory]",
+        ),
     ] = None,
     junit: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a JUnit report as well.")] = None,
     html: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a page with the timelines drawn as well.")] = None,
@@ -75,7 +87,8 @@ def check(
     if (code := code_named(name)) is None:
         if calls or answers or then or user:
             raise output.WrongUse(
-                f"--call, --answer, --then and --user are for a function; write {name.partition(':')[0]}:NAME")
+                f"--call, --answer, --then and --user are for a function; write {name.partition(':')[0]}:NAME"
+            )
         checks = _of_cases(name, cases or [], {**options, "database": database})
     elif cases or database:
         raise output.WrongUse("a function starts from the database that it connects to; leave out --case and --database")
@@ -102,7 +115,12 @@ def _of_cases(name: str, names: Sequence[str], options: dict[str, Any]) -> list[
 
 
 def _of_function(
-    code: Any, calls: Sequence[str], answers: Sequence[str], then: str | None, user: str | None, options: dict[str, Any],
+    code: Any,
+    calls: Sequence[str],
+    answers: Sequence[str],
+    then: str | None,
+    user: str | None,
+    options: dict[str, Any],
 ) -> Callable[[], Report]:
     from bothends.explorer.checking import code_named
     from bothends.explorer.exploration import explore
@@ -113,7 +131,8 @@ def _of_function(
     if then and afterwards is None:
         raise output.WrongUse(f"--then {then} is no function; write module:function")
     return partial(
-        explore, code, [parsed(one, user) for one in calls], then=afterwards, stand_ins=given_answers(answers), **options)
+        explore, code, [parsed(one, user) for one in calls], then=afterwards, stand_ins=given_answers(answers), **options
+    )
 
 
 class _Nowhere(io.TextIOBase):

@@ -25,9 +25,21 @@ _EXTRA = re.compile(r"unexpected extra argument\S* \(([^\s)]+)")
 _LOOK_AT = {Blame.BROKER: "see that the broker is up, and that `bothends config` shows the right URL"}
 _RIGHTS = "see that `bothends config` shows the right user, and that the broker grants it this right"
 _COMMANDS = {
-    "relay": "processes", "work": "processes", "run": "processes", "status": "status", "config": "status", "trace": "trace",
-    "health": "status", "init": "init", "purge": "purge", "check": "check", "demo": "demo", "web": "web",
-    "metrics": "metrics", "doctor": "doctor", "plan": "doctor",
+    "relay": "processes",
+    "work": "processes",
+    "run": "processes",
+    "status": "status",
+    "config": "status",
+    "trace": "trace",
+    "health": "status",
+    "init": "init",
+    "purge": "purge",
+    "check": "check",
+    "demo": "demo",
+    "web": "web",
+    "metrics": "metrics",
+    "doctor": "doctor",
+    "plan": "doctor",
 }
 _GROUPS = {
     "dead": "Dead letters: messages that were given up.",
@@ -49,9 +61,12 @@ def build(arguments: Sequence[str] = ()) -> typer.Typer:
     """
     only = {*arguments[:1]} & {*_COMMANDS, *_GROUPS}
     app = typer.Typer(
-        name="bothends", no_args_is_help=True, add_completion=True, pretty_exceptions_enable=False, rich_markup_mode=None,
-        help="Reliable events between services: state and event commit together, every event arrives, nothing happens "
-        "twice.",
+        name="bothends",
+        no_args_is_help=True,
+        add_completion=True,
+        pretty_exceptions_enable=False,
+        rich_markup_mode=None,
+        help="Reliable events between services: state and event commit together, every event arrives, nothing happens twice.",
     )
     app.callback()(_options)
     for verb, module in _COMMANDS.items():

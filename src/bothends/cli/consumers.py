@@ -37,13 +37,19 @@ def list_(app_: AppOption = None, service: ServiceOption = None, json: Json = Fa
     if json:
         as_json(rows)
     else:
-        table(("consumer", "owner", "topics", "start", "started_at", "paused", "processed"), rows,
-              empty="no consumer has run yet")
+        table(
+            ("consumer", "owner", "topics", "start", "started_at", "paused", "processed"), rows, empty="no consumer has run yet"
+        )
 
 
 @app.command("pause")
 def pause_(
-    consumer: Name, app_: AppOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False,
+    consumer: Name,
+    app_: AppOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Stop taking new messages, on every worker, within a second or two. Messages that are being handled are finished."""
     _set(consumer, True, app_, by, reason, yes, json)
@@ -51,7 +57,12 @@ def pause_(
 
 @app.command("resume")
 def resume_(
-    consumer: Name, app_: AppOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False,
+    consumer: Name,
+    app_: AppOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Let a paused consumer go on."""
     _set(consumer, False, app_, by, reason, yes, json)
@@ -59,7 +70,11 @@ def resume_(
 
 @app.command("detach")
 def detach_(
-    app_: AppOption = None, service: ServiceOption = None, by: By = None, reason: Reason = "", yes: Yes = False,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
 ) -> None:
     """Declare that this database is a copy, made with its whole server or disk (a snapshot). Give the copy a group_prefix
     too: its consumers then have groups of their own, and take no events from the original."""
@@ -72,10 +87,17 @@ def detach_(
 
 @app.command("forget")
 def forget_(
-    consumer: Name, app_: AppOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False,
+    consumer: Name,
+    app_: AppOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print what would be removed.")] = False,
-    unhandled: Annotated[bool, typer.Option(
-        "--unhandled", help="Also where messages are parked or dead letters open: they will never be handled.")] = False,
+    unhandled: Annotated[
+        bool,
+        typer.Option("--unhandled", help="Also where messages are parked or dead letters open: they will never be handled."),
+    ] = False,
 ) -> None:
     """Remove a consumer that the code no longer declares: inbox, parked messages, dead letters, records of effects, and its
     consumer group with the positions. Events that it emitted and the audit stay. Stop its workers first."""
@@ -84,9 +106,15 @@ def forget_(
         name, group = (consumer, consumer) if row is None else (row.name, row.group)
         database = found.database(service)
         queued = {} if row is None else left_behind(found, service, row)
-        counts = {} if row is None else {
-            **database.ask(operations.belongings(database.store.admin, row.id)),
-            **operations.unread_retries(found, service, row), **(queued or {})}
+        counts = (
+            {}
+            if row is None
+            else {
+                **database.ask(operations.belongings(database.store.admin, row.id)),
+                **operations.unread_retries(found, service, row),
+                **(queued or {}),
+            }
+        )
         report = {"consumer": name, "group": group, **counts}
         if dry_run:
             as_json({**report, "dry_run": True}) if json else fields(report)
@@ -126,7 +154,11 @@ def reset_(
     topic: Annotated[str | None, typer.Option("--topic", help="Only this topic.")] = None,
     partition: Annotated[int | None, typer.Option("--partition", min=0, help="Only this partition.")] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print what would be handled again or skipped.")] = False,
-    app_: AppOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False,
+    app_: AppOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Set the position from which a consumer goes on. Stop its workers first. Messages that its inbox has are not handled
     again: they are dropped as copies."""
@@ -145,8 +177,11 @@ def reset_(
     if json:
         as_json({"consumer": name, "moves": [move.as_json() for move in moves], **effect._asdict(), "dry_run": dry_run})
         return
-    table(("topic", "partition", "position", "to"), [[*move.lag[:3], move.to] for move in moves],
-          empty=f"{name} stands there already")
+    table(
+        ("topic", "partition", "position", "to"),
+        [[*move.lag[:3], move.to] for move in moves],
+        empty=f"{name} stands there already",
+    )
     if moves:
         say(f"{_reset_effect(moves, effect)}" + ("; nothing was changed" if dry_run else ""))
 

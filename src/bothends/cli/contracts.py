@@ -19,14 +19,19 @@ __all__ = ["app"]
 app = typer.Typer(no_args_is_help=True, rich_markup_mode=None)
 
 Folder = Annotated[Path, typer.Option("--dir", help="The folder with this application's contract files.")]
-CompatOption = Annotated[Compat, typer.Option(
-    "--compat", help="backward: new code reads old messages. forward: old code reads new messages. full: both.")]
+CompatOption = Annotated[
+    Compat,
+    typer.Option("--compat", help="backward: new code reads old messages. forward: old code reads new messages. full: both."),
+]
 
 
 @app.command()
 def write(
-    app: AppArgument = None, app_option: AppOption = None, folder: Folder = Path("contracts"),
-    compat: CompatOption = Compat.FULL, json: Json = False,
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    folder: Folder = Path("contracts"),
+    compat: CompatOption = Compat.FULL,
+    json: Json = False,
 ) -> None:
     """Write a JSON Schema file for each version of each event. Writes nothing if a change is incompatible."""
     for contract in _outdated(app or app_option, folder, compat, json):
@@ -36,13 +41,20 @@ def write(
 
 @app.command()
 def check(
-    app: AppArgument = None, app_option: AppOption = None, folder: Folder = Path("contracts"),
-    compat: CompatOption = Compat.FULL, json: Json = False,
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    folder: Folder = Path("contracts"),
+    compat: CompatOption = Compat.FULL,
+    json: Json = False,
 ) -> None:
     """Compare the events with their files. Exit status 1 if a change is incompatible, or a file is out of date."""
     if _outdated(app or app_option, folder, compat, json):
-        complain("the changes are compatible, but the files are out of date", copyable(
-            f"run `bothends contracts write --dir {folder} --compat {compat}`, and commit the files", app or app_option))
+        complain(
+            "the changes are compatible, but the files are out of date",
+            copyable(
+                f"run `bothends contracts write --dir {folder} --compat {compat}`, and commit the files", app or app_option
+            ),
+        )
         raise typer.Exit(1)
 
 

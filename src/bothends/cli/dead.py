@@ -47,14 +47,22 @@ _SHOWN = 5
 """Largest number of dead letters whose errors are shown after a redrive."""
 _RESENT = {
     "late": "came late by a resend, and would run out of order (--skip-overtaken leaves these out)",
-    "maybe_handled": "may have been handled before a resend, and would take effect twice"}
+    "maybe_handled": "may have been handled before a resend, and would take effect twice",
+}
 
 
 @app.command("list")
 def list_(
     group: Annotated[str | None, typer.Option("--group", help="fingerprint: one line per kind.")] = None,
-    consumer: ConsumerOption = None, outbox_: OutboxOption = False, fingerprint: Fingerprint = None, why: Why = None,
-    older: Older = None, limit: Limit = 100, app_: AppOption = None, service: ServiceOption = None, json: Json = False,
+    consumer: ConsumerOption = None,
+    outbox_: OutboxOption = False,
+    fingerprint: Fingerprint = None,
+    why: Why = None,
+    older: Older = None,
+    limit: Limit = 100,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """List open dead letters of the application's consumers, in the order in which their messages first failed."""
     if group not in (None, "fingerprint"):
@@ -66,33 +74,54 @@ def list_(
             if outbox_:
                 rows += [{"service": database.name, **row} for row in database.ask(outbox.dead(admin, limit=limit))]
                 continue
-            wanted = Filter(consumer=name, fingerprint=fingerprint, reason=why, older_than_s=older,
-                            prefixes=() if name else found.prefixes(database, service))
+            wanted = Filter(
+                consumer=name,
+                fingerprint=fingerprint,
+                reason=why,
+                older_than_s=older,
+                prefixes=() if name else found.prefixes(database, service),
+            )
             if group:
                 rows += database.ask_list(causes.causes(admin, wanted, limit))
             else:
-                rows += [{**letter.as_json(), "service": database.name}
-                         for letter in database.ask_list(letters(admin, wanted, limit=limit))]
+                rows += [
+                    {**letter.as_json(), "service": database.name}
+                    for letter in database.ask_list(letters(admin, wanted, limit=limit))
+                ]
     if json:
         as_json(rows)
     elif outbox_:
-        table(("seq", "service", "topic", "key", "type", "reason", "attempts", "request"), rows,
-              empty="no dead events in the outbox")
+        table(
+            ("seq", "service", "topic", "key", "type", "reason", "attempts", "request"),
+            rows,
+            empty="no dead events in the outbox",
+        )
     elif rows and sys.stdout.isatty():
         (print_groups if group else print_letters)(rows, app_options(app_))
     elif group:
-        table(("count", "consumer", "fingerprint", "reason", "owner", "oldest", "example", "error", "hold"),
-              [{**row, "error": row["error"][:200], "hold": row["hold"] and "until {until}: {note}".format(**row["hold"])}
-               for row in rows], empty="no dead letters")
+        table(
+            ("count", "consumer", "fingerprint", "reason", "owner", "oldest", "example", "error", "hold"),
+            [
+                {**row, "error": row["error"][:200], "hold": row["hold"] and "until {until}: {note}".format(**row["hold"])}
+                for row in rows
+            ],
+            empty="no dead letters",
+        )
     else:
-        table(("id", "consumer", "reason", "fingerprint", "key", "type", "attempts", "age", "error"),
-              [{**row, "age": duration(row["age_s"]), "error": row["error"][:80]} for row in rows], empty="no dead letters")
+        table(
+            ("id", "consumer", "reason", "fingerprint", "key", "type", "attempts", "age", "error"),
+            [{**row, "age": duration(row["age_s"]), "error": row["error"][:80]} for row in rows],
+            empty="no dead letters",
+        )
 
 
 @app.command("show")
 def show_(
-    id_: Annotated[int, typer.Argument(metavar="ID")], consumer: ConsumerOption = None, app_: AppOption = None,
-    service: ServiceOption = None, json: Json = False,
+    id_: Annotated[int, typer.Argument(metavar="ID")],
+    consumer: ConsumerOption = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """Show everything about one dead letter: bytes, headers, attempts, effects, and what operators did."""
     with console(app_) as found:
@@ -101,8 +130,12 @@ def show_(
     if json:
         as_json(json_fields.of_dead_letter(shown))
     else:
-        print_letter(shown, declared.runbook if declared is not None else None,
-                     undeclared_in=found.app.name if foreign else None, options=app_options(app_))
+        print_letter(
+            shown,
+            declared.runbook if declared is not None else None,
+            undeclared_in=found.app.name if foreign else None,
+            options=app_options(app_),
+        )
 
 
 def _shown(databases: list[Database], id_: int) -> tuple[Database, dict[str, Any]]:
@@ -124,30 +157,49 @@ def _shown(databases: list[Database], id_: int) -> tuple[Database, dict[str, Any
 
 @app.command("redrive")
 def redrive_(
-    ids: Ids = None, consumer: ConsumerOption = None, fingerprint: Fingerprint = None, why: Why = None, older: Older = None,
+    ids: Ids = None,
+    consumer: ConsumerOption = None,
+    fingerprint: Fingerprint = None,
+    why: Why = None,
+    older: Older = None,
     outbox_: OutboxOption = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run",
-        help="Only print how many are ready and how many are overtaken.")] = False,
-    skip_overtaken: Annotated[bool, typer.Option("--skip-overtaken",
-        help="Leave out those of which later events of the same key were already handled.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only print how many are ready and how many are overtaken.")
+    ] = False,
+    skip_overtaken: Annotated[
+        bool,
+        typer.Option("--skip-overtaken", help="Leave out those of which later events of the same key were already handled."),
+    ] = False,
     rate: Annotated[float | None, typer.Option("--rate", min=0.001, max=10_000, help="At most so many per second.")] = None,
-    stop_after_failures: Annotated[int | None, typer.Option("--stop-after-failures", min=1,
-        help="Stop when this many are dead again.")] = None,
+    stop_after_failures: Annotated[
+        int | None, typer.Option("--stop-after-failures", min=1, help="Stop when this many are dead again.")
+    ] = None,
     wait: Annotated[bool, typer.Option("--wait", help="Until each has been handled, or is dead again.")] = False,
     wait_timeout: Annotated[float, duration_option("--wait-timeout", "How long to wait", 1, 86_400)] = 3600,
     detach: Annotated[bool, typer.Option("--detach", help="Start the redrive job and return; workers run it.")] = False,
     effect: Annotated[list[str] | None, typer.Option("--effect", help="NAME=repeat | NAME=not-done | NAME=done:JSON")] = None,
-    limit: Limit = LIST_MAX, app_: AppOption = None, service: ServiceOption = None, by: By = None, reason: Reason = "",
-    yes: Yes = False, json: Json = False,
+    limit: Limit = LIST_MAX,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Run dead letters again, each before the messages of its key that wait."""
     if wait and detach:
         raise WrongUse("--wait and --detach contradict each other; give one of them")
-    wanted = Filter(ids=ids or (), fingerprint=fingerprint, reason=why, older_than_s=older,
-                    states=("open", "discarded") if ids else ("open",))
+    wanted = Filter(
+        ids=ids or (),
+        fingerprint=fingerprint,
+        reason=why,
+        older_than_s=older,
+        states=("open", "discarded") if ids else ("open",),
+    )
     if consumer is None and not wanted.narrow() and not outbox_:
-        raise WrongUse("no dead letters are selected; give numbers, --consumer, --fingerprint, "
-                       "--dead-reason, --older-than or --outbox")
+        raise WrongUse(
+            "no dead letters are selected; give numbers, --consumer, --fingerprint, --dead-reason, --older-than or --outbox"
+        )
     with console(app_) as found:
         if outbox_:
             database, _ = found.place(None, service, "--outbox")
@@ -161,32 +213,60 @@ def redrive_(
             wanted = replace(wanted, consumer=name, prefixes=() if name else found.prefixes(database, service))
         decisions = {made.name: made for made in map(decision, effect or ())}
         who = actor(by, reason)
-        start = partial(redrive_jobs.start, database.store.admin, actor=who, rate=rate,
-                        stop_after_failures=stop_after_failures, decisions=decisions)
+        start = partial(
+            redrive_jobs.start,
+            database.store.admin,
+            actor=who,
+            rate=rate,
+            stop_after_failures=stop_after_failures,
+            decisions=decisions,
+        )
         _redrive(
-            found, database, start, wanted, who, limit=limit, skip_overtaken=skip_overtaken, dry_run=dry_run, detach=detach,
-            wait_s=wait_timeout if wait else None, yes=yes, json=json, app=app_)
+            found,
+            database,
+            start,
+            wanted,
+            who,
+            limit=limit,
+            skip_overtaken=skip_overtaken,
+            dry_run=dry_run,
+            detach=detach,
+            wait_s=wait_timeout if wait else None,
+            yes=yes,
+            json=json,
+            app=app_,
+        )
 
 
 @app.command("jobs")
 def jobs_(app_: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
     """List the latest redrive jobs with their progress."""
     with console(app_) as found:
-        rows = [{**row, "service": database.name} for database in found.databases(service)
-                for row in database.ask(redrive_jobs.jobs(database.store.admin, prefixes=found.prefixes(database, service)))]
+        rows = [
+            {**row, "service": database.name}
+            for database in found.databases(service)
+            for row in database.ask(redrive_jobs.jobs(database.store.admin, prefixes=found.prefixes(database, service)))
+        ]
     if json:
         as_json(rows)
         return
-    table(("id", "consumer", "state", "total", "left", "waiting", "done", "failed again", "skipped", "refused", "by"),
-          [{**row, "consumer": ", ".join(row["consumers"])} for row in rows], empty="no redrive jobs")
+    table(
+        ("id", "consumer", "state", "total", "left", "waiting", "done", "failed again", "skipped", "refused", "by"),
+        [{**row, "consumer": ", ".join(row["consumers"])} for row in rows],
+        empty="no redrive jobs",
+    )
     if any(row["unattended"] for row in rows):
         say(copyable("no worker is running them; start `bothends work`", app_))
 
 
 @app.command("cancel")
 def cancel_(
-    job: Annotated[int, typer.Argument(metavar="JOB", min=1, max=2**62)], app_: AppOption = None, service: ServiceOption = None,
-    by: By = None, reason: Reason = "", json: Json = False,
+    job: Annotated[int, typer.Argument(metavar="JOB", min=1, max=2**62)],
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    json: Json = False,
 ) -> None:
     """End a redrive job. Dead letters that it has not redriven yet stay open."""
     with console(app_) as found:
@@ -198,9 +278,14 @@ def cancel_(
 
 @app.command("hold")
 def hold_(
-    fingerprint: Cause, until: Annotated[str, typer.Option("--until", help="30m, 12h, 3d, or a date or time in UTC.")],
+    fingerprint: Cause,
+    until: Annotated[str, typer.Option("--until", help="30m, 12h, 3d, or a date or time in UTC.")],
     reason: Annotated[str, typer.Option("--reason", help="Why they can wait. Shown with the cause.")],
-    consumer: ConsumerOption = None, app_: AppOption = None, service: ServiceOption = None, by: By = None, json: Json = False,
+    consumer: ConsumerOption = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    json: Json = False,
 ) -> None:
     """Put a cause on hold: its dead letters are still counted, but left out of health and alerts."""
     end = causes.until_of(until)
@@ -215,8 +300,13 @@ def hold_(
 
 @app.command("release")
 def release_(
-    fingerprint: Cause, consumer: ConsumerOption = None, app_: AppOption = None, service: ServiceOption = None, by: By = None,
-    reason: Reason = "", json: Json = False,
+    fingerprint: Cause,
+    consumer: ConsumerOption = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    json: Json = False,
 ) -> None:
     """End the hold of a cause early."""
     with console(app_) as found:
@@ -231,9 +321,16 @@ def release_(
 def _cause(console: Console, fingerprint: str, consumer: str | None, service: str | None) -> tuple[Database, str, str]:
     """Returns the database, consumer and whole fingerprint of the one cause that is meant."""
     found = [
-        (database, row["consumer"], row["fingerprint"]) for database, name in console.places(consumer, service)
-        for row in database.ask_list(causes.causes(database.store.admin, Filter(
-            consumer=name, fingerprint=fingerprint, prefixes=() if name else console.prefixes(database, service)), _SHOWN))]
+        (database, row["consumer"], row["fingerprint"])
+        for database, name in console.places(consumer, service)
+        for row in database.ask_list(
+            causes.causes(
+                database.store.admin,
+                Filter(consumer=name, fingerprint=fingerprint, prefixes=() if name else console.prefixes(database, service)),
+                _SHOWN,
+            )
+        )
+    ]
     if not found:
         raise NotThere(f"no dead letter has the fingerprint {fingerprint}; `bothends dead list --group fingerprint` shows them")
     if len(found) > 1:
@@ -247,8 +344,13 @@ def edit_(
     id_: Annotated[int, typer.Argument(metavar="ID")],
     body: Annotated[Path | None, typer.Option("--body", help="File with the new body, or - for stdin; else $EDITOR.")] = None,
     then_redrive: Annotated[bool, typer.Option("--redrive", help="Redrive it at once.")] = False,
-    consumer: ConsumerOption = None, app_: AppOption = None, service: ServiceOption = None, by: By = None,
-    reason: Reason = "", yes: Yes = False, json: Json = False,
+    consumer: ConsumerOption = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Change the body of one dead letter. Its id stays, and the hashes of both bodies are kept."""
     with console(app_) as found:
@@ -265,7 +367,8 @@ def edit_(
         problem = warn_unreadable(found.declared(consumer_name), record, new)
         if problem is not None and then_redrive:
             raise WrongUse(
-                "it would be dead again at once, so nothing was changed; correct the body, or save it without --redrive")
+                "it would be dead again at once, so nothing was changed; correct the body, or save it without --redrive"
+            )
         chosen = database.ask_list(letters(admin, Filter(ids=[id_], states=("open", "discarded")))) if then_redrive else []
         overtaken = bool(sort(database.connection, admin, found.broker_of, chosen).overtaken)
         if overtaken and not json:
@@ -276,27 +379,48 @@ def edit_(
         database.transact(lambda: edit(admin, id_, new, actor(by, reason)))
         outcome = database.transact(lambda: redrive(admin, id_, actor(by, reason))) if then_redrive else None
     if json:
-        as_json({"id": id_, "changed": bool(changed), "diff": changed, "problem": problem, "redrive": outcome,
-                 "overtaken": overtaken})
+        as_json(
+            {
+                "id": id_,
+                "changed": bool(changed),
+                "diff": changed,
+                "problem": problem,
+                "redrive": outcome,
+                "overtaken": overtaken,
+            }
+        )
     elif changed and not outcome:
         options = ("" if consumer is None else f" --consumer {consumer}") + app_options(app_)
-        say(f"dead letter {id_} of {consumer_name} has this body now; "
-            f"`bothends dead redrive {id_}{options}` runs its message again")
+        say(
+            f"dead letter {id_} of {consumer_name} has this body now; "
+            f"`bothends dead redrive {id_}{options}` runs its message again"
+        )
     elif outcome:
-        say(f"dead letter {id_} of {consumer_name}: {outcome.replace('_', ' ')}; "
-            f"`bothends dead show {id_}{app_options(app_)}` shows how it ends")
+        say(
+            f"dead letter {id_} of {consumer_name}: {outcome.replace('_', ' ')}; "
+            f"`bothends dead show {id_}{app_options(app_)}` shows how it ends"
+        )
 
 
 @app.command("discard")
 def discard_(
-    ids: Annotated[list[int], typer.Argument(metavar="ID...")], consumer: ConsumerOption = None,
-    outbox_: OutboxOption = False, app_: AppOption = None, service: ServiceOption = None, by: By = None,
-    reason: Reason = "", yes: Yes = False, json: Json = False,
+    ids: Annotated[list[int], typer.Argument(metavar="ID...")],
+    consumer: ConsumerOption = None,
+    outbox_: OutboxOption = False,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Close dead letters: their messages will not be handled, unless one is redriven by its number."""
     with console(app_) as found:
-        database, names = ((found.place(consumer, service, "the number of an event")[0], list[str]()) if outbox_ else
-                           found.letters(ids, consumer, service))
+        database, names = (
+            (found.place(consumer, service, "the number of an event")[0], list[str]())
+            if outbox_
+            else found.letters(ids, consumer, service)
+        )
         admin, who = database.store.admin, actor(by, reason)
 
         def counted(count: int) -> str:
@@ -316,8 +440,20 @@ def discard_(
 
 
 def _redrive(
-    console: Console, database: Database, start: Callable[[Filter], Steps[int]], wanted: Filter, who: Actor, *, limit: int,
-    skip_overtaken: bool, dry_run: bool, detach: bool, wait_s: float | None, yes: bool, json: bool, app: str | None,
+    console: Console,
+    database: Database,
+    start: Callable[[Filter], Steps[int]],
+    wanted: Filter,
+    who: Actor,
+    *,
+    limit: int,
+    skip_overtaken: bool,
+    dry_run: bool,
+    detach: bool,
+    wait_s: float | None,
+    yes: bool,
+    json: bool,
+    app: str | None,
 ) -> None:
     """Starts a job for the dead letters that ``wanted`` selects, and follows it.
 
@@ -335,8 +471,14 @@ def _redrive(
         line += f", {parts.unsure} perhaps overtaken (the broker did not answer, or later events have expired or are too many)"
     reasons = Counter(letter.reason for letter in chosen)
     line += "".join(f". {reasons[reason]} {text}" for reason, text in _RESENT.items() if reasons[reason])
-    counts = {"total": len(chosen), "ready": len(parts.ready), "overtaken": len(parts.overtaken), "unsure": parts.unsure,
-              "overtaken_ids": [letter.id for letter in parts.overtaken], **{reason: reasons[reason] for reason in _RESENT}}
+    counts = {
+        "total": len(chosen),
+        "ready": len(parts.ready),
+        "overtaken": len(parts.overtaken),
+        "unsure": parts.unsure,
+        "overtaken_ids": [letter.id for letter in parts.overtaken],
+        **{reason: reasons[reason] for reason in _RESENT},
+    }
     if dry_run:
         as_json({**counts, "dry_run": True}) if json else say(line)
         return
@@ -349,8 +491,16 @@ def _redrive(
             _follow(database, number, len(todo), who, wait_s)
         job = database.ask(redrive_jobs.job(admin, number))
     if json:
-        as_json({**counts, **{name: job[name] for name in _ENDS}, "job": job["id"], "already": job["skipped"],
-                 "refused": job["refusals"], "stopped": job["state"] == "stopped"})
+        as_json(
+            {
+                **counts,
+                **{name: job[name] for name in _ENDS},
+                "job": job["id"],
+                "already": job["skipped"],
+                "refused": job["refusals"],
+                "stopped": job["state"] == "stopped",
+            }
+        )
     else:
         ends = [f"{job[name]} {name.replace('_', ' ')}" for name in (*_ENDS, "skipped", "refused") if job[name]]
         say(f"{line}; {', '.join(ends) or 'none redriven'}")

@@ -18,10 +18,19 @@ _BODY_MAX = 4_000
 _KEY_MIN = 40
 """Columns reserved for the key, so that a UUID is never cut. The event's type gets the rest."""
 _RESENT = {
-    "late": (("It was lost and resent, and has not run.", "Later events of its key may have been handled before it came."),
-             "it may run after them:", "they have replaced it:"),
-    "maybe_handled": (("It was resent, and the inbox cannot tell whether it was handled before.",
-                       "Look for its effect: a redrive would repeat it."), "the effect is missing:", "the effect is there:"),
+    "late": (
+        ("It was lost and resent, and has not run.", "Later events of its key may have been handled before it came."),
+        "it may run after them:",
+        "they have replaced it:",
+    ),
+    "maybe_handled": (
+        (
+            "It was resent, and the inbox cannot tell whether it was handled before.",
+            "Look for its effect: a redrive would repeat it.",
+        ),
+        "the effect is missing:",
+        "the effect is there:",
+    ),
 }
 """For the reasons of resent events: what has happened, when to redrive, and when to discard."""
 _cause = itemgetter("consumer", "fingerprint")
@@ -72,8 +81,13 @@ def print_groups(groups: Sequence[Mapping[str, Any]], options: str = "") -> None
         paint("    first {}, last {}", _moment(row["oldest"]), _moment(row["newest"]))
         if hold := row["hold"]:
             paint("    on hold until {}, by {}: {}", _moment(hold["until"]), hold["by"], hold["note"])
-        paint("    [cyan]bothends dead show {}{}[/]  [cyan]bothends dead redrive --fingerprint {}{}[/]",
-              row["example"], options, row["fingerprint"], options)
+        paint(
+            "    [cyan]bothends dead show {}{}[/]  [cyan]bothends dead redrive --fingerprint {}{}[/]",
+            row["example"],
+            options,
+            row["fingerprint"],
+            options,
+        )
 
 
 def _moment(at: str) -> str:
@@ -82,19 +96,30 @@ def _moment(at: str) -> str:
 
 
 def print_letter(
-    letter: Mapping[str, Any], runbook: str | None, *, undeclared_in: str | None = None, options: str = "",
+    letter: Mapping[str, Any],
+    runbook: str | None,
+    *,
+    undeclared_in: str | None = None,
+    options: str = "",
 ) -> None:
     """Prints the dead letter of ``dead show``: the error, its line of code, the message, and the possible next steps.
 
     ``undeclared_in`` names the application if that does not declare the consumer. ``options`` end each printed command.
     """
     if undeclared_in is not None:
-        paint("[bold]It is of {}, which {} does not declare[/]: it belongs to another application, or was removed from the "
-              "code", letter["consumer"], undeclared_in)
+        paint(
+            "[bold]It is of {}, which {} does not declare[/]: it belongs to another application, or was removed from the code",
+            letter["consumer"],
+            undeclared_in,
+        )
         options = f" --consumer {letter['consumer']}{options}"
     said = {"open": "is open", "done": "was handled", "redriven": "runs again", "discarded": "was discarded"}
-    paint(f"Dead letter {{}} [bold]{said.get(letter['state'], letter['state'])}[/]: {{}} of key {{}}", letter["id"],
-          letter["type"] or "(no type)", letter["key"] or "(none)")
+    paint(
+        f"Dead letter {{}} [bold]{said.get(letter['state'], letter['state'])}[/]: {{}} of key {{}}",
+        letter["id"],
+        letter["type"] or "(no type)",
+        letter["key"] or "(none)",
+    )
     if letter["ended"]:
         paint("{}", letter["ended"])
     paint("[bold red]{}[/]" if letter["state"] == "open" else "It had died of {}", _error(letter))
@@ -102,34 +127,55 @@ def print_letter(
     _print_runs(letter["history"])
     _print_section("Body", _indented(letter["body"]))
     envelope = "ce_" if letter["message_id"] else None  # fields that could be decoded are printed above
-    _print_section("Headers", [
-        f"{name}: {value}" for name, value in letter["headers"] if envelope is None or not name.lower().startswith(envelope)])
-    _print_section("Outside calls", [
-        f"{e['name']}: {e['state']}, key {e['key']}, {e['runs']} runs" + (f": {e['error']}" if e["error"] else "")
-        for e in letter["effects"]])
-    _print_section("Audit trail", [
-        f"{_moment(a['at'])}  {a['verb']} by {a['by']}" + (f": {a['reason']}" if a["reason"] else "") for a in letter["audit"]])
+    _print_section(
+        "Headers",
+        [f"{name}: {value}" for name, value in letter["headers"] if envelope is None or not name.lower().startswith(envelope)],
+    )
+    _print_section(
+        "Outside calls",
+        [
+            f"{e['name']}: {e['state']}, key {e['key']}, {e['runs']} runs" + (f": {e['error']}" if e["error"] else "")
+            for e in letter["effects"]
+        ],
+    )
+    _print_section(
+        "Audit trail",
+        [
+            f"{_moment(a['at'])}  {a['verb']} by {a['by']}" + (f": {a['reason']}" if a["reason"] else "")
+            for a in letter["audit"]
+        ],
+    )
     unknown = [e["name"] for e in letter["effects"] if e["state"] in ("unknown", "in_progress")]
     if letter["state"] == "open" and letter["reason"] == "outcome_unknown" and unknown:
         redrive = f"bothends dead redrive {letter['id']}{options} --effect {unknown[0]}"
-        _print_steps([
-            f"Find out whether {unknown[0]} happened, then say so.",
-            f"it did not:          {redrive}=not-done",
-            f"it did:              {redrive}=done:JSON",
-            "                     (JSON: what it returned; null for nothing)",
-            f"copies do no harm:   {redrive}=repeat"])
+        _print_steps(
+            [
+                f"Find out whether {unknown[0]} happened, then say so.",
+                f"it did not:          {redrive}=not-done",
+                f"it did:              {redrive}=done:JSON",
+                "                     (JSON: what it returned; null for nothing)",
+                f"copies do no harm:   {redrive}=repeat",
+            ]
+        )
     elif letter["state"] == "open" and letter["reason"] in _RESENT:
         why, run, leave = _RESENT[letter["reason"]]
-        _print_steps([
-            *why, f"{run:<27}bothends dead redrive {letter['id']}{options}",
-            f"{leave:<27}bothends dead discard {letter['id']}{options}"])
+        _print_steps(
+            [
+                *why,
+                f"{run:<27}bothends dead redrive {letter['id']}{options}",
+                f"{leave:<27}bothends dead discard {letter['id']}{options}",
+            ]
+        )
     elif letter["state"] == "open":
         killed = letter["reason"] == "worker_lost"  # the cause is its own handler, or a process that was killed from outside
-        _print_steps([
-            f"{'it was killed from outside (deployment, memory), or ' if killed else ''}the code is fixed:  "
-            f"bothends dead redrive {letter['id']}{options}",
-            f"the data is wrong:   bothends dead edit {letter['id']} --redrive{options}",
-            f"not needed:          bothends dead discard {letter['id']}{options}"])
+        _print_steps(
+            [
+                f"{'it was killed from outside (deployment, memory), or ' if killed else ''}the code is fixed:  "
+                f"bothends dead redrive {letter['id']}{options}",
+                f"the data is wrong:   bothends dead edit {letter['id']} --redrive{options}",
+                f"not needed:          bothends dead discard {letter['id']}{options}",
+            ]
+        )
 
 
 def _print_facts(letter: Mapping[str, Any], runbook: str | None) -> None:
@@ -141,12 +187,15 @@ def _print_facts(letter: Mapping[str, Any], runbook: str | None) -> None:
     runs += [amount(letter["crashes"], "crash", "crashes")] if letter["crashes"] else []
     runs += [f"before redrive {redrives}"] if before < redrives else []
     facts = {
-        "consumer": letter["consumer"], "owner": letter["owner"], "runbook": runbook,
+        "consumer": letter["consumer"],
+        "owner": letter["owner"],
+        "runbook": runbook,
         "where": users_line(history[-1].get("traceback", "")) if history else None,
         "died": f"{_moment(died)}, after {', '.join(runs)}",
         "id": f"{letter['message_id']} from {letter['source']}" if letter["message_id"] else None,
         "record": f"{letter['topic']}, partition {letter['partition']}, offset {letter['offset']}",
-        "fingerprint": letter["fingerprint"], "edited": "its body was changed" if letter["edited_hash"] else None,
+        "fingerprint": letter["fingerprint"],
+        "edited": "its body was changed" if letter["edited_hash"] else None,
     }
     for name, value in facts.items():
         if value:
@@ -167,8 +216,7 @@ def _print_runs(history: Sequence[Mapping[str, Any]]) -> None:
                 library = False
             paint("  [dim]{}[/]" if library else "  {}", line)
     if len(history) > 1:
-        _print_section("Failed runs", [
-            f"{_moment(run['at'])}  attempt {run['attempt']}: {run['error']}" for run in history])
+        _print_section("Failed runs", [f"{_moment(run['at'])}  attempt {run['attempt']}: {run['error']}" for run in history])
 
 
 def _indented(body: str | None) -> list[str]:

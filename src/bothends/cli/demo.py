@@ -22,21 +22,23 @@ EVENTS = 1_000
 def demo(
     more: Annotated[list[Path] | None, typer.Argument(metavar="[FILE]...", help="More files of orders.")] = None,
     orders: Annotated[
-        Path | None, typer.Option(
+        Path | None,
+        typer.Option(
             help="A CSV file, or the gzip of one, in the columns of UCI's Online Retail: with commas, semicolons or tabs, in "
-            "UTF-8 or UTF-16.")
+            "UTF-8 or UTF-16."
+        ),
     ] = None,
     events: Annotated[
         int | None, typer.Option(min=1, max=10_000_000, help=f"Orders to make without a file.  [default: {EVENTS}]")
     ] = None,
     faults: Annotated[
         Literal["none", "crash", "acks", "outage", "all", "loss"],
-        typer.Option(help="Kills; forgotten acknowledgements; a broker and a database that are away; or all three. "
-                     "`loss`: the broker loses confirmed events, which consumers name and an operator sends again."),
+        typer.Option(
+            help="Kills; forgotten acknowledgements; a broker and a database that are away; or all three. "
+            "`loss`: the broker loses confirmed events, which consumers name and an operator sends again."
+        ),
     ] = "crash",
-    database: Annotated[
-        str | None, typer.Option(metavar="URL", help="A PostgreSQL server.  [default: SQLite files]")
-    ] = None,
+    database: Annotated[str | None, typer.Option(metavar="URL", help="A PostgreSQL server.  [default: SQLite files]")] = None,
     broker: Annotated[str | None, typer.Option(metavar="URL", help="A server, such as Kafka.  [default: a log file]")] = None,
     source: Annotated[
         Literal["auto", "poll", "wal", "message"],
@@ -70,16 +72,25 @@ def demo(
     if source in ("wal", "message") and database is None:
         raise typer.BadParameter(
             f"only PostgreSQL has a log that relays can read; give --database postgresql://... for {source}",
-            param_hint="--source")
+            param_hint="--source",
+        )
     if files and events is not None:
         raise typer.BadParameter("the files say how many orders there are", param_hint="--events")
     if more and not orders:
         raise typer.BadParameter("give the first file as --orders FILE", param_hint="FILE")
     database, broker = _checked(database, "--database", "postgresql"), _checked(broker, "--broker", "kafka")
-    _audited(as_json, Options(
-        Source([str(file.resolve()) for file in files], seed, events or EVENTS), faults, database, broker,
-        export.resolve() if export else None, keep, source,
-    ))
+    _audited(
+        as_json,
+        Options(
+            Source([str(file.resolve()) for file in files], seed, events or EVENTS),
+            faults,
+            database,
+            broker,
+            export.resolve() if export else None,
+            keep,
+            source,
+        ),
+    )
 
 
 def _audited(as_json: bool, options: Options) -> None:

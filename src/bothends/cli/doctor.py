@@ -23,24 +23,39 @@ _RATE_MAX = 1e9
 
 
 def doctor(
-    app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None,
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
     outage: Annotated[str, typer.Option(help="The longest outage of a consumer that topics must outlast.")] = "3d",
     ignore: Annotated[list[str] | None, typer.Option(metavar="RULE", help="Accept this risk; may be repeated.")] = None,
-    strict: Annotated[bool, typer.Option("--strict", help="Exit 1 for warnings too.")] = False, json: Json = False,
+    strict: Annotated[bool, typer.Option("--strict", help="Exit 1 for warnings too.")] = False,
+    json: Json = False,
 ) -> None:
     """Find settings that can lose or repeat events, each with its fix. Exit 1 if one is an error."""
     outage_s, ignored = _seconds("--outage", outage), ignore or []
     with console(app or app_option) as found:
         examined = examine(found, service, outage_s)
-        advice = [one._replace(fix=copyable(one.fix, app or app_option)) for one in advise(found, service, examined)
-                  if one.rule not in ignored]
+        advice = [
+            one._replace(fix=copyable(one.fix, app or app_option))
+            for one in advise(found, service, examined)
+            if one.rule not in ignored
+        ]
     counts = Counter("ignored" if risk.rule in ignored else risk.level for risks in examined.values() for risk in risks)
-    shown = {where: [risk._replace(fix=copyable(risk.fix, app or app_option)) for risk in risks if risk.rule not in ignored]
-             for where, risks in examined.items()}
+    shown = {
+        where: [risk._replace(fix=copyable(risk.fix, app or app_option)) for risk in risks if risk.rule not in ignored]
+        for where, risks in examined.items()
+    }
     ok = not counts["error"] and not (strict and counts["warning"])
     if json:
-        as_json({"ok": ok, "examined": list(shown), "ignored": counts["ignored"], "advice": [one._asdict() for one in advice],
-                 "risks": [{"where": where, **risk._asdict()} for where, risks in shown.items() for risk in risks]})
+        as_json(
+            {
+                "ok": ok,
+                "examined": list(shown),
+                "ignored": counts["ignored"],
+                "advice": [one._asdict() for one in advice],
+                "risks": [{"where": where, **risk._asdict()} for where, risks in shown.items() for risk in risks],
+            }
+        )
     else:
         for where, risks in shown.items():
             paint("[bold]{}[/]" if risks else "{}: [green]ok[/]", where)

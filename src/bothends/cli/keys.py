@@ -28,15 +28,21 @@ Topic = Annotated[str | None, typer.Option("--topic", help="Where the key waits 
 
 # States as ``admin.keys`` returns them, with their text for people.
 _SHOWN = {
-    "parked": "retrying", "held": "held behind a dead letter", "schema": "waits for a newer worker",
+    "parked": "retrying",
+    "held": "held behind a dead letter",
+    "schema": "waits for a newer worker",
     "gap": "waits for an earlier version",
 }
 
 
 @app.command("list")
 def list_(
-    consumer: ConsumerOption = None, outbox_: OutboxOption = False, limit: Limit = 100, app_: AppOption = None,
-    service: ServiceOption = None, json: Json = False,
+    consumer: ConsumerOption = None,
+    outbox_: OutboxOption = False,
+    limit: Limit = 100,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """List the keys that wait, the longest waiting first."""
     rows: list[dict[str, Any]] = []
@@ -54,8 +60,9 @@ def list_(
     elif outbox_:
         table(("key", "topic", "state", "attempts", "reason", "next_at", "request"), rows, empty="no keys wait in the outbox")
     else:
-        table(("key", "consumer", "topic", "state", "waiting", "age", "next"),
-              [_line(row) for row in rows], empty="no keys wait")
+        table(
+            ("key", "consumer", "topic", "state", "waiting", "age", "next"), [_line(row) for row in rows], empty="no keys wait"
+        )
 
 
 def _line(row: dict[str, Any]) -> list[Any]:
@@ -67,7 +74,11 @@ def _line(row: dict[str, Any]) -> list[Any]:
 
 @app.command("show")
 def show_(
-    key: Key, consumer: ConsumerOption = None, topic: Topic = None, app_: AppOption = None, json: Json = False,
+    key: Key,
+    consumer: ConsumerOption = None,
+    topic: Topic = None,
+    app_: AppOption = None,
+    json: Json = False,
 ) -> None:
     """Show one key of a consumer: its first message, and those that wait behind it."""
     if consumer is None:
@@ -80,13 +91,26 @@ def show_(
         as_json(shown)
         return
     fields({**shown, "state": _SHOWN.get(shown["state"], shown["state"]), "waiting": len(shown["waiting"])})
-    table(("position", "id", "type", "attempts", "reason", "parked at", "error"),
-          [{**row, "error": row["error"][:80]} for row in shown["waiting"]], empty="nothing is parked")
+    table(
+        ("position", "id", "type", "attempts", "reason", "parked at", "error"),
+        [{**row, "error": row["error"][:80]} for row in shown["waiting"]],
+        empty="nothing is parked",
+    )
 
 
 def _change(
-    verb: Literal["retry", "skip", "replace"], key: str, consumer: str | None, outbox_: bool, topic: str | None,
-    app_: str | None, service: str | None, by: str | None, reason: str, yes: bool, json: bool, body: bytes | None = None,
+    verb: Literal["retry", "skip", "replace"],
+    key: str,
+    consumer: str | None,
+    outbox_: bool,
+    topic: str | None,
+    app_: str | None,
+    service: str | None,
+    by: str | None,
+    reason: str,
+    yes: bool,
+    json: bool,
+    body: bytes | None = None,
 ) -> None:
     if (consumer is None) == (not outbox_):
         raise WrongUse("the key alone is not enough; give --consumer service.consumer, or --outbox")
@@ -99,10 +123,16 @@ def _change(
 
         def steps() -> Steps[str]:
             if name is None:
-                return (outbox.replace(admin, raw, body, who, topic=topic) if verb == "replace" else
-                        outbox.request_key(admin, raw, verb, who, topic=topic))
-            return (operations.replace(admin, name, raw, body, who, topic=topic) if verb == "replace" else
-                    (operations.retry if verb == "retry" else operations.skip)(admin, name, raw, who, topic=topic))
+                return (
+                    outbox.replace(admin, raw, body, who, topic=topic)
+                    if verb == "replace"
+                    else outbox.request_key(admin, raw, verb, who, topic=topic)
+                )
+            return (
+                operations.replace(admin, name, raw, body, who, topic=topic)
+                if verb == "replace"
+                else (operations.retry if verb == "retry" else operations.skip)(admin, name, raw, who, topic=topic)
+            )
 
         if verb == "replace" and name is not None:
             record = database.ask(operations.record_of_head(admin, name, raw, topic=topic))
@@ -119,8 +149,16 @@ def _change(
 
 @app.command("retry")
 def retry_(
-    key: Key, consumer: ConsumerOption = None, outbox_: OutboxOption = False, topic: Topic = None, app_: AppOption = None,
-    service: ServiceOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False,
+    key: Key,
+    consumer: ConsumerOption = None,
+    outbox_: OutboxOption = False,
+    topic: Topic = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Try the key's first message now. Where a dead letter holds the key, that is redriven."""
     _change("retry", key, consumer, outbox_, topic, app_, service, by, reason, yes, json)
@@ -128,8 +166,16 @@ def retry_(
 
 @app.command("skip")
 def skip_(
-    key: Key, consumer: ConsumerOption = None, outbox_: OutboxOption = False, topic: Topic = None, app_: AppOption = None,
-    service: ServiceOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False,
+    key: Key,
+    consumer: ConsumerOption = None,
+    outbox_: OutboxOption = False,
+    topic: Topic = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Move the key's first message, which has failed, to the dead letters, and go on with the next."""
     _change("skip", key, consumer, outbox_, topic, app_, service, by, reason, yes, json)
@@ -137,9 +183,17 @@ def skip_(
 
 @app.command("replace")
 def replace_(
-    key: Key, body: Annotated[Path, typer.Option("--body", help="File with the new body, or - for stdin.")],
-    consumer: ConsumerOption = None, outbox_: OutboxOption = False, topic: Topic = None, app_: AppOption = None,
-    service: ServiceOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False,
+    key: Key,
+    body: Annotated[Path, typer.Option("--body", help="File with the new body, or - for stdin.")],
+    consumer: ConsumerOption = None,
+    outbox_: OutboxOption = False,
+    topic: Topic = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Give the key's first message another body, under the same id, and try it now."""
     _change("replace", key, consumer, outbox_, topic, app_, service, by, reason, yes, json, read_body(body))
@@ -147,9 +201,15 @@ def replace_(
 
 @app.command("advance")
 def advance_(
-    key: Key, to: Annotated[int, typer.Option("--to", min=1, max=SEQUENCE_MAX, help="The last version to give up.")],
-    consumer: ConsumerOption = None, topic: Topic = None, app_: AppOption = None, by: By = None, reason: Reason = "",
-    yes: Yes = False, json: Json = False,
+    key: Key,
+    to: Annotated[int, typer.Option("--to", min=1, max=SEQUENCE_MAX, help="The last version to give up.")],
+    consumer: ConsumerOption = None,
+    topic: Topic = None,
+    app_: AppOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Give up missing versions of an entity, so that later ones can run. They are ignored if they still arrive."""
     if consumer is None:

@@ -26,8 +26,12 @@ Host = Annotated[str | None, typer.Option("--host", help="Listen on this address
 
 
 def metrics(
-    app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, port: Port = None,
-    host: Host = None, json: Json = False,
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    port: Port = None,
+    host: Host = None,
+    json: Json = False,
 ) -> None:
     """Print or serve backlog, lag and dead letters for Prometheus. Works without a live relay or worker."""
     with console(app or app_option, {"metrics_host": host, "log_format": "json" if json else None}) as found:
@@ -39,9 +43,16 @@ def metrics(
     for problem in numbers["problems"]:
         note(problem)
     if json:
-        as_json([
-            {"name": f"bothends_{name}", "labels": dict(zip(OF_DATABASES[name].labels.split(), labels, strict=True)),
-             "value": value if math.isfinite(value) else None} for (name, *labels), (value,) in sorted(values.items())])
+        as_json(
+            [
+                {
+                    "name": f"bothends_{name}",
+                    "labels": dict(zip(OF_DATABASES[name].labels.split(), labels, strict=True)),
+                    "value": value if math.isfinite(value) else None,
+                }
+                for (name, *labels), (value,) in sorted(values.items())
+            ]
+        )
     else:
         print(text(values), end="")
 

@@ -23,7 +23,9 @@ app = typer.Typer(no_args_is_help=True)
 def list_(
     consumer: Annotated[str | None, typer.Option("--consumer", help="Only this consumer.")] = None,
     limit: Annotated[int, typer.Option("--limit", min=1, max=1_000_000, help="Most events of each consumer.")] = 100,
-    app_: AppOption = None, service: ServiceOption = None, json: Json = False,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """List the events that a broker has confirmed and a consumer has not received, with the commands that send them again."""
     with console(app_) as found:
@@ -47,7 +49,11 @@ def list_(
 @app.command("dismiss")
 def dismiss_(
     consumer: Annotated[str, typer.Argument(metavar="CONSUMER", help="service.consumer")],
-    app_: AppOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False,
+    app_: AppOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Give up a consumer's missing events and manifests, and expect no more manifests of sources that have been silent for ten
     minutes. For what is no longer kept, or was repaired in another way."""
@@ -59,5 +65,7 @@ def dismiss_(
     if json:
         as_json({"consumer": name, **counts})
     else:
-        say(f"dismissed: {amount(counts['events'], 'event')}, {amount(counts['manifests'], 'manifest')}, "
-            f"{amount(counts['silent_sources'], 'silent source')}")
+        say(
+            f"dismissed: {amount(counts['events'], 'event')}, {amount(counts['manifests'], 'manifest')}, "
+            f"{amount(counts['silent_sources'], 'silent source')}"
+        )

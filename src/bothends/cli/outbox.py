@@ -27,24 +27,37 @@ def _group() -> None:
 
 @app.command("resend")
 def resend_(
-    to: Annotated[list[str] | None, typer.Option(
-        "--for", metavar="CONSUMER", help="The full name of a consumer that gets them; may be repeated. Others drop them.",
-    )] = None,
+    to: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--for",
+            metavar="CONSUMER",
+            help="The full name of a consumer that gets them; may be repeated. Others drop them.",
+        ),
+    ] = None,
     everyone: Annotated[bool, typer.Option("--all-consumers", help="For every consumer.")] = False,
     topic: Annotated[str | None, typer.Option("--topic", help="Only this topic.")] = None,
     since: Annotated[str | None, typer.Option("--since", metavar="TIME", help=f"Published from then on: {_TIME}.")] = None,
     until: Annotated[str | None, typer.Option("--until", metavar="TIME", help="Published up to then.")] = None,
-    keys: Annotated[list[str] | None, typer.Option(
-        "--key", metavar="KEY", help="Only this ordering key; may be repeated.")] = None,
+    keys: Annotated[
+        list[str] | None, typer.Option("--key", metavar="KEY", help="Only this ordering key; may be repeated.")
+    ] = None,
     ids: Annotated[list[str] | None, typer.Option("--id", metavar="ID", help="Only this event; may be repeated.")] = None,
-    manifests: Annotated[str | None, typer.Option(
-        "--manifests", metavar="NUMBERS", help="Only what these manifests of --topic list, such as 5-7,9.")] = None,
+    manifests: Annotated[
+        str | None,
+        typer.Option("--manifests", metavar="NUMBERS", help="Only what these manifests of --topic list, such as 5-7,9."),
+    ] = None,
     source: Annotated[str | None, typer.Option("--source", help="Only the service whose events have this source.")] = None,
     rate: Annotated[float, typer.Option("--rate", help="Most events per second.")] = RATE,
-    first: Annotated[bool, typer.Option(
-        "--first", help="Ahead of the events that wait in the outbox, at any rate. Stop the relays first.")] = False,
+    first: Annotated[
+        bool, typer.Option("--first", help="Ahead of the events that wait in the outbox, at any rate. Stop the relays first.")
+    ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only count the events.")] = False,
-    app_: AppOption = None, service: ServiceOption = None, by: By = None, reason: Reason = "", yes: Yes = False,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
     json: Json = False,
 ) -> None:
     """Publish kept events again, with their ids. A consumer handles those that it has never had; one that it may have had, or
@@ -53,8 +66,10 @@ def resend_(
     wanted = resend_request.Wanted(service, source, topic, since, until, keys or [], ids or [], manifests)
     with console(app_) as found, ExitStack() as stack:
         with progress("searching the kept events", None) as searched:
-            parts = [(database, stack.enter_context(closing(chosen)))
-                     for database, chosen in resend_request.find(found, wanted, searched)]
+            parts = [
+                (database, stack.enter_context(closing(chosen)))
+                for database, chosen in resend_request.find(found, wanted, searched)
+            ]
         report = resend_request.report(found, [chosen for _, chosen in parts], sending)
         if not json:
             _show(report)

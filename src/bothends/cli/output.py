@@ -22,8 +22,23 @@ if TYPE_CHECKING:
     from rich.console import Console
 
 __all__ = [
-    "WrongUse", "app_options", "as_json", "ask", "complain", "copyable", "duration", "echo", "fields", "note", "only_json",
-    "paint", "progress", "say", "table", "width", "with_app",
+    "WrongUse",
+    "app_options",
+    "as_json",
+    "ask",
+    "complain",
+    "copyable",
+    "duration",
+    "echo",
+    "fields",
+    "note",
+    "only_json",
+    "paint",
+    "progress",
+    "say",
+    "table",
+    "width",
+    "with_app",
 ]
 
 _WHOLE = ("consumer", "fingerprint")
@@ -111,14 +126,13 @@ def note(text: str) -> None:
     _console(error=True).print(f"note: {inert(hint(text))}", markup=False)
 
 
-def table(
-    columns: Sequence[str], rows: Iterable[Sequence[object] | Mapping[str, object]], *, empty: str = "nothing"
-) -> None:
+def table(columns: Sequence[str], rows: Iterable[Sequence[object] | Mapping[str, object]], *, empty: str = "nothing") -> None:
     """Prints rows as a table, with numbers to the right and None as an empty cell. Of a mapping it prints the fields that
     ``columns`` name. Without a terminal, tabs separate the cells, for cut and awk."""
     cells = [[row[c.replace(" ", "_")] for c in columns] if isinstance(row, Mapping) else row for row in rows]
-    lines = [["yes" if cell is True else "" if cell is None or cell is False else inert(str(cell)) for cell in row]
-             for row in cells]
+    lines = [
+        ["yes" if cell is True else "" if cell is None or cell is False else inert(str(cell)) for cell in row] for row in cells
+    ]
     if not lines:
         say(empty)
         return
@@ -144,8 +158,7 @@ def print_table(columns: Sequence[str], lines: Sequence[Sequence[str]], console:
         width = max(longest if whole else min(longest, _FOLDED_MIN), *map(len, column.split()))
         least += width
         header = column.replace(" ", "\n") if whole else column
-        made.add_column(header, justify="right" if numeric else "left", overflow="fold", no_wrap=whole,
-                        min_width=width)
+        made.add_column(header, justify="right" if numeric else "left", overflow="fold", no_wrap=whole, min_width=width)
     for line in lines:
         made.add_row(*(escape(cell) for cell in line))
     if least > console.width:  # closer together
@@ -191,8 +204,13 @@ def progress(what: str, total: int | None) -> Iterator[Any]:
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
     bar = Progress(
-        TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn(),
-        console=_console(error=True), transient=True, disable=not sys.stderr.isatty(),
+        TextColumn("{task.description}"),
+        BarColumn(),
+        MofNCompleteColumn(),
+        TimeRemainingColumn(),
+        console=_console(error=True),
+        transient=True,
+        disable=not sys.stderr.isatty(),
     )
     with bar:
         task = bar.add_task(what, total=total)

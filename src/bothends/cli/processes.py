@@ -23,26 +23,45 @@ _ITSELF = SimpleNamespace(name="supervisor", database=None, broker=None, relay_s
 
 Consumers = Annotated[str, typer.Option("--consumers", help="Only these, with commas: stock,inventory.audit.")]
 Processes = Annotated[int, typer.Option("--processes", min=1, max=PROCESSES_MAX, help="Worker processes.")]
-Member = Annotated[int | None, typer.Option(
-    "--member", min=0, max=9999,
-    help="Number of the first worker process on this host, from 0: Kafka knows a process by it after a restart.")]
+Member = Annotated[
+    int | None,
+    typer.Option(
+        "--member",
+        min=0,
+        max=9999,
+        help="Number of the first worker process on this host, from 0: Kafka knows a process by it after a restart.",
+    ),
+]
 CreateTopics = Annotated[bool, typer.Option("--create-topics", help="Make missing topics (for development).")]
 StopTimeout = Annotated[float | None, duration_option("--stop-timeout", "How long a stop may take", 0, 3600)]
-Adopt = Annotated[bool, typer.Option(
-    "--adopt", help="Confirm a move: of the outbox to this broker, or of the consumer groups to this database.")]
+Adopt = Annotated[
+    bool,
+    typer.Option("--adopt", help="Confirm a move: of the outbox to this broker, or of the consumer groups to this database."),
+]
 DatabaseUrl = Annotated[str | None, typer.Option("--database", help="URL; wins over every other source.")]
 BrokerUrl = Annotated[str | None, typer.Option("--broker", help="URL; wins over every other source.")]
-Source = Annotated[Literal["auto", "poll", "wal", "message"] | None, typer.Option(
-    "--source", help="Where relays read: the outbox table, PostgreSQL's log, or messages in it.")]
-MetricsPort = Annotated[int | None, typer.Option(
-    "--metrics-port", min=0, max=65535, help="Serve /metrics, /livez and /readyz on this port.")]
+Source = Annotated[
+    Literal["auto", "poll", "wal", "message"] | None,
+    typer.Option("--source", help="Where relays read: the outbox table, PostgreSQL's log, or messages in it."),
+]
+MetricsPort = Annotated[
+    int | None, typer.Option("--metrics-port", min=0, max=65535, help="Serve /metrics, /livez and /readyz on this port.")
+]
 JsonLogs = Annotated[bool, typer.Option("--json", help="Log lines as JSON.")]
 
 
 def relay(
-    context: typer.Context, app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None,
-    source: Source = None, adopt: Adopt = False, create_topics: CreateTopics = False, stop_timeout: StopTimeout = None,
-    database: DatabaseUrl = None, broker: BrokerUrl = None, json: JsonLogs = False,
+    context: typer.Context,
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    source: Source = None,
+    adopt: Adopt = False,
+    create_topics: CreateTopics = False,
+    stop_timeout: StopTimeout = None,
+    database: DatabaseUrl = None,
+    broker: BrokerUrl = None,
+    json: JsonLogs = False,
     metrics_port: MetricsPort = None,
 ) -> None:
     """Publish what waits in each outbox of APP. Any number of relays share the work."""
@@ -51,60 +70,129 @@ def relay(
 
 
 def work(
-    context: typer.Context, app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None,
+    context: typer.Context,
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
     consumers: Consumers = "",
-    processes: Processes = 1, member: Member = None, adopt: Adopt = False, create_topics: CreateTopics = False,
-    stop_timeout: StopTimeout = None, database: DatabaseUrl = None, broker: BrokerUrl = None, json: JsonLogs = False,
+    processes: Processes = 1,
+    member: Member = None,
+    adopt: Adopt = False,
+    create_topics: CreateTopics = False,
+    stop_timeout: StopTimeout = None,
+    database: DatabaseUrl = None,
+    broker: BrokerUrl = None,
+    json: JsonLogs = False,
     metrics_port: MetricsPort = None,
 ) -> None:
     """Handle events with each consumer of APP."""
     flags = _flags(create_topics, stop_timeout, database, broker, json, metrics_port)
-    _supervise(context.obj, app or app_option, flags, service=service, relays=False, workers=processes, consumers=consumers,
-               member=member, adopt=adopt)
+    _supervise(
+        context.obj,
+        app or app_option,
+        flags,
+        service=service,
+        relays=False,
+        workers=processes,
+        consumers=consumers,
+        member=member,
+        adopt=adopt,
+    )
 
 
 def run(
-    context: typer.Context, app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None,
+    context: typer.Context,
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
     consumers: Consumers = "",
-    processes: Processes = 1, member: Member = None, source: Source = None, adopt: Adopt = False,
-    create_topics: CreateTopics = False, stop_timeout: StopTimeout = None, database: DatabaseUrl = None,
-    broker: BrokerUrl = None, json: JsonLogs = False,
+    processes: Processes = 1,
+    member: Member = None,
+    source: Source = None,
+    adopt: Adopt = False,
+    create_topics: CreateTopics = False,
+    stop_timeout: StopTimeout = None,
+    database: DatabaseUrl = None,
+    broker: BrokerUrl = None,
+    json: JsonLogs = False,
     metrics_port: MetricsPort = None,
 ) -> None:
     """Relay and workers of APP in one command."""
     flags = _flags(create_topics, stop_timeout, database, broker, json, metrics_port, source)
-    _supervise(context.obj, app or app_option, flags, service=service, relays=True, workers=processes, consumers=consumers,
-               member=member, adopt=adopt)
+    _supervise(
+        context.obj,
+        app or app_option,
+        flags,
+        service=service,
+        relays=True,
+        workers=processes,
+        consumers=consumers,
+        member=member,
+        adopt=adopt,
+    )
 
 
 def _flags(
-    create_topics: bool, stop_timeout: float | None, database: str | None, broker: str | None, json: bool,
-    metrics_port: int | None, source: str | None = None,
+    create_topics: bool,
+    stop_timeout: float | None,
+    database: str | None,
+    broker: str | None,
+    json: bool,
+    metrics_port: int | None,
+    source: str | None = None,
 ) -> dict[str, Any]:
     return {
-        "create_topics": create_topics or None, "stop_timeout_s": stop_timeout, "database_url": database,
-        "broker_url": broker, "log_format": "json" if json else None, "relay_source": source, "metrics_port": metrics_port,
+        "create_topics": create_topics or None,
+        "stop_timeout_s": stop_timeout,
+        "database_url": database,
+        "broker_url": broker,
+        "log_format": "json" if json else None,
+        "relay_source": source,
+        "metrics_port": metrics_port,
     }
 
 
 def _supervise(
-    early: list[SpareProcess], given: str | None, flags: dict[str, Any], *, service: str | None, relays: bool, workers: int,
-    consumers: str = "", member: int | None = None, adopt: bool = False,
+    early: list[SpareProcess],
+    given: str | None,
+    flags: dict[str, Any],
+    *,
+    service: str | None,
+    relays: bool,
+    workers: int,
+    consumers: str = "",
+    member: int | None = None,
+    adopt: bool = False,
 ) -> None:
     name = app_name(given)
     settings = resolve(_ITSELF, {**flags, "database_url": None, "broker_url": None})
     first = member if member is not None else settings.member
     chosen = [c for c in consumers.split(",") if c]
     common = {
-        "app": name, "service": service, "flags": flags, "log_format": settings.log_format,
-        "log_level": settings.log_level, "stop_timeout_s": settings.stop_timeout_s, "adopt": adopt,
-        "metrics": settings.metrics_port is not None, "stuck_s": settings.stuck_s,
+        "app": name,
+        "service": service,
+        "flags": flags,
+        "log_format": settings.log_format,
+        "log_level": settings.log_level,
+        "stop_timeout_s": settings.stop_timeout_s,
+        "adopt": adopt,
+        "metrics": settings.metrics_port is not None,
+        "stuck_s": settings.stuck_s,
     }
     tasks = [Task("relay", {**common, "role": "relay"})] if relays else []
     for n in range(workers):
-        tasks.append(Task(f"work-{n}", {
-            **common, "role": "work", "consumers": chosen, "purges": n == 0,
-            "member": None if first is None else first + n}))
+        tasks.append(
+            Task(
+                f"work-{n}",
+                {
+                    **common,
+                    "role": "work",
+                    "consumers": chosen,
+                    "purges": n == 0,
+                    "member": None if first is None else first + n,
+                },
+            )
+        )
     check = {"service": service, "relays": relays, "workers": workers > 0, "consumers": chosen}
     handles = _prepare(early, tasks, name, flags, check)
     logs.setup(settings.log_format, settings.log_level, role="supervisor", pid=os.getpid())
@@ -122,9 +210,7 @@ def _supervise(
         raise typer.Exit(supervisor.run())
 
 
-def _prepare(
-    early: list[SpareProcess], tasks: list[Task], name: str, flags: dict[str, Any], check: dict[str, Any]
-) -> bool:
+def _prepare(early: list[SpareProcess], tasks: list[Task], name: str, flags: dict[str, Any], check: dict[str, Any]) -> bool:
     """Makes the first children import the application, and returns whether there is work for workers.
 
     One child checks the configuration. If it finds an error, this process loads the application itself, so that the error

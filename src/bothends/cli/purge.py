@@ -18,8 +18,13 @@ __all__ = ["purge"]
 
 
 def purge(
-    app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, by: By = None,
-    reason: Reason = "", yes: Yes = False, json: Json = False,
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
     history: Annotated[bool, typer.Option(help="Closed dead letters, settled effects and audit rows too.")] = True,
 ) -> None:
     """Remove inbox rows older than their retention, and old history. Workers do the same by themselves."""
@@ -28,18 +33,28 @@ def purge(
         ask("Remove what is older than its retention?", yes)
         for one in found.app.chosen(service):
             database, purged = found.database(one), operations.Purged()
-            keeps = {found.app.full_name(consumer): operations.keep_of(consumer, found.broker(one) if consumer.topics else None)
-                     for consumer in one.consumers.values()}
-            operations.purge(database.connection, database.store.admin, keeps, found.app.settings[one.name],
-                             retentions=retentions_beside(found.app, one), purged=purged, history=history)
+            keeps = {
+                found.app.full_name(consumer): operations.keep_of(consumer, found.broker(one) if consumer.topics else None)
+                for consumer in one.consumers.values()
+            }
+            operations.purge(
+                database.connection,
+                database.store.admin,
+                keeps,
+                found.app.settings[one.name],
+                retentions=retentions_beside(found.app, one),
+                purged=purged,
+                history=history,
+            )
             if purged.rows.total():
                 database.transact(partial(audit, database.store.admin, actor(by, reason), "purge", one.name, purged.rows))
             total.rows.update(purged.rows)
             total.longest_s = max(total.longest_s, purged.longest_s)
             kept |= keeps
     if json:
-        as_json({"removed": dict(sorted(total.rows.items())), "longest_transaction_s": round(total.longest_s, 4),
-                 "kept_s": kept})
+        as_json(
+            {"removed": dict(sorted(total.rows.items())), "longest_transaction_s": round(total.longest_s, 4), "kept_s": kept}
+        )
         return
     for name, keep in kept.items():
         say(f"inbox {name}: rows are kept " + ("for ever" if keep is None else f"{keep / 3600:.1f} h"))

@@ -31,7 +31,10 @@ def list_(limit: Limit = 100, app_: AppOption = None, service: ServiceOption = N
 
 @app.command()
 def show(
-    id: Annotated[str, typer.Argument(metavar="ID")], app_: AppOption = None, service: ServiceOption = None, json: Json = False,
+    id: Annotated[str, typer.Argument(metavar="ID")],
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """Show one request and its reply, also if its caller has given up or died."""
     rows = _read(app_, service, id, 1)
@@ -47,5 +50,8 @@ def show(
 def _read(app_: str | None, service: str | None, id: str | None, limit: int) -> list[dict[str, Any]]:
     with console(app_) as found:
         callers = {(found.database(one), one.source): None for one in found.app.chosen(service) if one.replies is not None}
-        return [row for database, source in callers
-                for row in database.ask(requests(database.store.admin, source, id=id, limit=limit))]
+        return [
+            row
+            for database, source in callers
+            for row in database.ask(requests(database.store.admin, source, id=id, limit=limit))
+        ]

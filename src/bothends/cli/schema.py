@@ -21,7 +21,10 @@ app = typer.Typer(no_args_is_help=True)
 
 @app.command("apply")
 def apply_(
-    app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False,
+    app_: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
     to: Annotated[int | None, typer.Option("--to", min=0, help="Version to go to, up or down; default: the newest.")] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before a downgrade; it needs this off a terminal.")] = False,
 ) -> None:
@@ -49,20 +52,32 @@ def apply_(
 
 @app.command("status")
 def status_(
-    app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False,
+    app_: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """Show the version of the tables in each database. Exit 1 if this bothends cannot run on one."""
     rows = []
     for tables in operations.tables_of(load(app_name(app_ or app_option)), service):
         found = schema.shape(tables.store)
-        rows.append({
-            "service": tables.service, "database": mask(tables.store.url), **schema.status(tables.store)._asdict(),
-            "ok": found.problem() is None, "oldest_code": found.oldest_code, "problem": found.problem()})
+        rows.append(
+            {
+                "service": tables.service,
+                "database": mask(tables.store.url),
+                **schema.status(tables.store)._asdict(),
+                "ok": found.problem() is None,
+                "oldest_code": found.oldest_code,
+                "problem": found.problem(),
+            }
+        )
     if json:
         as_json(rows)
     else:
-        table(("service", "version", "latest", "pending", "database"),
-              [[r["service"], r["version"], r["latest"], ", ".join(r["pending"]), r["database"]] for r in rows])
+        table(
+            ("service", "version", "latest", "pending", "database"),
+            [[r["service"], r["version"], r["latest"], ", ".join(r["pending"]), r["database"]] for r in rows],
+        )
         for row in rows:
             if row["problem"]:
                 note(f"{row['database']} {row['problem']}")
@@ -71,12 +86,19 @@ def status_(
 
 @app.command("sql")
 def sql_(
-    app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None,
-    grants: Annotated[str, typer.Option(
-        "--grants", help="app=ROLE,relay=ROLE: rights for a role that adds events, and for one that relays and works.")] = "",
+    app_: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    grants: Annotated[
+        str,
+        typer.Option(
+            "--grants", help="app=ROLE,relay=ROLE: rights for a role that adds events, and for one that relays and works."
+        ),
+    ] = "",
     since: Annotated[int, typer.Option("--since", min=0, help="The version that the database has.")] = 0,
-    first_line: Annotated[bool, typer.Option(
-        "--first-line", help="The database has the tables of the first release, whatever its version says.")] = False,
+    first_line: Annotated[
+        bool, typer.Option("--first-line", help="The database has the tables of the first release, whatever its version says.")
+    ] = False,
 ) -> None:
     """Print the migrations as SQL, for a person or a migration tool."""
     roles = _roles(grants)

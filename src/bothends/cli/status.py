@@ -25,7 +25,10 @@ _TYPES_SHOWN = 5
 
 
 def status(
-    app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False,
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """Show how many events wait and how old they are, how far consumers are behind, what is parked and dead, and when the
     backlog will be done."""
@@ -40,21 +43,39 @@ def status(
             continue
         plus = "+" if outbox["at_least"] else ""
         where = " for a relay" if outbox["debezium"] else "" if outbox["in_log_bytes"] is None else " in the table"
-        say(f"outbox {outbox['name']}: {outbox['waiting']}{plus} waiting{where}, {outbox['held']} held, {outbox['dead']} dead, "
+        say(
+            f"outbox {outbox['name']}: {outbox['waiting']}{plus} waiting{where}, {outbox['held']} held, {outbox['dead']} dead, "
             f"{outbox['delayed']} delayed; in {outbox['in_per_s']}/s, out {outbox['out_per_s']}/s, "
-            f"{_outbox_drained(outbox)}; {amount(len(outbox['relays']), 'relay')}")
+            f"{_outbox_drained(outbox)}; {amount(len(outbox['relays']), 'relay')}"
+        )
         _say_sources(outbox)
         for trouble in outbox["troubles"]:
             say(f"  {trouble['what']}")
-        table(("topic", "waiting", "oldest", "held", "dead"),
-              [[t["topic"], t["waiting"], duration(t["oldest_age_s"]), t["held"], t["dead"]] for t in outbox["topics"]],
-              empty=f"  nothing waits{where}")
+        table(
+            ("topic", "waiting", "oldest", "held", "dead"),
+            [[t["topic"], t["waiting"], duration(t["oldest_age_s"]), t["held"], t["dead"]] for t in outbox["topics"]],
+            empty=f"  nothing waits{where}",
+        )
     say()
-    table(("consumer", "lag", "handled/s", "drained", "parked keys", "parked", "held", "dead", "oldest dead", "owner"),
-          [[c["consumer"], c["lag"], c["processed_per_s"], _drained(c, c["parked"] or c["held_keys"]), c["parked_keys"],
-            c["parked"], c["held_keys"], c["dead"], duration(c["oldest_dead_age_s"]), c["owner"]]
-           for c in numbers["consumers"]],
-          empty="consumers: not known" if any("error" in o for o in numbers["outboxes"]) else "no consumers are declared")
+    table(
+        ("consumer", "lag", "handled/s", "drained", "parked keys", "parked", "held", "dead", "oldest dead", "owner"),
+        [
+            [
+                c["consumer"],
+                c["lag"],
+                c["processed_per_s"],
+                _drained(c, c["parked"] or c["held_keys"]),
+                c["parked_keys"],
+                c["parked"],
+                c["held_keys"],
+                c["dead"],
+                duration(c["oldest_dead_age_s"]),
+                c["owner"],
+            ]
+            for c in numbers["consumers"]
+        ],
+        empty="consumers: not known" if any("error" in o for o in numbers["outboxes"]) else "no consumers are declared",
+    )
     for loop in numbers["loops"]:
         say(f"{loop['consumer']} uses the inbox without a worker: {loop['processed_per_s']} handled/s")
     idle = [consumer for consumer in numbers["consumers"] if not consumer["worker_alive"]]
@@ -63,25 +84,35 @@ def status(
             say(f"{state}: {', '.join(names)}")
     for consumer in numbers["consumers"]:
         if job := consumer.get("job"):
-            say(f"job {consumer['consumer']} ({job['schedule']}): last success {job['last_success'] or 'none'}, "
-                f"next {job['next']}" + (f"; open: {job['open']} {job['error']}".rstrip() if job["open"] else ""))
+            say(
+                f"job {consumer['consumer']} ({job['schedule']}): last success {job['last_success'] or 'none'}, "
+                f"next {job['next']}" + (f"; open: {job['open']} {job['error']}".rstrip() if job["open"] else "")
+            )
         for trouble in consumer["troubles"]:
             say(f"{consumer['consumer']}: {trouble['what']}")
         if consumer["parked_full"]:
             say(f"{consumer['consumer']} takes in nothing new: the limit of parked messages is reached")
         for one in consumer["exclusive"]:
-            say(f"{consumer['consumer']} runs message {one['id']!r} exclusively, for {duration(one['age_s'])} so far: its "
-                "process crashed repeatedly while it ran, so the other handlers there wait until it ends")
+            say(
+                f"{consumer['consumer']} runs message {one['id']!r} exclusively, for {duration(one['age_s'])} so far: its "
+                "process crashed repeatedly while it ran, so the other handlers there wait until it ends"
+            )
         if ignored := [f"{one['type']} ({duration(one['age_s'])} ago)" for one in consumer["ignored_types"]]:
             missing = consumer["never_received_types"]
-            say(f"{consumer['consumer']} ignored types without a handler: {_some(ignored)}"
-                + (f"; never received: {_some(missing)}" if missing else ""))
-            say("  to handle them once they have a handler: "
-                f"bothends consumers reset {consumer['consumer']} --to earliest{app_options(app or app_option)}")
+            say(
+                f"{consumer['consumer']} ignored types without a handler: {_some(ignored)}"
+                + (f"; never received: {_some(missing)}" if missing else "")
+            )
+            say(
+                "  to handle them once they have a handler: "
+                f"bothends consumers reset {consumer['consumer']} --to earliest{app_options(app or app_option)}"
+            )
     _say_verified(numbers["consumers"], keeps=keeps)
     for group, records in numbers["abandoned"].items():
-        say(f"group {group} has no live worker, so the broker keeps {amount(records, 'record')} that it has not read; "
-            f"if it is gone for good: bothends consumers forget {group}{app_options(app or app_option)}")
+        say(
+            f"group {group} has no live worker, so the broker keeps {amount(records, 'record')} that it has not read; "
+            f"if it is gone for good: bothends consumers forget {group}{app_options(app or app_option)}"
+        )
     said = {f"{outbox['name']}: {outbox['error']}" for outbox in numbers["outboxes"] if "error" in outbox}
     for problem in numbers["problems"]:
         if problem not in said:
@@ -94,11 +125,24 @@ def _say_verified(consumers: list[dict[str, Any]], *, keeps: bool) -> None:
     if not keeps and not any(consumer["verified"] for consumer in consumers):
         return
     say()
-    table(("consumer", "topic", "source", "verified from", "verified until", "missing", "missing manifests", "not verified"),
-          [[consumer["consumer"], one["topic"], one["source"], one["since"],
-            f"{one['until']} ({duration(one['age_s'])} ago{', the last' if one['ended'] else ''})", one["missing"],
-            one["manifests_missing"], one["unverified"]] for consumer in consumers for one in consumer["verified"]],
-          empty="nothing is verified yet")
+    table(
+        ("consumer", "topic", "source", "verified from", "verified until", "missing", "missing manifests", "not verified"),
+        [
+            [
+                consumer["consumer"],
+                one["topic"],
+                one["source"],
+                one["since"],
+                f"{one['until']} ({duration(one['age_s'])} ago{', the last' if one['ended'] else ''})",
+                one["missing"],
+                one["manifests_missing"],
+                one["unverified"],
+            ]
+            for consumer in consumers
+            for one in consumer["verified"]
+        ],
+        empty="nothing is verified yet",
+    )
     for consumer in consumers:
         for why in consumer["not_verified"]:
             echo(f"{consumer['consumer']} does not verify {why}")
@@ -153,24 +197,30 @@ def _drained(numbers: dict[str, Any], kept: int) -> str:
 
 
 def health(
-    app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False,
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """Show problems that need attention now, each with its fix. Exit 1 if there is one."""
     with console(app or app_option) as found:
         numbers = read(found, service)
         unreachable = {outbox["name"] for outbox in numbers["outboxes"] if "error" in outbox}
         sources = {one.source for one in found.app.chosen(None)}
-        problems = [one._replace(fix=copyable(one.fix, app or app_option, sources))
-                    for one in findings(numbers) + command_findings(found, service, unreachable)]
+        problems = [
+            one._replace(fix=copyable(one.fix, app or app_option, sources))
+            for one in findings(numbers) + command_findings(found, service, unreachable)
+        ]
     if json:
-        as_json({"ok": not problems, "findings": [problem._asdict() for problem in problems],
-                 "warnings": numbers["warnings"]})
+        as_json({"ok": not problems, "findings": [problem._asdict() for problem in problems], "warnings": numbers["warnings"]})
     else:
         for problem in problems:
             since = "" if problem.since_s is None else f"for {duration(problem.since_s)}"
             about = ", ".join(filter(None, [since, problem.owner and f"owner: {problem.owner}"]))
-            say(f"{problem.where}: {problem.what}{about and f' ({about})'}\n  do: {problem.fix}"
-                + (f", and the runbook: {problem.runbook}" if problem.runbook else ""))
+            say(
+                f"{problem.where}: {problem.what}{about and f' ({about})'}\n  do: {problem.fix}"
+                + (f", and the runbook: {problem.runbook}" if problem.runbook else "")
+            )
         if not problems:
             say("healthy")
         _note_warnings(numbers, app or app_option)
@@ -178,17 +228,26 @@ def health(
 
 
 def config(
-    app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False,
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """Show each setting and where it came from, with secrets masked."""
     loaded = load(app_name(app or app_option))
     chosen = loaded.chosen(service)
     unknown = unknown_variables(loaded.services)
     if json:
-        as_json({
-            "app": loaded.name, "unknown_variables": unknown,
-            "services": {s.name: {name: {"value": value, "from": origin}
-                                  for name, value, origin in shown(loaded.settings[s.name])} for s in chosen}})
+        as_json(
+            {
+                "app": loaded.name,
+                "unknown_variables": unknown,
+                "services": {
+                    s.name: {name: {"value": value, "from": origin} for name, value, origin in shown(loaded.settings[s.name])}
+                    for s in chosen
+                },
+            }
+        )
         return
     for one in chosen:
         say(f"service {one.name}")

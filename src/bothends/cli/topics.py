@@ -23,7 +23,10 @@ _SHAPES = {"service": '["{}"]', "event": '(["{}"])', "consumer": '[["{}"]]'}
 
 @app.command("check")
 def check_(
-    app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False,
+    app_: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """Check that the broker has each topic of APP: those that the code declares, those of events that wait in the outbox,
     and each service's default topic. On a broker with queues also check each consumer's. Exit 1 if one that is needed is
@@ -32,21 +35,48 @@ def check_(
     with console(app_ or app_option) as found:
         for one, name, use in operations.in_use(found, service, note):
             state = found.answering_broker(one).topic(name)
-            rows.append({"topic": name, "service": one.name, "used_by": use.by, "state": state.state,
-                         "partitions": state.partitions, "detail": state.detail, "needed": use.needed})
+            rows.append(
+                {
+                    "topic": name,
+                    "service": one.name,
+                    "used_by": use.by,
+                    "state": state.state,
+                    "partitions": state.partitions,
+                    "detail": state.detail,
+                    "needed": use.needed,
+                }
+            )
         for own in (*consumer_queues(found, service), *manifest_queues(found, service)):
             queue = own.queues.state(own.group, own.topic)
-            rows.append({"topic": own.topic, "service": own.consumer.service.name, "used_by": f"the queue of {own.group}",
-                         "state": "missing" if queue is None else "broken" if queue.broken else "ok", "partitions": 1,
-                         "detail": "" if queue is None else queue.broken or queue.name, "needed": True})
+            rows.append(
+                {
+                    "topic": own.topic,
+                    "service": own.consumer.service.name,
+                    "used_by": f"the queue of {own.group}",
+                    "state": "missing" if queue is None else "broken" if queue.broken else "ok",
+                    "partitions": 1,
+                    "detail": "" if queue is None else queue.broken or queue.name,
+                    "needed": True,
+                }
+            )
         rows += (dropped := _unread_rows(found, service))
     if json:
         as_json(rows)
     else:
-        table(("topic", "service", "used by", "state", "partitions", "detail"),
-              [[r["topic"], r["service"], r["used_by"],
-                r["state"] if r["needed"] or r["state"] in ("ok", "unread") else "not needed",
-                r["partitions"], r["detail"]] for r in rows])
+        table(
+            ("topic", "service", "used by", "state", "partitions", "detail"),
+            [
+                [
+                    r["topic"],
+                    r["service"],
+                    r["used_by"],
+                    r["state"] if r["needed"] or r["state"] in ("ok", "unread") else "not needed",
+                    r["partitions"],
+                    r["detail"],
+                ]
+                for r in rows
+            ],
+        )
         if any(r["state"] == "missing" and r["needed"] for r in rows):
             say(copyable("`bothends topics create` makes those that are missing", app_ or app_option))
         for row in dropped:
@@ -57,15 +87,27 @@ def check_(
 def _unread_rows(found: Console, service: str | None) -> list[dict[str, Any]]:
     """They fail no check, which may run before a deploy, while the release that is running still reads these queues."""
     groups = {own.group: own.consumer for own in consumer_queues(found, service)}
-    return [{"topic": topic, "service": consumer.service.name, "used_by": f"the queue of {group}", "state": "unread",
-             "partitions": 1, "detail": state.name, "needed": False}
-            for group, consumer in groups.items()
-            for topic, state in unread(consumer, group, found.answering_broker(consumer.service), note).items()]
+    return [
+        {
+            "topic": topic,
+            "service": consumer.service.name,
+            "used_by": f"the queue of {group}",
+            "state": "unread",
+            "partitions": 1,
+            "detail": state.name,
+            "needed": False,
+        }
+        for group, consumer in groups.items()
+        for topic, state in unread(consumer, group, found.answering_broker(consumer.service), note).items()
+    ]
 
 
 @app.command("create")
 def create_(
-    app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False,
+    app_: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """Create the missing topics of APP: those that its code declares, and those of events that wait in its outbox. On a
     broker with queues also create each consumer's, which gets the events that are published from then on."""
@@ -93,7 +135,11 @@ def _create(found: Console, service: str | None) -> tuple[list[str], list[str]]:
 
 @app.command("recover")
 def recover_(
-    app_: AppOption = None, service: ServiceOption = None, by: By = None, reason: Reason = "", yes: Yes = False,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
     json: Json = False,
 ) -> None:
     """Go on with a broker that has lost its topics, or with another broker: create the topics and queues of APP, move its
@@ -111,15 +157,25 @@ def recover_(
     if json:
         as_json({"created": made, "moved": moved, "reset": reset})
         return
-    say(f"created: {', '.join(made) or 'none'}; outboxes moved: {', '.join(moved) or 'none'}; consumers reset: "
-        f"{', '.join(reset) or 'none'}")
-    say(copyable("before the relays start, `bothends outbox resend --first --all-consumers --since TIME` sends again what may "
-                 "be lost", app_))
+    say(
+        f"created: {', '.join(made) or 'none'}; outboxes moved: {', '.join(moved) or 'none'}; consumers reset: "
+        f"{', '.join(reset) or 'none'}"
+    )
+    say(
+        copyable(
+            "before the relays start, `bothends outbox resend --first --all-consumers --since TIME` sends again what may "
+            "be lost",
+            app_,
+        )
+    )
 
 
 @app.command("resources")
 def resources_(
-    app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False,
+    app_: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """Print what `topics create` would make at a broker with queues, and the least rights of relays and workers, for teams that
     create them with Terraform or the like."""
@@ -137,7 +193,11 @@ def resources_(
 @app.command("delete")
 def delete_(
     topics: Annotated[list[str], typer.Argument(metavar="TOPIC...")],
-    app_: AppOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False,
+    app_: AppOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Delete topics of APP with every event in them, and the consumer groups of APP that read no other topic. For test
     environments: nothing brings the events back. Stop relays and workers first."""
@@ -153,7 +213,9 @@ def delete_(
 
 @app.command("map")
 def map_(
-    app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None,
+    app_: AppArgument = None,
+    app_option: AppOption = None,
+    service: ServiceOption = None,
     newest: Annotated[int, typer.Option("--newest", min=1, help="Records to read of each partition.")] = 1_000,
     mermaid: Annotated[bool, typer.Option("--mermaid", help="A Mermaid flowchart, for Markdown pages.")] = False,
     json: Json = False,
@@ -169,10 +231,16 @@ def map_(
     elif mermaid:
         say(_flowchart(flows))
     else:
-        rows = [[flow.event, flow.topic, ", ".join(flow.added_by) or "(none seen)",
-                 ", ".join(flow.handled_by) or f"(none in {name})"] for flow in flows]
-        table(("event", "topic", "added by", "handled by"), rows,
-              empty="no event was added yet, and no consumer has a handler")
+        rows = [
+            [
+                flow.event,
+                flow.topic,
+                ", ".join(flow.added_by) or "(none seen)",
+                ", ".join(flow.handled_by) or f"(none in {name})",
+            ]
+            for flow in flows
+        ]
+        table(("event", "topic", "added by", "handled by"), rows, empty="no event was added yet, and no consumer has a handler")
 
 
 def _flowchart(flows: Sequence[operations.Flow]) -> str:

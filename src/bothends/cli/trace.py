@@ -23,7 +23,9 @@ def trace(
     event_id: Annotated[str | None, typer.Argument(metavar="[ID]")] = None,
     key: Annotated[str | None, typer.Option("--key", help="The events of this key, an order's number for instance.")] = None,
     newest: Annotated[int, typer.Option("--newest", min=1, help="With --key: records to read of each partition.")] = 10_000,
-    app: AppOption = None, service: ServiceOption = None, json: Json = False,
+    app: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
     """Show the life of one event, in order of time: outbox, inboxes, retries, dead letters, effects, and the events that it
     caused."""
@@ -39,8 +41,10 @@ def trace(
             else:
                 say(f"nothing is known of {event_id}: it was never added, or it was purged since")
                 if any(one.outbox_keep is not None for one in found.app.services):
-                    say("or it was lost on its way: `bothends missing list` names such events, and `bothends outbox resend "
-                        "--id ID --all-consumers --dry-run` searches the kept ones")
+                    say(
+                        "or it was lost on its way: `bothends missing list` names such events, and `bothends outbox resend "
+                        "--id ID --all-consumers --dry-run` searches the kept ones"
+                    )
             return
         assert key is not None
         with progress("reading topics", None) as advance:
@@ -55,12 +59,19 @@ def trace(
     if len(events) > len(shown):
         say(copyable(f"and {len(events) - len(shown)} earlier ones; `bothends trace ID` shows one", app))
     if not events:
-        say(f"no event of key {key} in the outbox, among parked messages and dead letters, nor among the newest {newest} "
-            f"records of each partition; --newest reads further back")
+        say(
+            f"no event of key {key} in the outbox, among parked messages and dead letters, nor among the newest {newest} "
+            f"records of each partition; --newest reads further back"
+        )
 
 
 def _say(rows: list[dict[str, Any]], indent: str = "") -> None:
     for row in rows:
-        echo(f"{indent}{row.get('at') or '':27}  {row['service']}: {row['where']}  " + "  ".join(
-            f"{name}={value}" for name, value in row.items()
-            if name not in ("service", "where", "at") and value not in (None, "")))
+        echo(
+            f"{indent}{row.get('at') or '':27}  {row['service']}: {row['where']}  "
+            + "  ".join(
+                f"{name}={value}"
+                for name, value in row.items()
+                if name not in ("service", "where", "at") and value not in (None, "")
+            )
+        )

@@ -16,7 +16,8 @@ __all__ = ["web"]
 
 
 def web(
-    app: AppArgument = None, app_option: AppOption = None,
+    app: AppArgument = None,
+    app_option: AppOption = None,
     host: Annotated[str, typer.Option("--host", help="Where to listen. Beyond localhost, set web_tokens.")] = "127.0.0.1",
     port: Annotated[int, typer.Option("--port", min=0, max=65_535, help="The port to listen on. 0: any free one.")] = 8642,
     json: Json = False,

@@ -70,6 +70,7 @@ def _read(payload: bytes, schema: Any, unicode_errors: str) -> Any:
 @lru_cache(maxsize=1000)
 def _tolerant(text: bytes) -> Any:
     """Returns the schema with logical types that give an ``UnreadableValue`` instead of raising."""
+
     def wrapped(part: dict[str, Any]) -> dict[str, Any]:
         known = f"{part.get('type')}-{part.get('logicalType')}"
         return part | {"logicalType": "bothends", "reader": known} if known in LOGICAL_READERS else part
@@ -119,11 +120,18 @@ def _type(schema: Schema, name: str) -> Any:
     if isinstance(schema.get("items"), dict):
         return {"type": "array", "items": _type(schema["items"], name)}
     if "properties" in schema and all(map(_NAME.fullmatch, schema["properties"])):
-        return {"type": "record", "name": name, "fields": [
-            {"name": field, "type": _type(one, f"{name}__{field}")} | ({"default": one["default"]} if "default" in one else {})
-            for field, one in schema["properties"].items()]}
+        return {
+            "type": "record",
+            "name": name,
+            "fields": [
+                {"name": field, "type": _type(one, f"{name}__{field}")}
+                | ({"default": one["default"]} if "default" in one else {})
+                for field, one in schema["properties"].items()
+            ],
+        }
     if isinstance(schema.get("additionalProperties"), dict):
         return {"type": "map", "values": _type(schema["additionalProperties"], name)}
     raise ConfigError(
         f"{name.replace('__', '.')} has no Avro type; avoid Any, fixed tuples, classes that contain themselves and field "
-        f"names beyond A-Z a-z 0-9 _, or use codec='json-schema'")
+        f"names beyond A-Z a-z 0-9 _, or use codec='json-schema'"
+    )

@@ -28,7 +28,9 @@ _HEADER = "bothends-bytes"
 _HEADER_MAX = 10_000
 _OF_MODELS = {"binary": "text", "base64url": "base64url"}
 _WRITERS: dict[str, Callable[[bytes], object]] = {
-    "base64": bytes, "base64url": lambda data: base64.urlsafe_b64encode(data).decode(), "text": bytes.decode,
+    "base64": bytes,
+    "base64url": lambda data: base64.urlsafe_b64encode(data).decode(),
+    "text": bytes.decode,
 }
 """For each form, what msgspec must get to write it."""
 _EVERY = None
@@ -142,8 +144,12 @@ def _texts(schema: Schema, path: _Path) -> Iterator[tuple[_Path, str | None]]:
             yield path, "$ref"
         elif one.get("type") == "string" or "enum" in one:
             yield path, one.get("contentEncoding") or _OF_MODELS.get(one.get("format", ""))
-        inner = [*one.get("properties", {}).items(), *((str(n), item) for n, item in enumerate(one.get("prefixItems", ()))),
-                 (_EVERY, one.get("items")), (_EVERY, one.get("additionalProperties"))]
+        inner = [
+            *one.get("properties", {}).items(),
+            *((str(n), item) for n, item in enumerate(one.get("prefixItems", ()))),
+            (_EVERY, one.get("items")),
+            (_EVERY, one.get("additionalProperties")),
+        ]
         for step, part in inner:
             if isinstance(part, dict):
                 yield from _texts(part, (*path, step))

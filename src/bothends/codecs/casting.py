@@ -45,11 +45,13 @@ def side_by_side(event: object, declared: EventType) -> tuple[object, int, list[
         if type(event) is not cast.older.cls:
             raise InvalidEvent(
                 f"the downcaster of {version.cls.__qualname__} returned a {type(event).__qualname__}; return a "
-                f"{cast.older.cls.__qualname__}")
+                f"{cast.older.cls.__qualname__}"
+            )
     if (size := sum(len(value) for _, value in headers)) > NEWER_BYTES_MAX:
         raise InvalidEvent(
             f"the newer versions of {declared.type} have {size} bytes, the limit is {NEWER_BYTES_MAX}; upgrade its consumers "
-            f"first, and publish one version without @downcast")
+            f"first, and publish one version without @downcast"
+        )
     return event, oldest.version, [*headers, (_BODY_HASH, _hash(encode(event)))]
 
 
@@ -78,7 +80,9 @@ def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> ob
     if cast is None:
         raise Undecodable(
             f"{message.type} has version {written}, and the oldest that this consumer reads is {wanted.version}; write a "
-            f"function with @upcast, then redrive", reason="schema")
+            f"function with @upcast, then redrive",
+            reason="schema",
+        )
     old = event_of(message, cast.older, answer=answer)
     if old is DROPPED:
         return DROPPED
@@ -95,7 +99,9 @@ def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> ob
     if not isinstance(new, wanted.cls):
         raise Undecodable(
             f"{name} returned a {type(new).__qualname__}; return one {wanted.cls.__qualname__} (to drop events say "
-            f"may_drop=True, to split one let a handler emit its parts)", reason="schema")
+            f"may_drop=True, to split one let a handler emit its parts)",
+            reason="schema",
+        )
     return new
 
 

@@ -159,19 +159,30 @@ def _each(value: Any, check: Callable[[Any, int], None], depth: int) -> None:
 
 
 _PLAIN: dict[type, Check] = {
-    str: _instance(str, Enum), int: _check_int, float: _check_float, Decimal: _check_decimal, datetime: _check_datetime,
-    date: _instance(date, datetime), time: _check_time, timedelta: _instance(timedelta), UUID: _instance(UUID),
+    str: _instance(str, Enum),
+    int: _check_int,
+    float: _check_float,
+    Decimal: _check_decimal,
+    datetime: _check_datetime,
+    date: _instance(date, datetime),
+    time: _check_time,
+    timedelta: _instance(timedelta),
+    UUID: _instance(UUID),
     bytes: _instance(bytes),
 }
 
 
 _AS_BASE: dict[type, Callable[[Any], Any]] = {
-    str: str.__str__, int: int.__index__, float: float.__float__, Decimal: Decimal,
+    str: str.__str__,
+    int: int.__index__,
+    float: float.__float__,
+    Decimal: Decimal,
     datetime: lambda value: datetime.combine(as_base(value.date()), as_base(value.timetz())),
     date: lambda value: date(value.year, value.month, value.day),
     time: lambda value: time(value.hour, value.minute, value.second, value.microsecond, value.tzinfo, fold=value.fold),
     timedelta: lambda value: timedelta(value.days, value.seconds, value.microseconds),
-    UUID: lambda value: UUID(int=value.int), bytes: lambda value: b"".join([value]),
+    UUID: lambda value: UUID(int=value.int),
+    bytes: lambda value: b"".join([value]),
 }
 """Converts a value of a derived type to the base type. datetime comes before date, its base class."""
 
@@ -237,11 +248,17 @@ def checker_for(kind: Any) -> Checks:
 
 _SCALARS: dict[type, tuple[type, bool, Check]] = {
     # annotation: the exact type, whether being of it is all there is to check, and the whole check
-    mi.StrType: (str, True, _PLAIN[str]), mi.IntType: (int, False, _PLAIN[int]), mi.FloatType: (float, False, _PLAIN[float]),
-    mi.DecimalType: (Decimal, False, _PLAIN[Decimal]), mi.UUIDType: (UUID, True, _PLAIN[UUID]),
-    mi.DateTimeType: (datetime, False, _PLAIN[datetime]), mi.DateType: (date, True, _PLAIN[date]),
-    mi.TimeType: (time, False, _PLAIN[time]), mi.TimeDeltaType: (timedelta, True, _PLAIN[timedelta]),
-    mi.BytesType: (bytes, True, _PLAIN[bytes]), mi.BoolType: (bool, True, _exactly(bool, "bool")),
+    mi.StrType: (str, True, _PLAIN[str]),
+    mi.IntType: (int, False, _PLAIN[int]),
+    mi.FloatType: (float, False, _PLAIN[float]),
+    mi.DecimalType: (Decimal, False, _PLAIN[Decimal]),
+    mi.UUIDType: (UUID, True, _PLAIN[UUID]),
+    mi.DateTimeType: (datetime, False, _PLAIN[datetime]),
+    mi.DateType: (date, True, _PLAIN[date]),
+    mi.TimeType: (time, False, _PLAIN[time]),
+    mi.TimeDeltaType: (timedelta, True, _PLAIN[timedelta]),
+    mi.BytesType: (bytes, True, _PLAIN[bytes]),
+    mi.BoolType: (bool, True, _exactly(bool, "bool")),
     mi.NoneType: (type(None), True, _exactly(type(None), "None")),
     mi.ByteArrayType: (bytearray, True, _exactly(bytearray, "bytearray")),
     mi.RawType: (msgspec.Raw, True, _exactly(msgspec.Raw, "msgspec.Raw")),

@@ -20,8 +20,15 @@ from bothends.errors import Undecodable
 from bothends.message import Headers, Message, Record
 
 __all__ = [
-    "ATTRIBUTES", "ATTRIBUTE_MAX", "carrier_of", "from_record", "is_text", "pack_attributes", "pack_headers",
-    "unpack_attributes", "unpack_headers",
+    "ATTRIBUTES",
+    "ATTRIBUTE_MAX",
+    "carrier_of",
+    "from_record",
+    "is_text",
+    "pack_attributes",
+    "pack_headers",
+    "unpack_attributes",
+    "unpack_headers",
 ]
 
 STRUCTURED = "application/cloudevents"
@@ -33,9 +40,19 @@ ATTRIBUTES = ("subject", "correlationid", "causationid", "traceparent")
 
 _KNOWN = {
     "content-type": "datacontenttype",
-    **{f"ce_{name}": name for name in (
-        "specversion", "id", "source", "type", "time", "partitionkey", "dataversion", *ATTRIBUTES,
-    )},
+    **{
+        f"ce_{name}": name
+        for name in (
+            "specversion",
+            "id",
+            "source",
+            "type",
+            "time",
+            "partitionkey",
+            "dataversion",
+            *ATTRIBUTES,
+        )
+    },
 }
 _FORBIDDEN = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _INTEGER = re.compile(r"[1-9][0-9]{0,8}")
@@ -126,10 +143,24 @@ def _message(record: Record, found: dict[str, str], headers: Headers, body: byte
         del found["dataversion"]
     topic, partition, offset = record.origin
     return Message(  # by position: with so many keywords Python would build a dict first
-        take("id", "") or _missing(record, "id", "no_id"), take("source", "") or _missing(record, "source"),
-        take("type", "") or _missing(record, "type"), record.key, headers, body, take("time", None), take("subject", None),
-        take("datacontenttype", None), version, take("correlationid", None), take("causationid", None),
-        take("traceparent", None), found, topic, partition, offset, record.log,
+        take("id", "") or _missing(record, "id", "no_id"),
+        take("source", "") or _missing(record, "source"),
+        take("type", "") or _missing(record, "type"),
+        record.key,
+        headers,
+        body,
+        take("time", None),
+        take("subject", None),
+        take("datacontenttype", None),
+        version,
+        take("correlationid", None),
+        take("causationid", None),
+        take("traceparent", None),
+        found,
+        topic,
+        partition,
+        offset,
+        record.log,
     )
 
 
@@ -137,7 +168,8 @@ def _missing(record: Record, name: str, reason: str = "undecodable") -> str:
     other = " or, at RabbitMQ, the property message_id" if name == "id" else ""
     raise Undecodable(
         f"{_place(record)} has no CloudEvents {name} (header ce_{name}{other}, 1 to {ATTRIBUTE_MAX} bytes of UTF-8 without "
-        f"control characters); for records of another format declare consumer(format=ForeignJson(...))", reason=reason,
+        f"control characters); for records of another format declare consumer(format=ForeignJson(...))",
+        reason=reason,
     )
 
 

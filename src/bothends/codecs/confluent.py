@@ -47,7 +47,8 @@ class SchemaNeeded(Undecodable):
 
     def __init__(self, id: int | UUID, fingerprint: bytes | None, *, optional: bool) -> None:
         super().__init__(
-            f"the body was written with schema {id}, which only a worker with a registry_url can fetch", reason="schema")
+            f"the body was written with schema {id}, which only a worker with a registry_url can fetch", reason="schema"
+        )
         self.id, self.fingerprint, self.optional = id, fingerprint, optional
 
 
@@ -92,8 +93,12 @@ class _JsonSchema:
 def _objects(schema: Schema) -> Iterator[Schema]:
     """Yields the schemas of all classes. Rewrites tuples for draft 7, the one that all registries know."""
     for one in alternatives(schema):
-        inner = [*one.get("properties", {}).values(), *one.get("prefixItems", ()), one.get("items"),
-                 one.get("additionalProperties")]
+        inner = [
+            *one.get("properties", {}).values(),
+            *one.get("prefixItems", ()),
+            one.get("items"),
+            one.get("additionalProperties"),
+        ]
         if "prefixItems" in one:
             one["items"] = one["prefixItems"]
         if "properties" in one:
@@ -160,8 +165,11 @@ def as_json(body: bytes, headers: Headers, content_type: str | None, event: Even
     try:
         need = format.needs_schema(payload, ours=ours)
         if need != "no" and SCHEMA not in found:
-            raise SchemaNeeded(UUID(bytes=body[1:end]) if body[0] else int.from_bytes(body[1:end], signed=True),
-                               found.get(FINGERPRINT), optional=need == "optional")
+            raise SchemaNeeded(
+                UUID(bytes=body[1:end]) if body[0] else int.from_bytes(body[1:end], signed=True),
+                found.get(FINGERPRINT),
+                optional=need == "optional",
+            )
         return format.to_json(payload, b"" if need == "no" else found[SCHEMA])
     except BothendsError:
         raise

@@ -41,8 +41,10 @@ def check(row: OutboxRow) -> None:
         name = "delay" if row.deliver_at is None else "deliver_at"
         raise InvalidEvent(
             f"{name}: Debezium publishes each event at its commit, so none can wait for its time; leave {name}= out, or add "
-            f"the event from a job when it is due")
+            f"the event from a job when it is due"
+        )
     if row.headers and row.headers[-1][0] == SUBJECT:
         raise InvalidEvent(
             f"{row.type} has codec=, but Debezium does not register its schema as a relay does; leave codec= out, or publish "
-            f"with a relay")
+            f"with a relay"
+        )

@@ -55,6 +55,7 @@ def encode(value: object) -> bytes:
 
 def roughly(event: object) -> bytes:
     """An event as JSON for redaction to search, even if ``encode`` refuses one, such as NaN. Raises InvalidEvent."""
+
     def builtin(value: Any) -> Any:
         return value.model_dump(by_alias=True, warnings=False) if is_pydantic(type(value)) else str(value)
 

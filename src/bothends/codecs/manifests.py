@@ -12,8 +12,19 @@ from bothends.codecs.requests import is_reply_topic
 from bothends.events import TOPIC_MAX, is_topic
 
 __all__ = [
-    "BYTES_MAX", "HEARTBEAT_S", "IDS_MAX", "SUFFIX", "TYPE", "Manifest", "Page", "count_of", "decode", "decode_pages",
-    "group_for", "has_manifests", "topic_for",
+    "BYTES_MAX",
+    "HEARTBEAT_S",
+    "IDS_MAX",
+    "SUFFIX",
+    "TYPE",
+    "Manifest",
+    "Page",
+    "count_of",
+    "decode",
+    "decode_pages",
+    "group_for",
+    "has_manifests",
+    "topic_for",
 ]
 
 TYPE = "bothends.manifest"
@@ -85,7 +96,7 @@ def has_manifests(topic: str) -> bool:
 def topic_for(topic: str) -> str:
     """Returns the topic of the manifests of ``topic``. A name that would be too long gets a checksum for its end."""
     if len(topic) + len(SUFFIX) > TOPIC_MAX:
-        topic = topic[:TOPIC_MAX - len(SUFFIX) - 16] + sha256(topic.encode()).hexdigest()[:16]
+        topic = topic[: TOPIC_MAX - len(SUFFIX) - 16] + sha256(topic.encode()).hexdigest()[:16]
     return topic + SUFFIX
 
 

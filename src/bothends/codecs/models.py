@@ -125,6 +125,7 @@ def _exact_numbers(body: bytes, form: Callable[[str], object] = str) -> Any:
 
 def has_plain_bytes(cls: Any) -> bool:
     """Whether a model has bytes, and leaves it to pydantic to write and read them, as text or as base64."""
+
     def is_bytes(part: dict[str, Any]) -> bool:
         return part.get("type") == "bytes"
 

@@ -158,10 +158,21 @@ def outbox_row(
     if content_type is not None:
         check_text("content_type", content_type, LIMITS.id_chars)
     return OutboxRow(
-        id=id, source=source, type=type_name, topic=topic, key=key_bytes,
-        body=body, content_type=content_type, time=when, version=number,
-        attributes=attributes, headers=own, deliver_at=due,
-        delay_s=delay_s, strict=declared is not None and declared.strict and key_bytes is not None, given_id=given,
+        id=id,
+        source=source,
+        type=type_name,
+        topic=topic,
+        key=key_bytes,
+        body=body,
+        content_type=content_type,
+        time=when,
+        version=number,
+        attributes=attributes,
+        headers=own,
+        deliver_at=due,
+        delay_s=delay_s,
+        strict=declared is not None and declared.strict and key_bytes is not None,
+        given_id=given,
     )
 
 
@@ -200,9 +211,7 @@ def _type(event: object, given: str | None) -> tuple[EventType | None, str]:
     elif cls not in _BARE:
         declared = find_event_type(cls)
         if declared is None and not isinstance(event, _BARE) and not is_event_like(cls):
-            raise TypeError(
-                f"a {cls.__qualname__} is no event: add a dataclass, a Struct, a pydantic model, a dict or bytes"
-            )
+            raise TypeError(f"a {cls.__qualname__} is no event: add a dataclass, a Struct, a pydantic model, a dict or bytes")
     if name is None and declared is not None:
         return declared, declared.type
     if name is None:
@@ -321,12 +330,17 @@ def _version(given: int | None, declared: EventType | None) -> int:
 
 
 def _attributes(
-    subject: str | None, correlation_id: str | None, causation_id: str | None, traceparent: str | None,
+    subject: str | None,
+    correlation_id: str | None,
+    causation_id: str | None,
+    traceparent: str | None,
 ) -> dict[str, str]:
     found: dict[str, str] = {}
     for name, attribute, value in (
-        ("subject", "subject", subject), ("correlation_id", "correlationid", correlation_id),
-        ("causation_id", "causationid", causation_id), ("traceparent", "traceparent", traceparent),
+        ("subject", "subject", subject),
+        ("correlation_id", "correlationid", correlation_id),
+        ("causation_id", "causationid", causation_id),
+        ("traceparent", "traceparent", traceparent),
     ):
         if value is not None:
             check_text(name, value, LIMITS.attribute_bytes)

@@ -38,7 +38,8 @@ class Protobuf:
         if file.syntax != "proto3" or imports or descriptor.containing_type is not None:
             raise ConfigError(
                 f"{descriptor.full_name} cannot be a codec; use a top-level message of a proto3 file that imports only from "
-                f"{_WELL_KNOWN}")
+                f"{_WELL_KNOWN}"
+            )
         self.text = "\n".join(_file_lines(file)) + "\n"
         self.contract = json_schema(event.cls)
         _add_numbers(self.contract, descriptor)
@@ -64,7 +65,8 @@ class Protobuf:
         if written_with and path != self._indexes and (name := _names(written_with).get(tuple(path))) != own:
             raise Undecodable(
                 f"the body is the Protobuf message {name or path[:10]}, not {own}; give each message its own event type",
-                reason="schema")
+                reason="schema",
+            )
         return exactly(_fields(self._message.FromString(source.read()), self.contract), floats=self._floats)
 
 
@@ -194,7 +196,8 @@ def _check_default(declared: Schema, field: Any) -> None:
         if declared["default"] != zero:
             raise ConfigError(
                 f"a message without {field.full_name} would be read as {zero!r}, not as the default {declared['default']!r}; "
-                f"mark the field optional in the .proto file, or remove the default")
+                f"mark the field optional in the .proto file, or remove the default"
+            )
 
 
 def _fields(message: Any, schema: Schema) -> dict[str, Any]:
@@ -218,7 +221,8 @@ def _value(value: Any, field: Any, schema: Schema) -> Any:
     if field.enum_type is not None:
         if value not in field.enum_type.values_by_number:
             raise Undecodable(
-                f"{field.full_name} has the unknown value {value}; upgrade this consumer, then redrive", reason="schema")
+                f"{field.full_name} has the unknown value {value}; upgrade this consumer, then redrive", reason="schema"
+            )
         return field.enum_type.values_by_number[value].name
     if field.message_type is None:
         return value

@@ -10,8 +10,19 @@ import msgspec
 from bothends.events import event, is_topic
 
 __all__ = [
-    "DEADLINE", "FAILED", "REPLY_QUEUE", "REPLY_TO", "REQUEST_ID", "REQUEST_SOURCE", "TO_QUEUES", "WAITING", "Failed", "Reply",
-    "failure", "is_reply_queue", "is_reply_topic",
+    "DEADLINE",
+    "FAILED",
+    "REPLY_QUEUE",
+    "REPLY_TO",
+    "REQUEST_ID",
+    "REQUEST_SOURCE",
+    "TO_QUEUES",
+    "WAITING",
+    "Failed",
+    "Reply",
+    "failure",
+    "is_reply_queue",
+    "is_reply_topic",
 ]
 
 REPLY_TO = "ce_replyto"

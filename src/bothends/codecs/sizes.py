@@ -42,7 +42,8 @@ class BrokerLimit:
         if limit.head_bytes is not None and head > limit.head_bytes:
             raise InvalidEvent(
                 f"{row.type}: key and headers need {head} bytes on {limit.name}, whose limit for them is {limit.head_bytes}; "
-                f"move the content of large headers into the body")
+                f"move the content of large headers into the body"
+            )
         body = row.body or b""
         encoded = limit.text_only and not _is_text(body)
         if (size := head + ((len(body) + 2) // 3 * 4 if encoded else len(body))) > limit.bytes:
@@ -50,7 +51,8 @@ class BrokerLimit:
             higher = f", or set {limit.option} in the broker's URL if it takes more" if limit.option else ""
             raise InvalidEvent(
                 f"{row.type}: body, key and headers need {size} bytes{how} on {limit.name}, whose limit is {limit.bytes}; keep "
-                f"the content elsewhere and add a reference to it{higher}")
+                f"the content elsewhere and add a reference to it{higher}"
+            )
 
 
 def _limit_of(url: str | None) -> SizeLimit | None:

@@ -5,10 +5,20 @@ from __future__ import annotations
 __all__ = ["for_libpq"]
 
 _RENAMED = {"ssl": "sslmode", "timeout": "connect_timeout", "database": "dbname"}
-_OF_THE_CLIENT = frozenset({
-    "prepared_statement_cache_size", "statement_cache_size", "max_cached_statement_lifetime", "max_cacheable_statement_size",
-    "command_timeout", "async_fallback", "prepare_threshold", "pgbouncer", "connection_limit", "pool_timeout",
-})
+_OF_THE_CLIENT = frozenset(
+    {
+        "prepared_statement_cache_size",
+        "statement_cache_size",
+        "max_cached_statement_lifetime",
+        "max_cacheable_statement_size",
+        "command_timeout",
+        "async_fallback",
+        "prepare_threshold",
+        "pgbouncer",
+        "connection_limit",
+        "pool_timeout",
+    }
+)
 """Parameters of asyncpg, SQLAlchemy, psycopg and Prisma that only tune the application's own client."""
 _SSL_MODES = {"true": "require", "false": "disable", "verify_ca": "verify-ca", "verify_full": "verify-full"}
 

@@ -35,8 +35,10 @@ class NoPassword(Exception):
 def checked(name: object) -> str:
     """Returns ``name``. Raises ConfigError unless it is ``module:function``, without showing it: it may be a password."""
     if not isinstance(name, str) or not _NAME.fullmatch(name):
-        raise ConfigError(f"{PARAMETER}= in a URL must name the function that returns the password; write it like "
-                          f"{PARAMETER}=shop.secrets:token")
+        raise ConfigError(
+            f"{PARAMETER}= in a URL must name the function that returns the password; write it like "
+            f"{PARAMETER}=shop.secrets:token"
+        )
     return name
 
 
@@ -91,8 +93,9 @@ def _imported(name: str) -> Callable[[], object]:
     try:
         function: Callable[[], object] | None = getattr(importlib.import_module(module), attribute, None)
     except (ImportError, SyntaxError) as error:
-        raise ConfigError(f"{PARAMETER}={name} cannot be imported ({error}); correct the name, or start in the folder that "
-                          "has the module") from error
+        raise ConfigError(
+            f"{PARAMETER}={name} cannot be imported ({error}); correct the name, or start in the folder that has the module"
+        ) from error
     except Exception as error:  # it may ask a server while it is imported
         raise _raised(name, error) from None
     if not callable(function) or inspect.iscoroutinefunction(function):
@@ -102,5 +105,6 @@ def _imported(name: str) -> Callable[[], object]:
 
 def _raised(name: str, error: BaseException) -> NoPassword:
     said = " ".join(str(error).split())[:_TEXT_MAX]
-    return NoPassword(f"{PARAMETER}={name} raised {type(error).__name__} ({said}); check the function and the service that it "
-                      "asks")
+    return NoPassword(
+        f"{PARAMETER}={name} raised {type(error).__name__} ({said}); check the function and the service that it asks"
+    )

@@ -18,8 +18,19 @@ from bothends.config.urls import mask, normal_broker, normal_database, normal_re
 from bothends.errors import ConfigError
 
 __all__ = [
-    "Configured", "app_name", "broker_url", "need_broker", "need_database", "need_source", "read_toml", "relay_source",
-    "resolve", "resolve_all", "shown", "unknown_variables", "unused_tables",
+    "Configured",
+    "app_name",
+    "broker_url",
+    "need_broker",
+    "need_database",
+    "need_source",
+    "read_toml",
+    "relay_source",
+    "resolve",
+    "resolve_all",
+    "shown",
+    "unknown_variables",
+    "unused_tables",
 ]
 
 _FILE_MAX = 64 * 1024
@@ -97,7 +108,11 @@ def broker_url(service: str, in_code: str | None) -> str | None:
 
 
 def _find(
-    row: Declared, service: str, in_code: object, flags: Mapping[str, object], toml: Mapping[str, Any],
+    row: Declared,
+    service: str,
+    in_code: object,
+    flags: Mapping[str, object],
+    toml: Mapping[str, Any],
 ) -> tuple[object, str] | None:
     if flags.get(row.name) is not None:
         return flags[row.name], row.option
@@ -176,7 +191,8 @@ def _check_lost_prefix(toml: Mapping[str, Any], service: str) -> None:
             right = f"[{service}]" if toml[""] == "bothends.toml" else f"[tool.bothends.{service}]"
             raise ConfigError(
                 f"{_heading(toml, name)} sets nothing, so its group_prefix does not count; call the table {right}, or "
-                "remove group_prefix from it if the consumers have run without one")
+                "remove group_prefix from it if the consumers have run without one"
+            )
 
 
 def _tables(toml: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
@@ -211,8 +227,11 @@ def unknown_variables(services: Sequence[Configured]) -> list[str]:
     usually misspelt names."""
     known = {"BOTHENDS_APP"} | {f"BOTHENDS_{name.upper()}" for name in DECLARED}
     known |= {_variable(service.name, name) for service in services for name in DECLARED}
-    return sorted(name for name in os.environ if name.startswith("BOTHENDS_") and not name.startswith("BOTHENDS_TEST_")
-                  and name.removesuffix("_FILE") not in known) + unused_tables(services)
+    return sorted(
+        name
+        for name in os.environ
+        if name.startswith("BOTHENDS_") and not name.startswith("BOTHENDS_TEST_") and name.removesuffix("_FILE") not in known
+    ) + unused_tables(services)
 
 
 def app_name(given: str | None = None) -> str:

@@ -44,10 +44,16 @@ SCHEMES = {
     "rediss": Scheme("redis", "RedisBroker", "redis", "redis"),
     "sqs": Scheme("sqs", "SqsBroker", "boto3", "sqs", 443, SizeLimit("Amazon SNS", 262_144, text_only=True)),
     "pubsub": Scheme(
-        "pubsub", "PubSubBroker", "google.cloud.pubsub_v1", "pubsub", 443, SizeLimit("Pub/Sub", 9_900_000, head_bytes=48_000)),
+        "pubsub", "PubSubBroker", "google.cloud.pubsub_v1", "pubsub", 443, SizeLimit("Pub/Sub", 9_900_000, head_bytes=48_000)
+    ),
     "servicebus": Scheme(
-        "servicebus", "ServiceBusBroker", "azure.servicebus", "servicebus", 5671,
-        SizeLimit("Azure Service Bus", 256_000, head_bytes=30_000, option="message_bytes")),
+        "servicebus",
+        "ServiceBusBroker",
+        "azure.servicebus",
+        "servicebus",
+        5671,
+        SizeLimit("Azure Service Bus", 256_000, head_bytes=30_000, option="message_bytes"),
+    ),
     "mqtt": Scheme("mqtt", "MqttBroker", "paho.mqtt", "mqtt", 1883, _MQTT),
     "mqtts": Scheme("mqtt", "MqttBroker", "paho.mqtt", "mqtt", size=_MQTT),
     "postgresql": Scheme("database", "DatabaseBroker", "psycopg", "postgresql", 5432),

@@ -106,113 +106,227 @@ class Settings:
 
     service: str = ""
     database_url: str | None = _setting(
-        str, None, "The database, with the service's own tables and those of bothends: `postgresql://...` or `sqlite:///path`. "
+        str,
+        None,
+        "The database, with the service's own tables and those of bothends: `postgresql://...` or `sqlite:///path`. "
         "`postgres://` and `postgresql+driver://` are understood, and several hosts as libpq takes them: "
-        "`postgresql://a:5432,b:5432/name?target_session_attrs=read-write`.", secret=True, high=4096, from_code="database",
-        verbatim=True)
+        "`postgresql://a:5432,b:5432/name?target_session_attrs=read-write`.",
+        secret=True,
+        high=4096,
+        from_code="database",
+        verbatim=True,
+    )
     broker_url: str | None = _setting(
-        str, None, "The broker: `kafka://host:port[,host:port]`, `amqp://user:password@host:port`, `redis://host:port`, "
+        str,
+        None,
+        "The broker: `kafka://host:port[,host:port]`, `amqp://user:password@host:port`, `redis://host:port`, "
         "`postgresql://user@host/name`, `sqs://`, `pubsub://`, `servicebus://`, `mqtt://host:port`, `embedded:///path`, "
         "`memory://` or `memqueue://`. "
         "Each broker's guide has its options. Kafka's query parameters are passed to the client: with "
         "`kafka://host:9092?linger.ms=20`, a busy relay waits up to 20 ms for fuller batches (default: 5 ms; a relay with "
         "few events does not wait).",
-        secret=True, high=4096, from_code="broker", verbatim=True)
+        secret=True,
+        high=4096,
+        from_code="broker",
+        verbatim=True,
+    )
     registry_url: str | None = _setting(
-        str, None, "The schema registry, for events with `codec=`: `https://user:password@host:port`.", secret=True, high=4096)
+        str, None, "The schema registry, for events with `codec=`: `https://user:password@host:port`.", secret=True, high=4096
+    )
     group_prefix: str = _setting(
-        str, "", "Put before the names of consumer groups and their inboxes, so that two environments, each with a "
+        str,
+        "",
+        "Put before the names of consumer groups and their inboxes, so that two environments, each with a "
         "database of its own, can share a broker. Workers do not start if the database knows the consumer under another "
-        "prefix: set the old prefix again, or give the consumer its old full name, `aliases=[\"eu-orders.billing\"]`, to "
-        "keep its position and inbox.", high=20, verbatim=True)
-    partitions: int = _setting(int, 8, "Number of partitions of topics that `topics create` and `--create-topics` create.",
-                               low=1, high=10_000)
+        'prefix: set the old prefix again, or give the consumer its old full name, `aliases=["eu-orders.billing"]`, to '
+        "keep its position and inbox.",
+        high=20,
+        verbatim=True,
+    )
+    partitions: int = _setting(
+        int, 8, "Number of partitions of topics that `topics create` and `--create-topics` create.", low=1, high=10_000
+    )
     create_topics: bool = _setting(bool, False, "Create missing topics at start (for development).")
     stop_timeout_s: float = _setting(
-        float, 20.0, "How long a stop may take. Messages that are not finished by then are released, and the process ends.",
-        unit="seconds", low=0, high=3600)
+        float,
+        20.0,
+        "How long a stop may take. Messages that are not finished by then are released, and the process ends.",
+        unit="seconds",
+        low=0,
+        high=3600,
+    )
     parked_max: int = _setting(
-        int, 100_000, "How many messages of a consumer may be parked (stored while their key waits for a retry). At this "
+        int,
+        100_000,
+        "How many messages of a consumer may be parked (stored while their key waits for a retry). At this "
         "limit the consumer pauses its partitions; it goes on by itself when a tenth of the limit is free.",
-        low=1, high=100_000_000)
-    parked_max_mb: int = _setting(
-        int, 1000, "The same limit for their total size.", unit="megabytes", low=1, high=10_000_000)
+        low=1,
+        high=100_000_000,
+    )
+    parked_max_mb: int = _setting(int, 1000, "The same limit for their total size.", unit="megabytes", low=1, high=10_000_000)
     spares: int = _setting(
-        int, 0, "Number of standby processes: each has imported the application, and replaces one that dies at once, also on a "
+        int,
+        0,
+        "Number of standby processes: each has imported the application, and replaces one that dies at once, also on a "
         "busy machine. Each takes about 60 MB of memory.",
-        low=0, high=8)
+        low=0,
+        high=8,
+    )
     lease_s: float = _setting(
-        float, 4.0, "How long a process that no longer responds keeps its share of the keys, before others take it over.",
-        unit="seconds", low=1, high=60)
+        float,
+        4.0,
+        "How long a process that no longer responds keeps its share of the keys, before others take it over.",
+        unit="seconds",
+        low=1,
+        high=60,
+    )
     transaction_s: float = _setting(
-        float, 0.05, "How long a transaction with several messages of a consumer may take. A worker measures its handlers "
+        float,
+        0.05,
+        "How long a transaction with several messages of a consumer may take. A worker measures its handlers "
         "and gives a transaction as many messages as fit, at most `batch_max`; a message that takes longer has a "
         "transaction of its own. Shorter: locks are held for less time. Longer: fewer commits.",
-        unit="seconds", low=0.001, high=60)
+        unit="seconds",
+        low=0.001,
+        high=60,
+    )
     member: int | None = _setting(
-        int, None, "Number of this worker process among those on its host, from 0. Kafka recognises a restarted process "
-        "by it (static membership). Unset: the lowest free number.", low=0, high=9999)
+        int,
+        None,
+        "Number of this worker process among those on its host, from 0. Kafka recognises a restarted process "
+        "by it (static membership). Unset: the lowest free number.",
+        low=0,
+        high=9999,
+    )
     relay_source: str = _setting(
-        str, "auto", "From where relays read events. `poll`: from the outbox table. `wal`: from PostgreSQL's write-ahead "
+        str,
+        "auto",
+        "From where relays read events. `poll`: from the outbox table. `wal`: from PostgreSQL's write-ahead "
         "log, which has each new row of that table. `message`: `add` writes events into the log alone, and no table "
         "stores them; all processes that add events must have the same setting. `auto`: `wal` if the server allows it, "
         "else `poll`.",
-        choices=("auto", "poll", "wal", "message"), from_code="relay_source", flag="--source")
+        choices=("auto", "poll", "wal", "message"),
+        from_code="relay_source",
+        flag="--source",
+    )
     wal_budget_mb: int = _setting(
-        int, 1024, "How much of the write-ahead log a relay's slot may hold back before the relay lets go of it.",
-        unit="megabytes", low=16, high=1_000_000)
+        int,
+        1024,
+        "How much of the write-ahead log a relay's slot may hold back before the relay lets go of it.",
+        unit="megabytes",
+        low=16,
+        high=1_000_000,
+    )
     relay_batch_max: int = _setting(
-        int, 2000, "Largest number of events that the relay takes from the outbox at once.", low=1, high=10_000)
+        int, 2000, "Largest number of events that the relay takes from the outbox at once.", low=1, high=10_000
+    )
     poll_busy_s: float = _setting(
-        float, 0.003, "How long the relay waits between two reads of the outbox while events come.",
-        unit="seconds", low=0.001, high=10)
-    poll_idle_s: float = _setting(
-        float, 0.05, "The same, after a second without events.", unit="seconds", low=0.001, high=60)
+        float,
+        0.003,
+        "How long the relay waits between two reads of the outbox while events come.",
+        unit="seconds",
+        low=0.001,
+        high=10,
+    )
+    poll_idle_s: float = _setting(float, 0.05, "The same, after a second without events.", unit="seconds", low=0.001, high=60)
     purge_interval_s: float = _setting(
-        float, 60.0, "How often a worker removes rows that are older than their retention; 0: only `bothends purge` does.",
-        unit="seconds", low=0, high=86_400)
+        float,
+        60.0,
+        "How often a worker removes rows that are older than their retention; 0: only `bothends purge` does.",
+        unit="seconds",
+        low=0,
+        high=86_400,
+    )
     purge_grace_s: float = _setting(
-        float, 300.0, "How long after its start a worker waits before it purges. Messages that the broker delivers again "
-        "after a pause are compared with the inbox first.", unit="seconds", low=0, high=86_400)
+        float,
+        300.0,
+        "How long after its start a worker waits before it purges. Messages that the broker delivers again "
+        "after a pause are compared with the inbox first.",
+        unit="seconds",
+        low=0,
+        high=86_400,
+    )
     history_keep_days: int = _setting(
-        int, 90, "How long closed dead letters, settled effects and audit rows are kept.",
-        unit="days", low=1, high=36_500)
+        int, 90, "How long closed dead letters, settled effects and audit rows are kept.", unit="days", low=1, high=36_500
+    )
     given_id_keep_days: int = _setting(
-        int, 7, "How long an id that the caller gave (`add(id=...)`) is remembered: adding it again within this time "
-        "raises `DuplicateEventId`, whether its event was published or not.", unit="days", low=1, high=36_500)
+        int,
+        7,
+        "How long an id that the caller gave (`add(id=...)`) is remembered: adding it again within this time "
+        "raises `DuplicateEventId`, whether its event was published or not.",
+        unit="days",
+        low=1,
+        high=36_500,
+    )
     web_tokens: str | None = _setting(
-        str, None, "Who may use the dashboard and its API: `NAME:operator:SECRET` or "
+        str,
+        None,
+        "Who may use the dashboard and its API: `NAME:operator:SECRET` or "
         "`NAME:viewer:SECRET`, separated by commas or line breaks. Only the first service's value is used.",
-        secret=True, high=4096)
+        secret=True,
+        high=4096,
+    )
     alert_webhook_url: str | None = _setting(
-        str, None, "The address to which `bothends metrics --port` posts alerts.", secret=True, high=4096)
+        str, None, "The address to which `bothends metrics --port` posts alerts.", secret=True, high=4096
+    )
     alert_after_s: float = _setting(
-        float, 60.0, "How long a problem must last before its alert begins, and be gone before it ends. Dead letters alert at "
-        "once.", unit="seconds", low=0, high=86_400)
+        float,
+        60.0,
+        "How long a problem must last before its alert begins, and be gone before it ends. Dead letters alert at once.",
+        unit="seconds",
+        low=0,
+        high=86_400,
+    )
     alert_dead_age_s: float = _setting(
-        float, 3600.0, "The age at which an open dead letter raises a second alert.", unit="seconds", low=0, high=604_800)
+        float, 3600.0, "The age at which an open dead letter raises a second alert.", unit="seconds", low=0, high=604_800
+    )
     alert_drain_s: float = _setting(
-        float, 900.0, "How long a backlog may take to clear before it raises an alert.", unit="seconds", low=1, high=604_800)
+        float, 900.0, "How long a backlog may take to clear before it raises an alert.", unit="seconds", low=1, high=604_800
+    )
     runtime_dir: str | None = _setting(
-        str, None, "Directory of lock files and wake-up sockets. Unset: `$XDG_RUNTIME_DIR/bothends`, else "
-        "`/tmp/bothends-<uid>`.", high=80)
+        str,
+        None,
+        "Directory of lock files and wake-up sockets. Unset: `$XDG_RUNTIME_DIR/bothends`, else `/tmp/bothends-<uid>`.",
+        high=80,
+    )
     metrics_port: int | None = _setting(
-        int, None, "The port on which `relay`, `work` and `run` serve `/metrics`, `/livez` and `/readyz`; 0: any free one. "
-        "Unset: no port, and nothing is counted for it.", low=0, high=65535)
+        int,
+        None,
+        "The port on which `relay`, `work` and `run` serve `/metrics`, `/livez` and `/readyz`; 0: any free one. "
+        "Unset: no port, and nothing is counted for it.",
+        low=0,
+        high=65535,
+    )
     metrics_host: str = _setting(
-        str, "127.0.0.1", "Where `metrics_port` and `bothends metrics` listen. In a container, use `0.0.0.0`. The port has "
-        "no login.", high=255)
+        str,
+        "127.0.0.1",
+        "Where `metrics_port` and `bothends metrics` listen. In a container, use `0.0.0.0`. The port has no login.",
+        high=255,
+    )
     stuck_s: float = _setting(
-        float, 60.0, "How long a loop may be stuck, while database and broker answer, before `/livez` fails. For `/readyz` "
-        "they are asked six times in this period.", unit="seconds", low=1, high=3600)
+        float,
+        60.0,
+        "How long a loop may be stuck, while database and broker answer, before `/livez` fails. For `/readyz` "
+        "they are asked six times in this period.",
+        unit="seconds",
+        low=1,
+        high=3600,
+    )
     log_format: str = _setting(
-        str, "auto", "Log lines: `json`, `text` (key=value), or `auto`: text on a terminal, else json.",
-        choices=("auto", "json", "text"))
-    log_level: str = _setting(str, "info", "The lowest level that is logged.",
-                              choices=("debug", "info", "warning", "error"))
+        str,
+        "auto",
+        "Log lines: `json`, `text` (key=value), or `auto`: text on a terminal, else json.",
+        choices=("auto", "json", "text"),
+    )
+    log_level: str = _setting(str, "info", "The lowest level that is logged.", choices=("debug", "info", "warning", "error"))
     log_counts_s: float = _setting(
-        float, 60.0, "How often a process logs its counts (processed, duplicates, published ...); 0: only at its end.",
-        unit="seconds", low=0, high=86_400)
+        float,
+        60.0,
+        "How often a process logs its counts (processed, duplicates, published ...); 0: only at its end.",
+        unit="seconds",
+        low=0,
+        high=86_400,
+    )
     origins: dict[str, str] = field(default_factory=dict)
 
 
@@ -230,29 +344,40 @@ DECLARED: dict[str, Declared] = _declared()
 def reference() -> str:
     """Makes the text of docs/reference/settings.md from the table."""
     lines = [
-        "# Settings", "",
-        "<!-- made by `python -m bothends.config.settings`; a test compares -->", "",
+        "# Settings",
+        "",
+        "<!-- made by `python -m bothends.config.settings`; a test compares -->",
+        "",
         "The first of these that is set wins: the command's flag, the variable of the service "
         "(`BOTHENDS_<SERVICE>_X`, upper case, `_` for `-`), the general variable (`BOTHENDS_X`), the argument in code "
         "(`Service(...)`), `[tool.bothends.<service>]`, then `[tool.bothends]` in `pyproject.toml`; a `bothends.toml` "
         "has the same tables without `tool.bothends` and wins over `pyproject.toml`. Each variable can also be given "
         "by file: `BOTHENDS_DATABASE_URL_FILE=/run/secrets/url`. `bothends config` shows each value and where it came "
-        "from, secrets masked. URLs are read at the first I/O, never at import.", "",
+        "from, secrets masked. URLs are read at the first I/O, never at import.",
+        "",
         "Files are UTF-8, with or without a byte order mark. White space around a value is dropped, except around "
-        "`group_prefix`. Choices such as `log_level` may be written in any case.", "",
+        "`group_prefix`. Choices such as `log_level` may be written in any case.",
+        "",
         "A table that matches no service may be another application's, so `relay`, `work` and `run` only warn of it, as do "
         "`config` and `doctor`. It is refused if a service would lose its `group_prefix` by it: `[Orders]` for the service "
-        "`orders`, or `[tool.bothends]` in `bothends.toml`.", "",
+        "`orders`, or `[tool.bothends]` in `bothends.toml`.",
+        "",
         f"A duration is a number with `ms`, `s`, `m` or `min`, `h` or `d`: {EXAMPLES}. Each setting of seconds or days takes "
         "one, as do the commands' options. A number alone counts in the unit of the setting; `--outage`, `--within` and "
-        "`--until` have none.", "",
-        "| Setting | Variable | Accepts | Default | Meaning |", "| --- | --- | --- | --- | --- |",
+        "`--until` have none.",
+        "",
+        "| Setting | Variable | Accepts | Default | Meaning |",
+        "| --- | --- | --- | --- | --- |",
     ]
     for row in DECLARED.values():
         default = "none" if row.default is None else f"`{row.default}`" if row.default != "" else "empty"
         lines.append(f"| `{row.name}` | `BOTHENDS_{row.name.upper()}` | {row.wants()} | {default} | {row.doc} |")
-    lines += ["", "Two more are read before any service is known: `BOTHENDS_APP` (or `[tool.bothends] app`), the "
-              "module that declares the services, and `NO_COLOR`, which turns colours off.", ""]
+    lines += [
+        "",
+        "Two more are read before any service is known: `BOTHENDS_APP` (or `[tool.bothends] app`), the "
+        "module that declares the services, and `NO_COLOR`, which turns colours off.",
+        "",
+    ]
     return "\n".join(lines)
 
 

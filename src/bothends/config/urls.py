@@ -11,7 +11,14 @@ from bothends.config.schemes import SCHEMES
 from bothends.errors import ConfigError
 
 __all__ = [
-    "BROKERS", "DATABASES", "address_of", "addresses", "mask", "normal_broker", "normal_database", "parts_of",
+    "BROKERS",
+    "DATABASES",
+    "address_of",
+    "addresses",
+    "mask",
+    "normal_broker",
+    "normal_database",
+    "parts_of",
     "normal_registry",
 ]
 
@@ -29,7 +36,7 @@ def _split(url: str, known: tuple[str, ...], what: str, example: str) -> tuple[s
     if match is None or scheme not in known:
         names = " or ".join(f"{name}://" for name in known)
         raise ConfigError(f"{what} is {mask(url)!r}, which does not begin with {names}; write it like {example}")
-    rest = url[match.end():]
+    rest = url[match.end() :]
     return scheme, _file(rest, what) if scheme in ("sqlite", "embedded") else rest.rstrip()
 
 
@@ -41,7 +48,8 @@ def _file(rest: str, what: str) -> str:
     if os.path.exists(path.rstrip()):
         raise ConfigError(
             f"{what} ends with white space, and both {path!r} and {path.rstrip()!r} exist; see which has your data, give it "
-            f"the name {path.rstrip()!r}, and move the other away")
+            f"the name {path.rstrip()!r}, and move the other away"
+        )
     return rest
 
 
@@ -83,7 +91,7 @@ def parts_of(url: str) -> tuple[str, str, str, str]:
         before = before.partition("?")[0]
     within = before if "@" in before or ":" not in before else rest.partition("?")[0]
     user, at, _ = within.rpartition("@")
-    place, _, query = rest[len(user + at):].partition("?")
+    place, _, query = rest[len(user + at) :].partition("?")
     hosts, slash, path = place.partition("/")
     return user, hosts, slash + path, query
 

@@ -73,8 +73,11 @@ class _Reading:
             yield self._changed(f"`{path}`", f"any {_kind(writer)}", "a list of values")
         elif "enum" in reader:
             for value in (json.dumps(one) for one in writer["enum"] if one not in reader["enum"]):
-                yield (f"added the value {value} to `{path}`, which version {self.version} consumers reject" if self.forward
-                       else f"removed the value {value} from `{path}`, which version {self.version} messages may have")
+                yield (
+                    f"added the value {value} to `{path}`, which version {self.version} consumers reject"
+                    if self.forward
+                    else f"removed the value {value} from `{path}`, which version {self.version} messages may have"
+                )
         for word in sorted(reader.keys() - _COMPARED):
             if word not in writer or not _within(word, writer[word], reader[word]):
                 what = f"the {word} of `{path}`" if path else f"the {word}"
@@ -99,8 +102,11 @@ class _Reading:
                 yield f"added `{path}` without a default, which {old} messages lack"
         if reader.get("additionalProperties") is False:
             for name in sorted(sent.keys() - read.keys()):
-                yield (f"added `{prefix}{name}`, but {old} forbids unknown fields" if self.forward
-                       else f"removed `{prefix}{name}`, which {old} messages have, and unknown fields are forbidden")
+                yield (
+                    f"added `{prefix}{name}`, but {old} forbids unknown fields"
+                    if self.forward
+                    else f"removed `{prefix}{name}`, which {old} messages have, and unknown fields are forbidden"
+                )
 
 
 def _within(word: str, written: Any, read: Any) -> bool:

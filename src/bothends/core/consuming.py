@@ -20,15 +20,30 @@ from bothends.core.retry import DELAY_MAX_S, Retry
 from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, Transient, Undecodable
 
 __all__ = [
-    "ERROR_MAX", "HISTORY_MAX", "REASON_MAX", "SHARED_CONSUMER_REMEDY", "TRACEBACK_MAX", "Failure", "HandlerTimeout",
-    "OutcomeUnknown", "SwallowedError", "describe_error", "fingerprint", "fingerprint_of_reason", "history_with", "judge",
-    "judge_crash", "plain", "traceback_of",
+    "ERROR_MAX",
+    "HISTORY_MAX",
+    "REASON_MAX",
+    "SHARED_CONSUMER_REMEDY",
+    "TRACEBACK_MAX",
+    "Failure",
+    "HandlerTimeout",
+    "OutcomeUnknown",
+    "SwallowedError",
+    "describe_error",
+    "fingerprint",
+    "fingerprint_of_reason",
+    "history_with",
+    "judge",
+    "judge_crash",
+    "plain",
+    "traceback_of",
 ]
 
 SHARED_CONSUMER_REMEDY = (
     "in a rolling release, nothing: this ends with the old workers. If one is a copy, stop it, and give its Service another "
     'name and its consumers start="latest". `consumers reset` brings back the events that the copy ignored, but not '
-    "those that it handled: the inbox does not know who handled an event, so find and repair those from your own tables")
+    "those that it handled: the inbox does not know who handled an event, so find and repair those from your own tables"
+)
 """What to do when workers of two applications belong to one consumer."""
 
 REASON_MAX = 100
@@ -70,8 +85,15 @@ class Failure:
 
 
 def judge(
-    retry: Retry, error: BaseException, *, attempts: int, crashes: int = 0, history: str = "[]", at: str = "",
-    jitter: float = 0.0, hide: Callable[[str], str] = str,
+    retry: Retry,
+    error: BaseException,
+    *,
+    attempts: int,
+    crashes: int = 0,
+    history: str = "[]",
+    at: str = "",
+    jitter: float = 0.0,
+    hide: Callable[[str], str] = str,
 ) -> Failure:
     """Decides what follows from ``error``. ``attempts`` is the number of failed runs before this one, ``at`` the time
     (RFC 3339). ``hide`` redacts texts."""
@@ -84,8 +106,13 @@ def judge(
         delay_s = _bounded(attribute_of(decisive, "seconds", delay_s))
     text = describe_error(decisive, hide)
     return Failure(
-        fate="dead" if dead else "retry", reason=reason, error=text, fingerprint=fingerprint(error, reason),
-        attempts=failures, crashes=crashes, delay_s=0.0 if dead else delay_s,
+        fate="dead" if dead else "retry",
+        reason=reason,
+        error=text,
+        fingerprint=fingerprint(error, reason),
+        attempts=failures,
+        crashes=crashes,
+        delay_s=0.0 if dead else delay_s,
         history=history_with(history, at=at, attempt=failures, error=text, trace=traceback_of(error, hide)),
         hold=dead and (retry.then == "hold" or isinstance(decisive, OutcomeUnknown)),
     )
@@ -97,8 +124,14 @@ def judge_crash(retry: Retry, *, attempts: int, crashes: int, history: str = "[]
         return None
     text = f"the process died {crashes} times while it ran this message alone"
     return Failure(
-        fate="dead", reason="worker_lost", error=text, fingerprint=fingerprint_of_reason("worker_lost"), attempts=attempts,
-        crashes=crashes, delay_s=0.0, history=history_with(history, at=at, attempt=attempts + 1, error=text, trace=""),
+        fate="dead",
+        reason="worker_lost",
+        error=text,
+        fingerprint=fingerprint_of_reason("worker_lost"),
+        attempts=attempts,
+        crashes=crashes,
+        delay_s=0.0,
+        history=history_with(history, at=at, attempt=attempts + 1, error=text, trace=""),
         hold=retry.then == "hold",
     )
 
@@ -108,7 +141,7 @@ def _decisive(error: BaseException) -> BaseException:
     found = [error]
     for one in found:
         if isinstance(one, BaseExceptionGroup):
-            found += one.exceptions[:_MEMBERS_MAX - len(found)]
+            found += one.exceptions[: _MEMBERS_MAX - len(found)]
     kinds = (OutcomeUnknown, Permanent, RetryAfter, Transient)
     return next((one for kind in kinds for one in found if isinstance(one, kind)), found[-1] if len(found) == 2 else error)
 
@@ -173,5 +206,5 @@ def history_with(history: str, *, at: str, attempt: int, error: str, trace: str)
         entry["traceback"] = trace
     entries.append(entry)
     if len(entries) > HISTORY_MAX:
-        entries = entries[:1] + entries[-(HISTORY_MAX - 1):]
+        entries = entries[:1] + entries[-(HISTORY_MAX - 1) :]
     return json.dumps(entries, ensure_ascii=False)

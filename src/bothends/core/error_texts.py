@@ -20,8 +20,16 @@ from bothends.core.redaction import SEARCHED_MAX
 from bothends.errors import BothendsError
 
 __all__ = [
-    "ERROR_MAX", "TRACEBACK_MAX", "attribute_of", "describe_error", "is_small", "plain", "quote_error", "text_of",
-    "traceback_of", "uncut",
+    "ERROR_MAX",
+    "TRACEBACK_MAX",
+    "attribute_of",
+    "describe_error",
+    "is_small",
+    "plain",
+    "quote_error",
+    "text_of",
+    "traceback_of",
+    "uncut",
 ]
 
 ERROR_MAX = 500
@@ -92,8 +100,9 @@ def traceback_of(error: BaseException, hide: Callable[[str], str] = str) -> str:
     try:
         links = [(link, _last_lines(link.error, hide)) for link in _links(error, set())]
         for frames in _FRAMES_MAX:
-            whole = plain("".join(
-                indent(link.heading + hide(_stack(link.error, frames)) + last, link.margin) for link, last in links))
+            whole = plain(
+                "".join(indent(link.heading + hide(_stack(link.error, frames)) + last, link.margin) for link, last in links)
+            )
             if len(whole) <= TRACEBACK_MAX:
                 return whole
         half = TRACEBACK_MAX // 2 - 5  # the error's own text is long
@@ -111,13 +120,16 @@ def is_small(error: BaseException) -> bool:
             hasattr(one, "__notes__")
     except Exception:
         return False
-    return len(errors) < _ERRORS_MAX and all(len(_notes(one)) < _NOTES_MAX for one in errors) and sum(
-        len(text_of(part)) for one in errors for part in (one, *_notes(one))) <= SEARCHED_MAX
+    return (
+        len(errors) < _ERRORS_MAX
+        and all(len(_notes(one)) < _NOTES_MAX for one in errors)
+        and sum(len(text_of(part)) for one in errors for part in (one, *_notes(one))) <= SEARCHED_MAX
+    )
 
 
 def _cut(text: str, most: int) -> str:
     half = most // 2
-    return text if len(text) <= most else f"{text[:most - half - 1]}…{text[-half:]}"
+    return text if len(text) <= most else f"{text[: most - half - 1]}…{text[-half:]}"
 
 
 def _named(name: str, text: str) -> str:
@@ -154,6 +166,6 @@ def _stack(error: BaseException, most: int) -> str:
     frames: list[tuple[FrameType, int]] = list(traceback.walk_tb(error.__traceback__))
     kept = [(frame, line) for frame, line in frames if not frame.f_code.co_filename.startswith(_PACKAGE)] or frames
     if len(kept) > most:
-        kept = kept[:most // 4] + kept[most // 4 - most:]
+        kept = kept[: most // 4] + kept[most // 4 - most :]
     lines = "".join(traceback.StackSummary.extract(iter(kept)).format())
     return lines and f"Traceback (most recent call last):\n{lines}"

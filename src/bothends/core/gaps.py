@@ -45,7 +45,7 @@ def text_of(ranges: Iterable[tuple[int, int]]) -> str:
             joined[-1] = joined[-1][0], max(last, joined[-1][1])
         else:
             joined.append((first, last))
-    widest = sorted(range(1, len(joined)), key=lambda n: joined[n - 1][1] - joined[n][0])[:_RANGES_MAX - 1]
+    widest = sorted(range(1, len(joined)), key=lambda n: joined[n - 1][1] - joined[n][0])[: _RANGES_MAX - 1]
     cuts = [0, *sorted(widest), len(joined)] if joined else []
     spans = [(joined[begin][0], joined[end - 1][1]) for begin, end in pairwise(cuts)]
     return ",".join(str(first) if first == last else f"{first}-{last}" for first, last in spans)

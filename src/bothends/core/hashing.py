@@ -64,7 +64,10 @@ def _no_constant(token: str) -> Any:
 _decode = msgspec.json.Decoder(float_hook=_raw_number).decode
 _encode = msgspec.json.Encoder(order="sorted").encode
 _exact = json.JSONDecoder(
-    parse_float=_raw_number, parse_int=_raw_number, parse_constant=_no_constant, object_pairs_hook=_unique,
+    parse_float=_raw_number,
+    parse_int=_raw_number,
+    parse_constant=_no_constant,
+    object_pairs_hook=_unique,
 )
 
 

@@ -49,7 +49,8 @@ class Redactor:
     def __init__(self, rules: Sequence[Rule] = ()) -> None:
         if not isinstance(rules, list | tuple) or not all(map(_is_rule, rules)):
             raise ConfigError(
-                f"redact={rules!r} must list names, patterns or functions; write redact=['email', re.compile(r'DE\\d+')]")
+                f"redact={rules!r} must list names, patterns or functions; write redact=['email', re.compile(r'DE\\d+')]"
+            )
         self._rules = tuple(rules)
         self._names = {_folded(rule) for rule in rules if isinstance(rule, str)}
 
@@ -98,8 +99,11 @@ class Redactor:
         values = [(value.path, value.text) for one in bodies for value in _values(one, any_size=True) or ()]
         values += [((name,), value.decode(errors="replace")) for name, value in headers]
         hidden = {text: shown for path, text in values if len(text) >= _QUOTED_MIN and (shown := self.text(text, path)) != text}
-        forms = {form: hidden[text] for text in hidden
-                 for form in (text, repr(text)[1:-1], json.dumps(text)[1:-1], repr(text.encode(errors="replace"))[2:-1])}
+        forms = {
+            form: hidden[text]
+            for text in hidden
+            for form in (text, repr(text)[1:-1], json.dumps(text)[1:-1], repr(text.encode(errors="replace"))[2:-1])
+        }
 
         def hide(text: str) -> str:
             if len(text) > SEARCHED_MAX:
@@ -149,7 +153,8 @@ class Redactor:
             if (value.path, value.text) not in known:
                 raise ConfigError(
                     f"{value.text[:40]!r} stands for no value of the field {'.'.join(value.path)!r}; leave a numbered "
-                    f"placeholder in its field, or write the real value")
+                    f"placeholder in its field, or write the real value"
+                )
         return _replaced(edited, [(value, known[value.path, value.text]) for value in marked])
 
     def _hidden(self, values: Iterable[_Value]) -> Iterator[tuple[_Value, str]]:
@@ -160,8 +165,13 @@ class Redactor:
             return body
         if (values := _values(body)) is None:
             return HIDDEN.encode()
-        return _replaced(body, [(value, json.dumps(instead(number, shown), ensure_ascii=False))
-                                for number, (value, shown) in enumerate(self._hidden(values), 1)])
+        return _replaced(
+            body,
+            [
+                (value, json.dumps(instead(number, shown), ensure_ascii=False))
+                for number, (value, shown) in enumerate(self._hidden(values), 1)
+            ],
+        )
 
 
 def _is_rule(rule: object) -> bool:
@@ -200,7 +210,7 @@ def _values(body: bytes, *, any_size: bool = False) -> list[_Value] | None:
 def _replaced(body: bytes, changes: Iterable[tuple[_Value, str]]) -> bytes:
     text, parts, done = body.decode("utf-8-sig"), [], 0
     for value, new in changes:
-        parts += [text[done:value.token.start()], new]
+        parts += [text[done : value.token.start()], new]
         done = value.token.end()
     return "".join([*parts, text[done:]]).encode(errors="backslashreplace")
 

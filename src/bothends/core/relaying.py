@@ -15,9 +15,30 @@ from typing import Any, NamedTuple
 from bothends.core.lanes import LANES
 
 __all__ = [
-    "BLOCKED", "BODY_MAX", "DELAYED", "EVERY_LANE", "PAGE_BYTES", "TOO_LARGE", "UNREADABLE", "Cursor", "HeldWork", "Hold",
-    "Page", "Row", "Segment", "Stream", "advance", "fair_share", "is_full", "lanes_of", "mask_of", "merge", "newest", "pause_s",
-    "signed", "surplus",
+    "BLOCKED",
+    "BODY_MAX",
+    "DELAYED",
+    "EVERY_LANE",
+    "PAGE_BYTES",
+    "TOO_LARGE",
+    "UNREADABLE",
+    "Cursor",
+    "HeldWork",
+    "Hold",
+    "Page",
+    "Row",
+    "Segment",
+    "Stream",
+    "advance",
+    "fair_share",
+    "is_full",
+    "lanes_of",
+    "mask_of",
+    "merge",
+    "newest",
+    "pause_s",
+    "signed",
+    "surplus",
 ]
 
 EVERY_LANE = (1 << LANES) - 1
@@ -90,7 +111,7 @@ PAGE_BYTES = 8 * 1024 * 1024
 
 def is_full(rows: Sequence[Row], limit: int, body: int) -> bool:
     """Returns whether a page may have been cut: at ``limit`` rows, at ``PAGE_BYTES``, or at a body that was too large."""
-    if len(rows) >= limit or (rows and rows[-1][_FLAG:_FLAG + 1] == (TOO_LARGE,)):
+    if len(rows) >= limit or (rows and rows[-1][_FLAG : _FLAG + 1] == (TOO_LARGE,)):
         return True
     return sum([len(row[body] or b"") for row in rows]) >= PAGE_BYTES
 
@@ -104,7 +125,14 @@ class Page(NamedTuple):
 
 
 def advance(
-    stream: Stream, late: Sequence[Row], new: Sequence[Row], *, late_full: bool, new_full: bool, now: str, last: int,
+    stream: Stream,
+    late: Sequence[Row],
+    new: Sequence[Row],
+    *,
+    late_full: bool,
+    new_full: bool,
+    now: str,
+    last: int,
     seq: int,
 ) -> tuple[Stream, bool]:
     """Returns the stream after one page, and whether the rows in ``new`` count. ``now`` is the snapshot of the page,
@@ -151,7 +179,7 @@ def fair_share(relays: int, lanes: int = LANES) -> int:
 
 def surplus(mine: int, relays: int, lanes: int = LANES) -> int:
     """Returns the lanes of ``mine``, the highest ones, that a relay has to give up. Both are masks."""
-    return mask_of(list(lanes_of(mine, lanes))[fair_share(relays, lanes):])
+    return mask_of(list(lanes_of(mine, lanes))[fair_share(relays, lanes) :])
 
 
 LOOK_SHARE = 2

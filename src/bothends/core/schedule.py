@@ -20,7 +20,13 @@ class Schedule:
     """Says when the job ``name`` runs. See ``Service.job`` for the parameters. Raises ConfigError."""
 
     def __init__(
-        self, name: str, *, every: timedelta | None, cron: str | None, timezone: str, missed: Literal["latest", "all", "skip"],
+        self,
+        name: str,
+        *,
+        every: timedelta | None,
+        cron: str | None,
+        timezone: str,
+        missed: Literal["latest", "all", "skip"],
     ) -> None:
         if (every is None) == (cron is None) or (cron is None and timezone != "UTC"):
             raise ConfigError(f"job {name}: give either every=, or cron= with its timezone=")
@@ -36,7 +42,8 @@ class Schedule:
             self._zone = UTC if timezone == "UTC" else ZoneInfo(timezone)
         except (KeyError, TypeError, ValueError, OSError) as error:
             raise ConfigError(
-                f"job {name}: unknown timezone {timezone!r}; give a name like 'Europe/Madrid', or install tzdata") from error
+                f"job {name}: unknown timezone {timezone!r}; give a name like 'Europe/Madrid', or install tzdata"
+            ) from error
         self._name, self._cron, self._missed, self._every_s = name, cron, missed, (every or _SECOND) // _SECOND
         self.text = f"every {every}" if cron is None else f"{cron} {timezone}"
         self.after(0)  # checks the expression

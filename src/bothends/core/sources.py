@@ -11,8 +11,21 @@ from typing import Literal, NamedTuple
 from bothends.core.backoff import Backoff
 
 __all__ = [
-    "AGAIN", "BEGINS", "LEAD", "MEGABYTE", "ON_THE_WAY", "SEAM", "SERVER_MIN", "STANDS_BY", "TAKES_OVER", "Facts", "Plan",
-    "Slot", "SourceAction", "over_budget", "plan",
+    "AGAIN",
+    "BEGINS",
+    "LEAD",
+    "MEGABYTE",
+    "ON_THE_WAY",
+    "SEAM",
+    "SERVER_MIN",
+    "STANDS_BY",
+    "TAKES_OVER",
+    "Facts",
+    "Plan",
+    "Slot",
+    "SourceAction",
+    "over_budget",
+    "plan",
 ]
 
 MEGABYTE = 1024 * 1024

@@ -97,14 +97,10 @@ def refund_order(order: OrderCancelled, ctx: Context[Connection]) -> None:
     _settle(order, ctx, total, f"refund-{order.invoice}", -total)
 
 
-def _settle(
-    order: OrderCreated | OrderCancelled, ctx: Context[Connection], total: Decimal, key: str, due: Decimal
-) -> None:
+def _settle(order: OrderCreated | OrderCancelled, ctx: Context[Connection], total: Decimal, key: str, due: Decimal) -> None:
     receipt = None
     if due > 0:
-        receipt = ctx.once(
-            "gateway", lambda key: _wallet.charge(key, due), key=key, result=str, if_unknown=_wallet.find
-        )
+        receipt = ctx.once("gateway", lambda key: _wallet.charge(key, due), key=key, result=str, if_unknown=_wallet.find)
     db = ctx.begin()
     _payments.book_payment(db, order.invoice, total, receipt)
     _payments.log_effect(db, "payments.charge", ctx.message.id, order.invoice, order.customer)
@@ -139,6 +135,4 @@ def _book(order: OrderCreated | OrderCancelled, ctx: Context[Connection]) -> Non
 @confirmations.handle(PaymentConfirmed)
 def count_confirmation(payment: PaymentConfirmed, ctx: Context[Connection]) -> None:
     _analytics.count_confirmed(ctx.connection, payment.invoice, payment.amount)
-    _analytics.log_effect(
-        ctx.connection, "analytics.confirmations", ctx.message.id, payment.invoice, payment.customer
-    )
+    _analytics.log_effect(ctx.connection, "analytics.confirmations", ctx.message.id, payment.invoice, payment.customer)

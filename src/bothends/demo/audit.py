@@ -102,7 +102,11 @@ def audit(
 
 
 def _audit_consumer(
-    findings: Findings, consumer: str, due: Mapping[str, Order], rows: Iterable[LoggedEffect], late: Collection[str],
+    findings: Findings,
+    consumer: str,
+    due: Mapping[str, Order],
+    rows: Iterable[LoggedEffect],
+    late: Collection[str],
 ) -> None:
     seen: set[str] = set()
     highest: dict[str, int] = {}

@@ -73,9 +73,12 @@ def of_consumer(admin: AdminSteps, name: str, last: int | None) -> Steps[Compare
     waiting, _ = yield from verifying.pending(admin, number)
     lacking = yield from verifying.open_manifests(admin, number, missing=True, after=0, most=_ROWS_MAX)
     letters = yield admin.sql(
-        "select message_id, state from {s}.dead_letters where consumer = :consumer and reason = 'late'", consumer=number)
+        "select message_id, state from {s}.dead_letters where consumer = :consumer and reason = 'late'", consumer=number
+    )
     return Compared(
         missing=frozenset(id for one in lacking for _, by_type in one.pages for ids in by_type.values() for id in ids),
         manifests_missing=frozenset(n for one in sources for gap in one.gaps for n in range(gap.first, gap.last + 1)),
         up_to_date=last is not None and max((one.number for one in sources), default=0) >= last and not waiting,
-        late=frozenset(id for id, _ in letters.rows), late_open=sum(state == "open" for _, state in letters.rows))
+        late=frozenset(id for id, _ in letters.rows),
+        late_open=sum(state == "open" for _, state in letters.rows),
+    )

@@ -71,15 +71,24 @@ def _folded(name: str) -> str:
 def _header(path: Path, text: IO[str], columns: Sequence[str]) -> _Header:
     """Finds the line and the delimiter that name the most of ``columns``. Raises InvalidOrders unless it has each once."""
     found = max(
-        (_Header(number, delimiter, [_folded(name) for name in next(csv.reader([line], delimiter=delimiter,
-                                                                               skipinitialspace=True))])
-         for number, line in enumerate(islice(text, _HEADER_WITHIN), 1) for delimiter in _DELIMITERS),
-        key=lambda header: sum(_folded(name) in header.names for name in columns), default=_Header(1, ",", []))
+        (
+            _Header(
+                number,
+                delimiter,
+                [_folded(name) for name in next(csv.reader([line], delimiter=delimiter, skipinitialspace=True))],
+            )
+            for number, line in enumerate(islice(text, _HEADER_WITHIN), 1)
+            for delimiter in _DELIMITERS
+        ),
+        key=lambda header: sum(_folded(name) in header.names for name in columns),
+        default=_Header(1, ",", []),
+    )
     for name in columns:
         if (count := found.names.count(_folded(name))) != 1:
             raise InvalidOrders(
                 f"{path}:{found.line}: column {name} is {'repeated' if count else 'missing'}; one of the first "
-                f"{_HEADER_WITHIN} lines must name {', '.join(columns)}, in UTF-8")
+                f"{_HEADER_WITHIN} lines must name {', '.join(columns)}, in UTF-8"
+            )
     return found
 
 

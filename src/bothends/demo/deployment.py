@@ -102,8 +102,12 @@ class Deployment:
             environ[f"BOTHENDS_{service.upper()}_DATABASE_URL"] = url
         broker = moved(self.broker_url, proxies["broker"]) if "broker" in proxies else self.broker_url
         environ |= {
-            "BOTHENDS_BROKER_URL": broker, "BOTHENDS_GROUP_PREFIX": f"{self.run}-", "BOTHENDS_LOG_FORMAT": "json",
-            "BOTHENDS_LOG_COUNTS_S": "1", "BOTHENDS_RELAY_SOURCE": self.relay_source, "DEMO_RUN": self.run,
+            "BOTHENDS_BROKER_URL": broker,
+            "BOTHENDS_GROUP_PREFIX": f"{self.run}-",
+            "BOTHENDS_LOG_FORMAT": "json",
+            "BOTHENDS_LOG_COUNTS_S": "1",
+            "BOTHENDS_RELAY_SOURCE": self.relay_source,
+            "DEMO_RUN": self.run,
             "DEMO_OUTBOX_KEEP": "1" if self.outbox_keep else "",
         }
         if len(str(self.folder / "run")) <= 60:  # it holds sockets, whose paths have a maximum length

@@ -47,8 +47,10 @@ def plan(kind: Kind, seed: int, invoices: int, processes: Sequence[str], consume
         # Early for orders, since their outbox is only busy while orders are placed; that of payments is busy until the end.
         faults += [PlannedFault(0.0, "forget", "orders"), PlannedFault(_moment(rng) * 0.7, "forget", "payments")]
     if kind in ("outage", "all"):
-        faults += [PlannedFault(rng.uniform(0.15, 0.45), "broker outage"),
-                   PlannedFault(rng.uniform(0.5, 0.8), "database outage")]
+        faults += [
+            PlannedFault(rng.uniform(0.15, 0.45), "broker outage"),
+            PlannedFault(rng.uniform(0.5, 0.8), "database outage"),
+        ]
     return sorted(faults, key=lambda fault: fault.at)
 
 

@@ -51,7 +51,9 @@ class Rewriter:
             (correlation,) = struct.unpack_from("!i", part.head, 4)
             api, version = self._asked.pop(correlation)
             change = {
-                _METADATA: self._metadata, _FIND_COORDINATOR: self._coordinator, _API_VERSIONS: self._versions,
+                _METADATA: self._metadata,
+                _FIND_COORDINATOR: self._coordinator,
+                _API_VERSIONS: self._versions,
             }[api]
             changed = change(part.body, version)
             parts.append(struct.pack("!ii", 4 + len(changed), correlation) + changed)
@@ -117,10 +119,7 @@ class Rewriter:
 
 
 def _lowered(rows: list[tuple[int, ...]]) -> list[tuple[int, ...]]:
-    return [
-        (api, low, min(high, _HIGHEST.get(api, high)))
-        for api, low, high in rows if api != _DESCRIBE_CLUSTER
-    ]
+    return [(api, low, min(high, _HIGHEST.get(api, high))) for api, low, high in rows if api != _DESCRIBE_CLUSTER]
 
 
 class _Part(NamedTuple):

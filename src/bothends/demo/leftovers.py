@@ -46,17 +46,24 @@ def sweep(url: str) -> list[str]:
 
 
 def _left(connection: Any) -> list[str]:
-    found = connection.execute(Sql(
-        "select slot_name::text from pg_replication_slots where database = current_database() and not active "
-        "and starts_with(slot_name, 'be_')"))
-    idle = {slot for slot, in found.rows}
+    found = connection.execute(
+        Sql(
+            "select slot_name::text from pg_replication_slots where database = current_database() and not active "
+            "and starts_with(slot_name, 'be_')"
+        )
+    )
+    idle = {slot for (slot,) in found.rows}
     if not idle:
         return []
-    present = {name for name, in connection.execute(Sql(
-        "select application_name from pg_stat_activity where datname = current_database()")).rows}
-    schemas = connection.execute(Sql(
-        f"select nspname::text from pg_namespace where nspname ~ :ours order by 1 limit {_SCHEMAS_MAX}", {"ours": _SCHEMA}))
-    ended = [schema for schema, in schemas.rows if _application_name(schema[:_RUN].replace("_", "-")) not in present]
-    theirs = [
-        run(SlotSteps(schema, messages=messages).name(), connection) for schema in ended for messages in (False, True)]
+    present = {
+        name
+        for (name,) in connection.execute(
+            Sql("select application_name from pg_stat_activity where datname = current_database()")
+        ).rows
+    }
+    schemas = connection.execute(
+        Sql(f"select nspname::text from pg_namespace where nspname ~ :ours order by 1 limit {_SCHEMAS_MAX}", {"ours": _SCHEMA})
+    )
+    ended = [schema for (schema,) in schemas.rows if _application_name(schema[:_RUN].replace("_", "-")) not in present]
+    theirs = [run(SlotSteps(schema, messages=messages).name(), connection) for schema in ended for messages in (False, True)]
     return [slot for slot in theirs if slot in idle]

@@ -1,6 +1,6 @@
 """Makes SQLite files unavailable for some seconds, by holding their write lock as a stuck process would.
 
-    python -m bothends.demo.lockholder SECONDS FILE [FILE...]        one file after another; prints each when it is locked
+python -m bothends.demo.lockholder SECONDS FILE [FILE...]        one file after another; prints each when it is locked
 """
 
 from __future__ import annotations

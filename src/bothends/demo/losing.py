@@ -91,7 +91,10 @@ def main() -> None:
     broker: Any = LosingBroker(open_broker(need_broker(outbox.settings)), set(sys.argv[2:]), Path(sys.argv[1]))
     settings = RelaySettings(
         keeps={one.source: one.outbox_keep.total_seconds() for one in outbox.services if one.outbox_keep},
-        lease_s=outbox.settings.lease_s, source=outbox.source, runtime_dir=outbox.settings.runtime_dir)
+        lease_s=outbox.settings.lease_s,
+        source=outbox.source,
+        runtime_dir=outbox.settings.runtime_dir,
+    )
     Relay(open_store(outbox.url, outbox.schema), broker, settings=settings, name="losing").run(stop)
     broker.close()
 

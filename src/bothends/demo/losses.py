@@ -29,8 +29,14 @@ class Losses:
     ``placing`` tells whether that goes on."""
 
     def __init__(
-        self, deployment: Deployment, operator: Operator, report: Display, orders: int, lost: Sequence[str],
-        place: Callable[[int, int], None], placing: Callable[[], bool],
+        self,
+        deployment: Deployment,
+        operator: Operator,
+        report: Display,
+        orders: int,
+        lost: Sequence[str],
+        place: Callable[[int, int], None],
+        placing: Callable[[], bool],
     ) -> None:
         self._deployment, self._operator, self._report = deployment, operator, report
         self._orders, self._lost, self._place, self._placing = orders, lost, place, placing
@@ -73,7 +79,8 @@ class Losses:
                 self._named_at[consumer] = time.monotonic()
                 self._report.note(
                     f"{consumer} misses {len(state.missing)} events and {len(state.manifests_missing)} manifest, "
-                    f"{self._named_at[consumer] - self._caught_up_at[consumer]:.0f} s after catching up")
+                    f"{self._named_at[consumer] - self._caught_up_at[consumer]:.0f} s after catching up"
+                )
         return len(self._named_at) == len(_READERS)
 
     def outcome(self) -> tuple[LossResult, list[str]]:
@@ -81,9 +88,13 @@ class Losses:
         dropped, operator = self._dropped(), self._operator
         waited_s = [round(at - self._caught_up_at[consumer], 1) for consumer, at in self._named_at.items()]
         result = LossResult(
-            dropped=len(dropped.events), manifests_dropped=len(dropped.manifests),
-            named=len(set().union(*operator.named.values())), commands=operator.commands,
-            late=sum(map(len, operator.late.values())), seconds_to_naming=max(waited_s, default=None))
+            dropped=len(dropped.events),
+            manifests_dropped=len(dropped.manifests),
+            named=len(set().union(*operator.named.values())),
+            commands=operator.commands,
+            late=sum(map(len, operator.late.values())),
+            seconds_to_naming=max(waited_s, default=None),
+        )
         problems = []
         for consumer in names.CONSUMERS:
             theirs = dropped if consumer in _READERS else Dropped(set(), {})
@@ -97,8 +108,11 @@ class Losses:
 
 def naming_errors(dropped: Dropped, events: set[str], manifests: set[int]) -> tuple[list[str], list[str]]:
     """Returns what a consumer has named although it was not lost, and what it should have named and has not."""
+
     def listed(ids: set[str], numbers: set[int]) -> list[str]:
         return [*(f"event {id}" for id in sorted(ids)), *(f"manifest {number}" for number in sorted(numbers))]
 
-    return (listed(events - dropped.events, manifests - dropped.manifests.keys()),
-            listed(dropped.to_be_named - events, dropped.manifests.keys() - manifests))
+    return (
+        listed(events - dropped.events, manifests - dropped.manifests.keys()),
+        listed(dropped.to_be_named - events, dropped.manifests.keys() - manifests),
+    )

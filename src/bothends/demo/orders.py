@@ -19,7 +19,14 @@ from bothends.demo.csv_files import InvalidOrders, lines_of
 __all__ = ["COLUMNS", "LINES_MAX", "InvalidOrders", "InvoiceLine", "Order", "read_orders"]
 
 COLUMNS = (
-    "InvoiceNo", "StockCode", "Description", "Quantity", "InvoiceDate", "UnitPrice", "CustomerID", "Country",
+    "InvoiceNo",
+    "StockCode",
+    "Description",
+    "Quantity",
+    "InvoiceDate",
+    "UnitPrice",
+    "CustomerID",
+    "Country",
 )
 LINES_MAX = 10_000
 """Largest number of lines of one invoice, so that it fits into an event."""
@@ -112,7 +119,8 @@ class _Prices(dict[str, Decimal]):
             self._first = self._first or text
             if ("," in text) != ("," in self._first):
                 raise ValueError(
-                    f"UnitPrice is {text} here and {self._first} above; use one decimal mark, and none for thousands")
+                    f"UnitPrice is {text} here and {self._first} above; use one decimal mark, and none for thousands"
+                )
         return self[text]
 
 

@@ -45,8 +45,16 @@ def start_doomed(module: str, argument: str, environ: Mapping[str, str], folder:
     share of processor time."""
     with (folder / "logs" / f"{module}.log").open("ab") as log:
         return subprocess.Popen(
-            [sys.executable, "-m", f"bothends.demo.{module}", argument], env=dict(environ), cwd=folder, text=True,
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, start_new_session=True, preexec_fn=end_with_us)
+            [sys.executable, "-m", f"bothends.demo.{module}", argument],
+            env=dict(environ),
+            cwd=folder,
+            text=True,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=log,
+            start_new_session=True,
+            preexec_fn=end_with_us,
+        )
 
 
 def children_of(pid: int) -> list[int]:
@@ -96,8 +104,14 @@ class Process:
         self.started += 1
         with self.log.open("ab") as log:
             self.running = subprocess.Popen(
-                self.command, env=dict(self.environ), cwd=self.folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                start_new_session=self.own_session, preexec_fn=end_with_us if self.tied else None,
+                self.command,
+                env=dict(self.environ),
+                cwd=self.folder,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=self.own_session,
+                preexec_fn=end_with_us if self.tied else None,
             )
 
     def begin_stop(self) -> None:
@@ -174,8 +188,7 @@ class Fleet:
                 process.restarts += 1
                 if process.restarts > RESTARTS_MAX or (process.started == 1 and process.running.returncode == 2):
                     raise RuntimeError(
-                        f"{process.name} ended with status {process.running.returncode}; its log ends:\n"
-                        f"{process.last_words()}"
+                        f"{process.name} ended with status {process.running.returncode}; its log ends:\n{process.last_words()}"
                     )
                 process.start()
 

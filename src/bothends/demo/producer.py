@@ -64,7 +64,7 @@ class ProducerShare:
         return ProducerShare(Source(**read.pop("source")), **read)
 
     def orders(self) -> Iterator[Order]:
-        some = self.source.orders()[self.begin:self.end]
+        some = self.source.orders()[self.begin : self.end]
         return (o for o in some if zlib.crc32(o.key.encode()) % self.among == self.number)
 
 
@@ -85,9 +85,7 @@ def place_all(orders: Iterator[Order], connect: Callable[[], Connection], *, giv
     db: Connection | None = None
     found = 0
     for order in orders:
-        event = order_event(
-            order.invoice, order.key, order.country, [OrderLine(*line) for line in order.lines]
-        )
+        event = order_event(order.invoice, order.key, order.country, [OrderLine(*line) for line in order.lines])
         asked, pause_s, doubtful = time.monotonic(), _PAUSE_FIRST_S, False
         while True:
             try:

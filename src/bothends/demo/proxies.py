@@ -307,7 +307,9 @@ class Proxies:
         spec = json.dumps({name: {"to": address, "kafka": name in kafka} for name, address in to.items()})
         self._process = subprocess.Popen(
             [sys.executable, "-m", "bothends.demo.proxies", spec],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
         )
         first = self._answer()
         if not first:

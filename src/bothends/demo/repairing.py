@@ -29,7 +29,12 @@ class Operator:
     """``due`` is the number of effects that the run must end with. ``effects`` counts those that are there."""
 
     def __init__(
-        self, deployment: Deployment, fleet: Fleet, environ: Mapping[str, str], report: Display, due: int,
+        self,
+        deployment: Deployment,
+        fleet: Fleet,
+        environ: Mapping[str, str],
+        report: Display,
+        due: int,
         effects: Callable[[], int],
     ) -> None:
         self._deployment, self._fleet, self._report, self._due, self._effects = deployment, fleet, report, due, effects
@@ -72,8 +77,14 @@ class Operator:
         """Runs a command line that begins with ``bothends``."""
         try:
             return subprocess.run(
-                [sys.executable, "-m", *shlex.split(command)], env=self._environ, cwd=self._deployment.folder,
-                stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=_COMMAND_S)
+                [sys.executable, "-m", *shlex.split(command)],
+                env=self._environ,
+                cwd=self._deployment.folder,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                text=True,
+                timeout=_COMMAND_S,
+            )
         except subprocess.TimeoutExpired as error:
             raise GaveUp(f"`{command}` has not ended within {_COMMAND_S:.0f} s") from error
 

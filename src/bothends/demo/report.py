@@ -42,7 +42,15 @@ _LOSS_ROWS = (
     ("late", "late deliveries, redriven after later events of their key"),
 )
 _MUST_BE_ZERO = {
-    "lost", "double_effects", "order_violations", "conflicts", "parked", "dead", "unexpected", "wrong_sums", "named_wrongly",
+    "lost",
+    "double_effects",
+    "order_violations",
+    "conflicts",
+    "parked",
+    "dead",
+    "unexpected",
+    "wrong_sums",
+    "named_wrongly",
     "not_named",
 }
 
@@ -55,8 +63,14 @@ class Display:
         self._as_json = as_json
         self._console = Console(file=sys.stderr if as_json else sys.stdout, highlight=False)
         self._bar = Progress(
-            SpinnerColumn(), TextColumn("{task.description}"), BarColumn(), TaskProgressColumn(), TimeElapsedColumn(),
-            console=self._console, transient=True, disable=not self._console.is_terminal,
+            SpinnerColumn(),
+            TextColumn("{task.description}"),
+            BarColumn(),
+            TaskProgressColumn(),
+            TimeElapsedColumn(),
+            console=self._console,
+            transient=True,
+            disable=not self._console.is_terminal,
         )
         self._task = self._bar.add_task("starting", total=1.0)
 
@@ -64,9 +78,7 @@ class Display:
         self._bar.start()
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         self._bar.stop()
 
     def phase(self, name: str) -> None:

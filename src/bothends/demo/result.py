@@ -73,8 +73,15 @@ class DemoResult:
     def judge(self, *, settled: bool) -> None:
         """Sets ``ok`` if every event has been handled and none of these counts is above zero."""
         wrong = (
-            self.lost, self.double_effects, self.order_violations, self.conflicts, self.parked, self.dead,
-            self.unexpected, self.wrong_sums, self.loss and (self.loss.named_wrongly or self.loss.not_named),
+            self.lost,
+            self.double_effects,
+            self.order_violations,
+            self.conflicts,
+            self.parked,
+            self.dead,
+            self.unexpected,
+            self.wrong_sums,
+            self.loss and (self.loss.named_wrongly or self.loss.not_named),
         )
         self.ok = settled and not any(wrong)
 

@@ -62,6 +62,4 @@ class Rewinding:
             return
         broker.set_position(group, RecordPosition(topic, lag.partition, to))
         self.forgotten = lag.position - to
-        self.how = (
-            f"{consumer} lost {self.forgotten} acknowledgements (partition {lag.partition}: {lag.position} -> {to})"
-        )
+        self.how = f"{consumer} lost {self.forgotten} acknowledgements (partition {lag.partition}: {lag.position} -> {to})"

@@ -68,8 +68,13 @@ def run_demo(options: Options, report: Display) -> DemoResult:
         raise InvalidOrders("there is not one order in the input")
     folder = Path(tempfile.mkdtemp(prefix="bothends-demo-"))
     deployment = Deployment(
-        names.new_run(), folder, options.database, options.broker or "", relay_source=options.relay_source,
-        outbox_keep=options.faults == "loss")
+        names.new_run(),
+        folder,
+        options.database,
+        options.broker or "",
+        relay_source=options.relay_source,
+        outbox_keep=options.faults == "loss",
+    )
     try:
         with _Run(options, report, deployment, orders) as run:
             result = run.to_the_end()
@@ -140,14 +145,18 @@ class _Run:
         environ = self._deployment.environ(addresses)
         self._gateway = subprocess.Popen(
             [sys.executable, "-m", "bothends.demo.gateway", str(self._ledger)],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
         )
         assert self._gateway.stdout is not None
         environ["DEMO_GATEWAY_URL"] = self._gateway.stdout.readline().strip()
         relays = [["bothends", "relay", APP]] * 2
         if self._lost:
-            relays = [["bothends.demo.losing", str(ledger_of(self._deployment)), *self._lost],
-                      ["bothends", "relay", APP, "--service", "payments"]]
+            relays = [
+                ["bothends.demo.losing", str(ledger_of(self._deployment)), *self._lost],
+                ["bothends", "relay", APP, "--service", "payments"],
+            ]
         for n, command in enumerate(relays, 1):
             self._fleet.add(f"relay-{n}", command, environ, self._deployment.folder)
         for service in ("inventory", "payments", "analytics"):
@@ -185,10 +194,17 @@ class _Run:
         self._fleet.start()
         tormentor = Tormentor(
             plan(
-                self._options.faults, self._options.source.seed, len(self._orders), list(self._fleet.processes),
+                self._options.faults,
+                self._options.source.seed,
+                len(self._orders),
+                list(self._fleet.processes),
                 [consumer for consumer in names.CONSUMERS if consumer != names.CONFIRMED],
             ),
-            self._deployment, self._fleet, self._proxies, self._environ, self._report,
+            self._deployment,
+            self._fleet,
+            self._proxies,
+            self._environ,
+            self._report,
             random.Random(self._options.source.seed),
         )
         try:
@@ -237,11 +253,16 @@ class _Run:
         for n in range(among):
             share = ProducerShare(self._options.source, n, among, url, begin, end)
             with self._deployment.folder.joinpath("logs", f"producer-{len(self._producers)}.log").open("ab") as log:
-                self._producers.append(subprocess.Popen(
-                    [sys.executable, "-m", "bothends.demo.producer", share.to_json()],
-                    env=self._environ, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                    preexec_fn=end_with_us,
-                ))
+                self._producers.append(
+                    subprocess.Popen(
+                        [sys.executable, "-m", "bothends.demo.producer", share.to_json()],
+                        env=self._environ,
+                        stdin=subprocess.DEVNULL,
+                        stdout=log,
+                        stderr=log,
+                        preexec_fn=end_with_us,
+                    )
+                )
 
     def _wait(self, tormentor: Tormentor) -> bool:
         """Waits until every event has been handled (True), or until there was no progress for too long (False)."""

@@ -34,10 +34,17 @@ def make_orders(seed: int, count: int) -> list[Order]:
         number = 536365 + position
         invoice = f"C{number}" if kind < 0.15 else f"A{number}" if kind < 0.152 else str(number)
         customer = None if rng.random() < 0.1 else customers[int(len(customers) * rng.random() ** 2)]
-        orders.append(Order(
-            position, invoice, customer or invoice, customer, rng.choice(_COUNTRIES), at.isoformat(sep=" "),
-            _lines(rng, invoice, products, prices),
-        ))
+        orders.append(
+            Order(
+                position,
+                invoice,
+                customer or invoice,
+                customer,
+                rng.choice(_COUNTRIES),
+                at.isoformat(sep=" "),
+                _lines(rng, invoice, products, prices),
+            )
+        )
     return orders
 
 

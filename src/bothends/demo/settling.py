@@ -39,8 +39,12 @@ class Waiting:
 
     def __add__(self, other: Waiting) -> Waiting:
         return Waiting(
-            self.outbox + other.outbox, self.lag + other.lag, self.parked + other.parked, self.dead + other.dead,
-            self.log + other.log, self.uncounted + other.uncounted,
+            self.outbox + other.outbox,
+            self.lag + other.lag,
+            self.parked + other.parked,
+            self.dead + other.dead,
+            self.log + other.log,
+            self.uncounted + other.uncounted,
         )
 
 
@@ -98,9 +102,13 @@ def _unread(schema: str, connection: Connection, marks: dict[str, str], *, above
         if not above.settled:
             return 1
         marks[schema] = connection.execute(Sql("select pg_current_wal_insert_lsn()::text")).rows[0][0]
-    found = connection.execute(Sql(
-        "select greatest(pg_wal_lsn_diff(cast(:mark as pg_lsn), coalesce(position, '0/0')), 0)::bigint "
-        f"from {quoted_schema(schema)}.relay_log where messages", {"mark": marks[schema]}))
+    found = connection.execute(
+        Sql(
+            "select greatest(pg_wal_lsn_diff(cast(:mark as pg_lsn), coalesce(position, '0/0')), 0)::bigint "
+            f"from {quoted_schema(schema)}.relay_log where messages",
+            {"mark": marks[schema]},
+        )
+    )
     return int(found.rows[0][0])
 
 

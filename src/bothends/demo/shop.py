@@ -23,8 +23,7 @@ __all__ = ["Connection", "Shop", "open_database"]
 Connection: TypeAlias = "psycopg.Connection[Any] | sqlite3.Connection"
 
 _EFFECTS = (
-    "effects_log (seq {serial}, consumer text not null, event_id text not null, invoice text not null,"
-    " key text not null)"
+    "effects_log (seq {serial}, consumer text not null, event_id text not null, invoice text not null, key text not null)"
 )
 _TABLES = {
     "orders": ["orders (invoice text primary key, key text not null, country text not null, total {money} not null)"],
@@ -82,8 +81,12 @@ class Shop:
 
     def place(self, db: Connection, invoice: str, key: str, country: str, total: Decimal) -> None:
         self._run(
-            db, "insert into {s}orders (invoice, key, country, total) values (?, ?, ?, ?)",
-            invoice, key, country, _value(db, total),
+            db,
+            "insert into {s}orders (invoice, key, country, total) values (?, ?, ?, ?)",
+            invoice,
+            key,
+            country,
+            _value(db, total),
         )
 
     def is_placed(self, db: Connection, invoice: str) -> bool:
@@ -95,13 +98,16 @@ class Shop:
         if isinstance(db, sqlite3.Connection):
             db.executemany(
                 "insert into stock (product, units) values (?, ?)"
-                " on conflict (product) do update set units = units + excluded.units", rows,
+                " on conflict (product) do update set units = units + excluded.units",
+                rows,
             )
             return
         self._run(
-            db, "insert into {s}stock as held (product, units) select * from unnest(?::text[], ?::bigint[])"
+            db,
+            "insert into {s}stock as held (product, units) select * from unnest(?::text[], ?::bigint[])"
             " on conflict (product) do update set units = held.units + excluded.units",
-            [product for product, _ in rows], [count for _, count in rows],
+            [product for product, _ in rows],
+            [count for _, count in rows],
         )
 
     def add_revenue(self, db: Connection, revenue: Mapping[str, Decimal]) -> None:
@@ -119,15 +125,20 @@ class Shop:
             )
             return
         self._run(
-            db, "insert into {s}revenue as held (product, revenue) select * from unnest(?::text[], ?::numeric[])"
+            db,
+            "insert into {s}revenue as held (product, revenue) select * from unnest(?::text[], ?::numeric[])"
             " on conflict (product) do update set revenue = held.revenue + excluded.revenue",
-            products, [revenue[product] for product in products],
+            products,
+            [revenue[product] for product in products],
         )
 
     def book_payment(self, db: Connection, invoice: str, amount: Decimal, receipt: str | None) -> None:
         self._run(
-            db, "insert into {s}payments (invoice, amount, receipt) values (?, ?, ?)",
-            invoice, _value(db, amount), receipt,
+            db,
+            "insert into {s}payments (invoice, amount, receipt) values (?, ?, ?)",
+            invoice,
+            _value(db, amount),
+            receipt,
         )
 
     def count_confirmed(self, db: Connection, invoice: str, amount: Decimal) -> None:
@@ -136,8 +147,12 @@ class Shop:
     def log_effect(self, db: Connection, consumer: str, event_id: str, invoice: str, key: str) -> None:
         """Adds a row per effect. The table has no unique constraint, so that double effects become visible."""
         self._run(
-            db, "insert into {s}effects_log (consumer, event_id, invoice, key) values (?, ?, ?, ?)",
-            consumer, event_id, invoice, key,
+            db,
+            "insert into {s}effects_log (consumer, event_id, invoice, key) values (?, ?, ?, ?)",
+            consumer,
+            event_id,
+            invoice,
+            key,
         )
 
     def effects(self, db: Connection, consumer: str) -> list[tuple[int, str, str, str]]:

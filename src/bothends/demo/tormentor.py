@@ -22,8 +22,14 @@ class Tormentor:
     """Applies faults. ``tick(progress)`` applies those that are due. ``idle`` is true once all were applied or given up."""
 
     def __init__(
-        self, faults: Sequence[PlannedFault], deployment: Deployment, fleet: Fleet, proxies: Proxies | None,
-        environ: Mapping[str, str], report: Display, rng: random.Random,
+        self,
+        faults: Sequence[PlannedFault],
+        deployment: Deployment,
+        fleet: Fleet,
+        proxies: Proxies | None,
+        environ: Mapping[str, str],
+        report: Display,
+        rng: random.Random,
     ) -> None:
         self._faults = list(faults)
         self._deployment, self._fleet, self._proxies = deployment, fleet, proxies

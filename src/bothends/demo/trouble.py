@@ -107,9 +107,15 @@ def _folder() -> Iterator[str]:
 def _dashboard(port: int) -> Iterator[str]:
     """Runs ``bothends web``, and yields the link that signs in."""
     command = [sys.executable, "-m", "bothends", "web", "--port", str(port), "--json"]
-    with open("web.log", "wb") as log, subprocess.Popen(
-        command, stdout=subprocess.PIPE, stderr=log, preexec_fn=end_with_us,
-    ) as web:
+    with (
+        open("web.log", "wb") as log,
+        subprocess.Popen(
+            command,
+            stdout=subprocess.PIPE,
+            stderr=log,
+            preexec_fn=end_with_us,
+        ) as web,
+    ):
         try:
             assert web.stdout is not None
             if (url := json.loads(web.stdout.readline() or "{}").get("login_url")) is None:
@@ -128,8 +134,14 @@ class _Customers:
     def order(self, country: str | None = None, card: str = "visa") -> str:
         self._number += 1
         product, cents = self.random.choice(list(_PRICES.items()))
-        order = OrderPlaced(f"order-{self._number}", f"customer{self._number}@example.org", product, cents,
-                            country or self.random.choice(list(COUNTRIES.values())), card)
+        order = OrderPlaced(
+            f"order-{self._number}",
+            f"customer{self._number}@example.org",
+            product,
+            cents,
+            country or self.random.choice(list(COUNTRIES.values())),
+            card,
+        )
         with self._db:
             self._db.execute("insert into orders values (?, ?)", [order.order_id, cents])
             self.shop.outbox.add_many(self._db, [order, OrderPacked(order.order_id, self.random.randrange(200, 2000, 10))])
@@ -146,8 +158,10 @@ async def _night(customers: _Customers, db: sqlite3.Connection) -> None:
     MAIL_DOWN.write_text(f"the mail server is down for maintenance until {_time(_MAIL_BACK_H)}; try again then")
     countries, tests = {4.2: "Germany", 2.4: "Spain"}, (9.02, 9.01)
     usual = [customers.random.triangular(_MAIL_BACK_H, _MAIL_DOWN_H, 2.5) for _ in range(35)]
-    ages_h = {customers.order(countries.get(age), "test-card" if age in tests else "visa"): age
-              for age in sorted([*usual, *countries, *tests], reverse=True)}
+    ages_h = {
+        customers.order(countries.get(age), "test-card" if age in tests else "visa"): age
+        for age in sorted([*usual, *countries, *tests], reverse=True)
+    }
     async with running(customers.shop):
         await _until(db, f"({_OPEN}) = {len(ages_h) + len(countries)} and count(*) = {len(countries)} from bothends_parked")
     MAIL_DOWN.unlink()
@@ -187,12 +201,15 @@ def _time(hours_ago: float) -> str:
 
 def _backdate(db: sqlite3.Connection, ages_h: dict[str, float]) -> None:
     """Moves all that happened to the failed messages of each order into the past."""
-    failed = db.execute("select message_id, key, headers from bothends_dead_letters "
-                        "union select id, key, headers from bothends_parked").fetchall()
+    failed = db.execute(
+        "select message_id, key, headers from bothends_dead_letters union select id, key, headers from bothends_parked"
+    ).fetchall()
     for id, key, packed in failed:
         by_s = ages_h[key.decode()] * _HOUR_S
-        headers = [(name, _earlier(value.decode(), by_s).encode() if name == "ce_time" else value)
-                   for name, value in unpack_headers(packed)]
+        headers = [
+            (name, _earlier(value.decode(), by_s).encode() if name == "ce_time" else value)
+            for name, value in unpack_headers(packed)
+        ]
         for change in (
             "dead_letters set at = at - :by, changed_at = changed_at - :by, headers = :headers where message_id = :id",
             "parked set parked_at = parked_at - :by, headers = :headers where id = :id",
@@ -207,8 +224,10 @@ def _backdate(db: sqlite3.Connection, ages_h: dict[str, float]) -> None:
     for table in ("audit", "relay_progress"):
         db.execute(f"update bothends_{table} set at = at - ?", [_PAUSED_H * _HOUR_S])
     db.execute("delete from bothends_dead_counts where hour > 0")
-    db.execute("insert into bothends_dead_counts (hour, consumer, fingerprint, letters) "
-               "select cast(at / 3600 as integer), consumer, fingerprint, count(*) from bothends_dead_letters group by 1, 2, 3")
+    db.execute(
+        "insert into bothends_dead_counts (hour, consumer, fingerprint, letters) "
+        "select cast(at / 3600 as integer), consumer, fingerprint, count(*) from bothends_dead_letters group by 1, 2, 3"
+    )
 
 
 def _earlier(rfc3339: str, seconds: float) -> str:

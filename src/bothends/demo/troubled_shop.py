@@ -83,7 +83,8 @@ def send_receipt(paid: OrderPaid, ctx: Context[sqlite3.Connection]) -> None:
 @bestsellers.handle(ProductViewed, batch=True)
 def count_views(views: list[ProductViewed], ctx: BatchContext[sqlite3.Connection]) -> None:
     ctx.connection.executemany(
-        "insert into views values (?, 1) on conflict do update set times = times + 1", [[view.product] for view in views])
+        "insert into views values (?, 1) on conflict do update set times = times + 1", [[view.product] for view in views]
+    )
 
 
 def charge_card(order: OrderPlaced, key: str, attempt: int) -> str:

@@ -72,8 +72,11 @@ class Unsettling:
         if (self._process is None or self._process.poll() is None) and time.monotonic() < self._until:
             return False
         self.close()
-        self.how = (f"{self._consumer} lost {self.forgotten} settlements, and their leases run out" if self.forgotten
-                    else f"{self._consumer} had no acknowledgements to lose")
+        self.how = (
+            f"{self._consumer} lost {self.forgotten} settlements, and their leases run out"
+            if self.forgotten
+            else f"{self._consumer} had no acknowledgements to lose"
+        )
         self._workers.start()
         return True
 

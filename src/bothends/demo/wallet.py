@@ -17,8 +17,6 @@ TIMEOUT_S = 1.0
 _ANSWER_MAX = 64 * 1024
 
 
-
-
 class Wallet:
     """Calls the gateway at ``url``, by default ``DEMO_GATEWAY_URL``, which is read at the first call. Has one connection
     per thread."""
@@ -64,9 +62,7 @@ class Wallet:
         connection: http.client.HTTPConnection | None = getattr(self._mine, "connection", None)
         if connection is None:
             parts = urlsplit(self._url or os.environ["DEMO_GATEWAY_URL"])
-            connection = self._mine.connection = http.client.HTTPConnection(
-                parts.hostname or "", parts.port, timeout=TIMEOUT_S
-            )
+            connection = self._mine.connection = http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=TIMEOUT_S)
         if connection.sock is None:
             try:
                 connection.connect()

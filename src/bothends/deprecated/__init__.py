@@ -14,16 +14,40 @@ from types import FrameType
 from typing import Any
 
 __all__ = [
-    "MOVED", "REPLACED", "TOOLS", "Starred", "callers", "direct_user", "moved", "starred", "successor", "text_of",
-    "warn", "warn_at_reading",
+    "MOVED",
+    "REPLACED",
+    "TOOLS",
+    "Starred",
+    "callers",
+    "direct_user",
+    "moved",
+    "starred",
+    "successor",
+    "text_of",
+    "warn",
+    "warn_at_reading",
 ]
 
 MOVED = {
-    **{f"bothends.testing.{name}": f"bothends.explorer.{name}"
-       for name in ("Finding", "Report", "answering", "case", "explore", "recorded")},
-    **{f"bothends.ports.{name}": f"bothends.brokers.contract.{name}" for name in (
-        "BatchReport", "Broker", "Checked", "Features", "Outgoing", "Partition", "Publisher", "StartAt", "Subscription",
-        "TopicState")},
+    **{
+        f"bothends.testing.{name}": f"bothends.explorer.{name}"
+        for name in ("Finding", "Report", "answering", "case", "explore", "recorded")
+    },
+    **{
+        f"bothends.ports.{name}": f"bothends.brokers.contract.{name}"
+        for name in (
+            "BatchReport",
+            "Broker",
+            "Checked",
+            "Features",
+            "Outgoing",
+            "Partition",
+            "Publisher",
+            "StartAt",
+            "Subscription",
+            "TopicState",
+        )
+    },
     "bothends.message.Origin": "bothends.message.RecordPosition",
     "bothends.operating.embedding.running": "bothends.running",
     "bothends.pytest_plugin.Survives": "bothends.explorer.pytest_plugin.Survives",

@@ -26,9 +26,14 @@ def _twin(struct: type[msgspec.Struct]) -> type:
     def given(value: Any) -> Any:
         return dataclasses.MISSING if value is msgspec.NODEFAULT else value
 
-    return dataclasses.make_dataclass(struct.__name__, [
-        (one.name, one.type, dataclasses.field(default=given(one.default), default_factory=given(one.default_factory)))
-        for one in msgspec.structs.fields(struct)], frozen=True)
+    return dataclasses.make_dataclass(
+        struct.__name__,
+        [
+            (one.name, one.type, dataclasses.field(default=given(one.default), default_factory=given(one.default_factory)))
+            for one in msgspec.structs.fields(struct)
+        ],
+        frozen=True,
+    )
 
 
 class _AsOfDataclass:
@@ -62,7 +67,8 @@ def _pydantic_schema(struct: type[msgspec.Struct], _: object, handler: Any) -> A
         return inner(twin(*[getattr(value, name) for name in struct.__struct_fields__]) if isinstance(value, struct) else value)
 
     return schemas.no_info_wrap_validator_function(
-        validate, schema, serialization=schemas.wrap_serializer_function_ser_schema(dump, schema=schema))
+        validate, schema, serialization=schemas.wrap_serializer_function_ser_schema(dump, schema=schema)
+    )
 
 
 def like_dataclass(struct: type[T]) -> type[T]:

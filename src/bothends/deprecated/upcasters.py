@@ -28,6 +28,10 @@ def warn_once(event: Any) -> bool:
     warnings.warn_explicit(
         f"handling version {event.version} of {event.type} without an upcaster is deprecated, since older messages are read "
         f"as that version; use @upcast, or oldest=True if none can arrive",
-        DeprecationWarning, file, line, event.cls.__module__)
+        DeprecationWarning,
+        file,
+        line,
+        event.cls.__module__,
+    )
     _warned.add(event.cls)
     return True

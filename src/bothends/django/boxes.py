@@ -25,7 +25,8 @@ def _connection(using: str | None) -> Any:
     if using not in (None, alias) and database_url(using or alias) != database_url(alias):
         raise ConfigError(
             f"using={using!r} is another database than {alias!r}, the one that has the tables of bothends; keep these rows in "
-            f"{alias!r}, or give {using!r} a Service of its own and pass connections[{using!r}] to its outbox")
+            f"{alias!r}, or give {using!r} a Service of its own and pass connections[{using!r}] to its outbox"
+        )
     return connections[using or alias]
 
 
@@ -57,13 +58,22 @@ class DjangoInbox:
     """Recognises copies of a message in a view or a command, in the open ``transaction.atomic()``."""
 
     def add(
-        self, consumer: str, *, id: str, source: str = "", body: object = None, result: object = UNSET,
-        keep: timedelta | None = None, wait: bool = True, using: str | None = None,
+        self,
+        consumer: str,
+        *,
+        id: str,
+        source: str = "",
+        body: object = None,
+        result: object = UNSET,
+        keep: timedelta | None = None,
+        wait: bool = True,
+        using: str | None = None,
     ) -> bool:
         """Records a message as ``Inbox.add`` does, with its parameters, and returns False for a copy. ``using`` is as in
         ``outbox.add``."""
         return project_service().inbox.add(
-            _connection(using), consumer, id=id, source=source, body=body, result=result, keep=keep, wait=wait)
+            _connection(using), consumer, id=id, source=source, body=body, result=result, keep=keep, wait=wait
+        )
 
     def set_result(self, consumer: str, *, id: str, source: str = "", result: object, using: str | None = None) -> None:
         """Stores a result as ``Inbox.set_result`` does, with its parameters. ``using`` is as in ``outbox.add``."""

@@ -40,8 +40,9 @@ def configured() -> Configured:
             raise ConfigError(f"BOTHENDS has no key {key!r}; there are {', '.join(_KEYS)}")
         if value is not None and not isinstance(value, _KEYS[key]):
             raise ConfigError(f"BOTHENDS[{key!r}] is a {type(value).__name__}; give a {_KEYS[key].__name__}")
-    found = Configured(given["SERVICE"], given.get("DATABASE") or DEFAULT_DB_ALIAS, given.get("BROKER") or None,
-                       given.get("OPTIONS") or {})
+    found = Configured(
+        given["SERVICE"], given.get("DATABASE") or DEFAULT_DB_ALIAS, given.get("BROKER") or None, given.get("OPTIONS") or {}
+    )
     if found.alias not in settings.DATABASES:
         raise ConfigError(f"BOTHENDS['DATABASE'] is no alias of DATABASES; give one of {', '.join(settings.DATABASES)}")
     if unknown := sorted(found.options.keys() - _OPTIONS):

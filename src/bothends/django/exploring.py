@@ -25,16 +25,21 @@ class ExploredProject:
 
     def modules(self) -> list[ModuleType]:
         return [
-            import_module(f"{app.name}.{name}") for app in apps.get_app_configs() for name in ("handlers", "cases")
-            if module_has_submodule(app.module, name)]
+            import_module(f"{app.name}.{name}")
+            for app in apps.get_app_configs()
+            for name in ("handlers", "cases")
+            if module_has_submodule(app.module, name)
+        ]
 
     @contextmanager
     def moved_to(self, url: str) -> Iterator[None]:
         """Puts the open connections of all aliases aside, since the explorer only notices those that are opened."""
         aside, own = {alias: connections[alias] for alias in connections}, connections.settings[self._alias]
         connections.settings[self._alias] = own | {
-            "NAME": url.removeprefix("sqlite:///") if url.startswith("sqlite:") else urlsplit(url).path[1:], "CONN_MAX_AGE": 0,
-            "OPTIONS": {name: value for name, value in own["OPTIONS"].items() if name != "pool"}}
+            "NAME": url.removeprefix("sqlite:///") if url.startswith("sqlite:") else urlsplit(url).path[1:],
+            "CONN_MAX_AGE": 0,
+            "OPTIONS": {name: value for name, value in own["OPTIONS"].items() if name != "pool"},
+        }
         try:
             self.forget()
             call_command("migrate", database=self._alias, run_syncdb=True, interactive=False, verbosity=0)

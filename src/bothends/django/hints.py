@@ -11,7 +11,8 @@ __all__ = ["for_manage_py"]
 
 _COMMAND = re.compile(
     r"(?<![\w./-])(?<!manage\.py )bothends (?=(?:--help|check|config|consumers|contracts|dead|doctor|health|keys|metrics"
-    r"|missing|outbox|plan|purge|relay|requests|run|schema|status|topics|trace|web|work)(?![\w-]|\.\w))")
+    r"|missing|outbox|plan|purge|relay|requests|run|schema|status|topics|trace|web|work)(?![\w-]|\.\w))"
+)
 _APPLY = re.compile(r"manage\.py bothends schema apply(?! --(?:app|to|help)\b)")
 
 

@@ -45,11 +45,17 @@ def _call(consumer: str, callback: Callable[[], object]) -> bool:
         for one in connections.all(initialized_only=True):
             if one.connection is not None and one.settings_dict["AUTOCOMMIT"] and not (one.autocommit or one.in_atomic_block):
                 raise transaction.TransactionManagementError(
-                    f"the callback has left autocommit off for {one.alias!r}; its uncommitted writes are lost: use atomic()")
+                    f"the callback has left autocommit off for {one.alias!r}; its uncommitted writes are lost: use atomic()"
+                )
     except (Exception, SystemExit) as error:
-        _log.error("on_commit_failed", consumer=consumer, callback=name_of(callback), exc_info=error,
-                   effect="the message stays handled, and the callback is not called again",
-                   do="emit an event for work that must happen")
+        _log.error(
+            "on_commit_failed",
+            consumer=consumer,
+            callback=name_of(callback),
+            exc_info=error,
+            effect="the message stays handled, and the callback is not called again",
+            do="emit an event for work that must happen",
+        )
         return False
     finally:
         JUDGE.reset(allowing)
@@ -91,7 +97,8 @@ class DjangoOrm(Orm):
                 if connection.needs_rollback:
                     raise transaction.TransactionManagementError(
                         "the handler has caught a database error, or called set_rollback(True), and nothing of its run can be "
-                        "committed; put the statement that may fail into an atomic() of its own") from connection.rollback_exc
+                        "committed; put the statement that may fail into an atomic() of its own"
+                    ) from connection.rollback_exc
                 if connection.run_on_commit:
                     self._keep(connection.run_on_commit)
 
@@ -146,11 +153,13 @@ class DjangoOrm(Orm):
         if alias == self._alias:
             raise EffectNotAllowed(
                 f"a handler writes to {alias!r} from another thread or an event loop, where a retry would write again; write "
-                "in the handler's own thread")
+                "in the handler's own thread"
+            )
         if (run := RUNNING.get()) is not None and run.begun:
             raise EffectNotAllowed(
                 f"a handler writes to the database {alias!r}, which does not commit with its inbox row in {self._alias!r}; "
-                "register it with effects=True, and write there with ctx.once")
+                "register it with effects=True, and write there with ctx.once"
+            )
 
 
 class _Refusing(Orm):
@@ -170,4 +179,5 @@ class _Refusing(Orm):
 
 def _refuse(alias: str, sql: object) -> None:
     raise EffectNotAllowed(
-        "an `async def` handler uses Django's ORM, which would run outside of the worker's transaction; write it with `def`")
+        "an `async def` handler uses Django's ORM, which would run outside of the worker's transaction; write it with `def`"
+    )

@@ -17,10 +17,21 @@ from bothends.stores.steps import run
 
 __all__ = ["create_without_migrations", "empty"]
 
-_KEPT = frozenset({
-    "consumers", "group_members", "group_positions", "kept_topics", "meta", "parked_seq", "relay_lanes", "relay_log",
-    "relay_progress", "relays", "sources",
-})
+_KEPT = frozenset(
+    {
+        "consumers",
+        "group_members",
+        "group_positions",
+        "kept_topics",
+        "meta",
+        "parked_seq",
+        "relay_lanes",
+        "relay_log",
+        "relay_progress",
+        "relays",
+        "sources",
+    }
+)
 """Tables without messages. They say how far relays and consumers have read: without that, old events would come again."""
 
 

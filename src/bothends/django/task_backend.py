@@ -44,7 +44,11 @@ __all__ = ["Backend"]
 
 _TIMEOUT_S = 300.0
 _OPTIONS: dict[str, tuple[type, ...]] = {
-    "timeout_s": (int, float), "retry": (Retry,), "concurrency": (int,), "owner": (str,), "runbook": (str,),
+    "timeout_s": (int, float),
+    "retry": (Retry,),
+    "concurrency": (int,),
+    "owner": (str,),
+    "runbook": (str,),
 }
 """The parameters of ``Service.consumer`` that ``OPTIONS`` may give, with their types."""
 
@@ -82,7 +86,8 @@ class Backend(BaseTaskBackend):
                 raise ConfigError(f"{where}: another backend has the queue {queue!r} already; give each its own 'QUEUES'")
             # In a shared transaction, the failure of one task would repeat the outside calls of the others.
             consumer = service.consumer(
-                f"tasks.{queue}", topic=_topic(queue), batch_max=1, **{"timeout_s": _TIMEOUT_S, **self.options})
+                f"tasks.{queue}", topic=_topic(queue), batch_max=1, **{"timeout_s": _TIMEOUT_S, **self.options}
+            )
             consumer.handle(TaskCall)(self._handler(queue))
 
     def enqueue(self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult[Any]:
@@ -110,11 +115,17 @@ class Backend(BaseTaskBackend):
         def run_task(call: TaskCall, ctx: Context[Any]) -> None:
             task = _declared(call.task).using(backend=self.alias, queue_name=queue, priority=0)
             now = timezone.now()
-            self._run(replace(
-                self._result(task, ctx.message.id, call.args, call.kwargs), status=TaskResultStatus.RUNNING,
-                enqueued_at=_time(ctx.message.time), started_at=now, last_attempted_at=now,
-                # Django counts attempts by this list. The workers of earlier attempts are not recorded.
-                worker_ids=[""] * (ctx.attempt - 1) + [f"{socket.gethostname()}:{os.getpid()}"]))
+            self._run(
+                replace(
+                    self._result(task, ctx.message.id, call.args, call.kwargs),
+                    status=TaskResultStatus.RUNNING,
+                    enqueued_at=_time(ctx.message.time),
+                    started_at=now,
+                    last_attempted_at=now,
+                    # Django counts attempts by this list. The workers of earlier attempts are not recorded.
+                    worker_ids=[""] * (ctx.attempt - 1) + [f"{socket.gethostname()}:{os.getpid()}"],
+                )
+            )
 
         return run_task
 
@@ -127,8 +138,10 @@ class Backend(BaseTaskBackend):
             value = task.call(*context, *running.args, **running.kwargs)
             _refuse_unfinished(value)
         except Exception as error:
-            failure = TaskError(exception_class_path=f"{type(error).__module__}.{type(error).__qualname__}",
-                                traceback="".join(format_exception(error)))
+            failure = TaskError(
+                exception_class_path=f"{type(error).__module__}.{type(error).__qualname__}",
+                traceback="".join(format_exception(error)),
+            )
             finished(task_result=replace(running, status=TaskResultStatus.FAILED, finished_at=timezone.now(), errors=[failure]))
             raise
         done = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
@@ -137,8 +150,19 @@ class Backend(BaseTaskBackend):
 
     def _result(self, task: Task[..., Any], id: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult[Any]:
         return TaskResult(
-            task=task, id=id, status=TaskResultStatus.READY, enqueued_at=None, started_at=None, finished_at=None,
-            last_attempted_at=None, args=list(args), kwargs=dict(kwargs), backend=self.alias, errors=[], worker_ids=[])
+            task=task,
+            id=id,
+            status=TaskResultStatus.READY,
+            enqueued_at=None,
+            started_at=None,
+            finished_at=None,
+            last_attempted_at=None,
+            args=list(args),
+            kwargs=dict(kwargs),
+            backend=self.alias,
+            errors=[],
+            worker_ids=[],
+        )
 
 
 def _topic(queue: str) -> str:
@@ -168,7 +192,8 @@ def _refuse_unfinished(value: object) -> None:
             value.close()
         raise Permanent(
             f"the task has returned a {type(value).__name__}, whose code has not run; "
-            "remove async or yield, and call enqueue, not aenqueue")
+            "remove async or yield, and call enqueue, not aenqueue"
+        )
 
 
 def _time(text: str | None) -> datetime | None:

@@ -28,7 +28,11 @@ class Harness(harness.Harness):
     """
 
     def __init__(
-        self, *, resources: Mapping[str, Any] = {}, servers: Sequence[str | Answering] = (), deliver_twice: bool = False,
+        self,
+        *,
+        resources: Mapping[str, Any] = {},
+        servers: Sequence[str | Answering] = (),
+        deliver_twice: bool = False,
         guard: bool = True,
     ) -> None:
         super().__init__(project_service(), resources=resources, servers=servers, deliver_twice=deliver_twice, guard=guard)

@@ -33,7 +33,8 @@ class DjangoStage(Stage):
         if not is_test_database(own):
             raise ConfigError(
                 f"Django's {own.alias!r} is not a database for tests, and a harness would take its waiting events: use it in a "
-                "django.test.TestCase, or with the fixture db of pytest-django")
+                "django.test.TestCase, or with the fixture db of pytest-django"
+            )
         self._store = open_store(f"{dialect_of(own)}://", self.services[0].schema)
         return urls_of(connections.all())
 
@@ -53,7 +54,8 @@ class DjangoStage(Stage):
         if in_transaction(self._own):
             raise AssertionError(
                 "an atomic() of the test is open, whose events no relay would see yet: leave it before settle(), advance() "
-                "and ask(); to test code that asks within atomic(), replace service.ask with a mock")
+                "and ask(); to test code that asks within atomic(), replace service.ask with a mock"
+            )
         self._own.check_constraints()  # else the next handler would fail for a row of the test
 
     def forward(self, seconds: float) -> None:

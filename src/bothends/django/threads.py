@@ -16,8 +16,10 @@ __all__ = ["other_threads_watched", "watch_thread"]
 
 def _from_a_thread(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
     if JUDGE.get(None) is None and threading.current_thread() is not threading.main_thread() and is_write(sql):
-        warn("a thread writes through Django's ORM, outside the worker's transaction: if a handler has started it, these rows "
-             "are written again at each retry; write in the handler's own thread")
+        warn(
+            "a thread writes through Django's ORM, outside the worker's transaction: if a handler has started it, these rows "
+            "are written again at each retry; write in the handler's own thread"
+        )
     return execute(sql, *rest)
 
 

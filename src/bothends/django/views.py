@@ -29,7 +29,10 @@ _ASYNC = "Django has no async transactions, so idempotent() cannot wrap an async
 
 
 def idempotent(
-    *, caller: Callable[[Any], Caller] | None = None, required: bool = True, keep: timedelta | None = None,
+    *,
+    caller: Callable[[Any], Caller] | None = None,
+    required: bool = True,
+    keep: timedelta | None = None,
     request_max_bytes: int = http_calls.REQUEST_MAX,
 ) -> Callable[[View], View]:
     """Decorates a Django view, so that its changes commit together with its response, and a retry gets that response.
@@ -63,9 +66,15 @@ def idempotent(
                 return view(request, *arguments, **named)
             try:
                 call = http_calls.call(
-                    project_service().inbox, caller=(caller or _user_id)(request), method=str(request.method),
-                    path=request.path, keys=[request.headers[KEY]] if KEY in request.headers else [],
-                    fingerprint=_fingerprint(request, request_max_bytes), required=required, keep=keep)
+                    project_service().inbox,
+                    caller=(caller or _user_id)(request),
+                    method=str(request.method),
+                    path=request.path,
+                    keys=[request.headers[KEY]] if KEY in request.headers else [],
+                    fingerprint=_fingerprint(request, request_max_bytes),
+                    required=required,
+                    keep=keep,
+                )
                 return _run(request, call, partial(view, request, *arguments, **named))
             except Refused as refused:
                 return response_of(http_calls.problem(refused))
@@ -133,7 +142,8 @@ def _run(request: HttpRequest, call: Call, view: Callable[[], Any]) -> HttpRespo
             if transaction.get_rollback(alias):
                 raise HandlerEndedTransaction(
                     f"{request.path} has answered {response.status_code}, but its transaction must roll back, so nothing was "
-                    f"saved; answer with a status of 400 or more, or catch database errors outside an atomic() of their own")
+                    f"saved; answer with a status of 400 or more, or catch database errors outside an atomic() of their own"
+                )
             call.store(connections[alias], http_calls.stored(answer))
             return response
     finally:

@@ -50,13 +50,21 @@ class Call:
     """One call's inbox row. The same key of another ``caller`` or at another ``target`` is another row."""
 
     def __init__(
-        self, inbox: Inbox, consumer: str, *, caller: object, target: str, keys: Sequence[str], request: object,
+        self,
+        inbox: Inbox,
+        consumer: str,
+        *,
+        caller: object,
+        target: str,
+        keys: Sequence[str],
+        request: object,
         keep: timedelta | None,
     ) -> None:
         if not isinstance(caller, Caller) or isinstance(caller, bool) or caller == "":
             raise ConfigError(
                 f"{target}: caller must be the id of the authenticated user (a str that is not empty, an int or a UUID), and "
-                f"this {type(caller).__name__} is not. Use a constant only if all clients may read each other's answers")
+                f"this {type(caller).__name__} is not. Use a constant only if all clients may read each other's answers"
+            )
         if len(keys) != 1 or not _VALID_KEY.fullmatch(keys[0]):
             raise Refused(400, "Send one Idempotency-Key of 1 to 255 ASCII characters, and the same one with each retry.")
         source = sha256(json.dumps([str(caller), target]).encode()).hexdigest()
@@ -94,8 +102,10 @@ def _refusing() -> Iterator[None]:
         raise Refused(422, "This Idempotency-Key was used for another request. Give each request its own key.") from error
     except NoResult as error:
         raise Refused(
-            500, "The first request with this Idempotency-Key took effect, but the application committed before its answer "
-            "was stored. Do not repeat it with a new key.") from error
+            500,
+            "The first request with this Idempotency-Key took effect, but the application committed before its answer "
+            "was stored. Do not repeat it with a new key.",
+        ) from error
 
 
 def retire(begin: object, tx: Any) -> None:

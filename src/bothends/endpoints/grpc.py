@@ -26,7 +26,9 @@ except ImportError as error:  # pragma: no cover - the extras are installed in o
 __all__ = ["AsyncIdempotencyInterceptor", "IdempotencyInterceptor", "current_transaction"]
 
 _CODES = {
-    400: grpc.StatusCode.INVALID_ARGUMENT, 409: grpc.StatusCode.ABORTED, 422: grpc.StatusCode.FAILED_PRECONDITION,
+    400: grpc.StatusCode.INVALID_ARGUMENT,
+    409: grpc.StatusCode.ABORTED,
+    422: grpc.StatusCode.FAILED_PRECONDITION,
     500: grpc.StatusCode.INTERNAL,
 }
 _log = logs.get("inbox")
@@ -51,8 +53,14 @@ class _Interceptor:
     _warned = False
 
     def __init__(
-        self, service: Service, *, begin: Callable[[], Any], methods: Collection[str], caller: Callable[[Any], Any],
-        key: Callable[[Any], str | int | bytes | UUID] | None = None, keep: timedelta | None = None,
+        self,
+        service: Service,
+        *,
+        begin: Callable[[], Any],
+        methods: Collection[str],
+        caller: Callable[[Any], Any],
+        key: Callable[[Any], str | int | bytes | UUID] | None = None,
+        keep: timedelta | None = None,
     ) -> None:
         if not methods or not all(name.startswith("/") and name.count("/") == 2 for name in methods):
             raise ConfigError(f"methods={methods!r}: give a list of full names, such as ['/shop.Inventory/ReserveStock']")
@@ -72,8 +80,11 @@ class _Interceptor:
         if not self._warned and isinstance(caller, str) and caller.startswith(("ipv4:", "ipv6:")) and caller == context.peer():
             self._warned = True
             _log.warning(
-                "caller_is_an_address", method=method, effect="a retry on a new connection runs again",
-                do="let caller= return the id of the authenticated client, not context.peer()")
+                "caller_is_an_address",
+                method=method,
+                effect="a retry on a new connection runs again",
+                do="let caller= return the id of the authenticated client, not context.peer()",
+            )
         if self._key is None:
             keys = [value for name, value in context.invocation_metadata() if name == KEY]
         else:
@@ -212,7 +223,8 @@ def _answer(handler: Any, response: Any, context: Any) -> Answer:
         raise RollBack
     trailers = [
         (name.encode(), value if isinstance(value, bytes) else value.encode())
-        for name, value in context.trailing_metadata() or ()]
+        for name, value in context.trailing_metadata() or ()
+    ]
     return Answer(0, trailers, (handler.response_serializer or bytes)(response))
 
 

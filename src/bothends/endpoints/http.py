@@ -52,7 +52,12 @@ class IdempotencyMiddleware:
     """
 
     def __init__(
-        self, app: ASGIApp, *, service: Service, begin: Callable[[], Any], keep: timedelta | None = None,
+        self,
+        app: ASGIApp,
+        *,
+        service: Service,
+        begin: Callable[[], Any],
+        keep: timedelta | None = None,
         request_max_bytes: int = http_calls.REQUEST_MAX,
     ) -> None:
         check_begin(begin)
@@ -263,10 +268,21 @@ class _Exchange:
         """Returns the handle of the open transaction, or sets ``substitute``."""
         try:
             fingerprint = http_calls.fingerprint(
-                request.scope["query_string"], request.headers.get("content-type", ""), await self._request.whole())
-            self.transaction = _Transaction(self._middleware, http_calls.call(
-                self._middleware.service.inbox, caller=caller, method=request.method, path=request.scope["path"],
-                keys=request.headers.getlist(KEY), fingerprint=fingerprint, required=required, keep=self._middleware.keep))
+                request.scope["query_string"], request.headers.get("content-type", ""), await self._request.whole()
+            )
+            self.transaction = _Transaction(
+                self._middleware,
+                http_calls.call(
+                    self._middleware.service.inbox,
+                    caller=caller,
+                    method=request.method,
+                    path=request.scope["path"],
+                    keys=request.headers.getlist(KEY),
+                    fingerprint=fingerprint,
+                    required=required,
+                    keep=self._middleware.keep,
+                ),
+            )
             tx, stored = await self.transaction.claim()
         except Refused as refused:
             self.substitute = http_calls.problem(refused)
@@ -304,7 +320,8 @@ class _Exchange:
         if self.writing:
             raise ConfigError(
                 "a dependency with `yield` may write after the response, which would be lost, so nothing was committed. Use "
-                "FastAPI 0.121 or newer; if you do, give the session's dependency and those that take it scope='function'")
+                "FastAPI 0.121 or newer; if you do, give the session's dependency and those that take it scope='function'"
+            )
 
     async def _send_whole(self, answer: Answer) -> None:
         await self._send({"type": "http.response.start", "status": answer.status, "headers": answer.headers})

@@ -17,21 +17,42 @@ from bothends.inbox import Inbox
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 REQUEST_MAX = 1_048_576
 RESPONSE_MAX = 700_000  # bytes; in base64 and with its headers it must fit into a result of the inbox
-_NOT_STORED = frozenset({
-    b"set-cookie", b"date", b"connection", b"keep-alive", b"transfer-encoding", b"upgrade", b"authentication-info",
-})
+_NOT_STORED = frozenset(
+    {
+        b"set-cookie",
+        b"date",
+        b"connection",
+        b"keep-alive",
+        b"transfer-encoding",
+        b"upgrade",
+        b"authentication-info",
+    }
+)
 _BOUNDARY = re.compile(r'multipart/.*\bboundary="?([^";]+)', re.IGNORECASE)
 
 
 def call(
-    inbox: Inbox, *, caller: object, method: str, path: str, keys: Sequence[str], fingerprint: list[str], required: bool,
+    inbox: Inbox,
+    *,
+    caller: object,
+    method: str,
+    path: str,
+    keys: Sequence[str],
+    fingerprint: list[str],
+    required: bool,
     keep: timedelta | None,
 ) -> Call:
     """Returns the call of a request whose ``Idempotency-Key`` headers are ``keys``. Raises Refused."""
     keys = [key.removeprefix('"').removesuffix('"') for key in keys]
     return Call(
-        inbox, "http", caller=caller, target=f"{method} {path}", keys=keys if keys or required else [str(uuid4())],
-        request=fingerprint, keep=keep if keys else timedelta(seconds=1))
+        inbox,
+        "http",
+        caller=caller,
+        target=f"{method} {path}",
+        keys=keys if keys or required else [str(uuid4())],
+        request=fingerprint,
+        keep=keep if keys else timedelta(seconds=1),
+    )
 
 
 def fingerprint(query: bytes, content_type: str, body: bytes) -> list[str]:

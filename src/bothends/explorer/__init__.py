@@ -14,8 +14,12 @@ if TYPE_CHECKING:
     from bothends.testing.stand_ins import recorded as recorded
 
 _MODULE_OF = {
-    "Finding": "explorer.findings.reports", "Report": "explorer.findings.reports", "answering": "testing.http",
-    "case": "explorer.cases", "explore": "explorer.exploration", "recorded": "testing.stand_ins",
+    "Finding": "explorer.findings.reports",
+    "Report": "explorer.findings.reports",
+    "answering": "testing.http",
+    "case": "explorer.cases",
+    "explore": "explorer.exploration",
+    "recorded": "testing.stand_ins",
 }
 
 __all__ = ["Finding", "Report", "answering", "case", "explore", "recorded"]

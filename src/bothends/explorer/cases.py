@@ -35,11 +35,17 @@ class Case:
 def case(fn: C, /) -> C: ...
 @overload
 def case(
-    *, invariant: Callable[[Any], object] | None = None, calls: Callable[[Any], object] | None = None,
+    *,
+    invariant: Callable[[Any], object] | None = None,
+    calls: Callable[[Any], object] | None = None,
     loop: Callable[[], object] | None = None,
 ) -> Callable[[C], C]: ...
 def case(
-    fn: Any = None, /, *, invariant: Callable[[Any], object] | None = None, calls: Callable[[Any], object] | None = None,
+    fn: Any = None,
+    /,
+    *,
+    invariant: Callable[[Any], object] | None = None,
+    calls: Callable[[Any], object] | None = None,
     loop: Callable[[], object] | None = None,
 ) -> Any:
     """Marks the function ``fn`` as a case for ``bothends check``. The function itself is not changed.

@@ -44,14 +44,19 @@ def code_named(name: str) -> Any:
 
 
 def _is_defined_in(value: object, module: ModuleType) -> bool:
-    return not isinstance(value, type) and is_code(value) and module.__name__ in (
-        getattr(value, "__module__", None), getattr(getattr(value, "__wrapped__", None), "__module__", None))
+    return (
+        not isinstance(value, type)
+        and is_code(value)
+        and module.__name__
+        in (getattr(value, "__module__", None), getattr(getattr(value, "__wrapped__", None), "__module__", None))
+    )
 
 
 def _set_up_django() -> None:
     manage = Path("manage.py")
     named = manage.is_file() and re.search(
-        r"""DJANGO_SETTINGS_MODULE["']\s*,\s*["']([\w.]+)""", manage.read_text(errors="replace"))
+        r"""DJANGO_SETTINGS_MODULE["']\s*,\s*["']([\w.]+)""", manage.read_text(errors="replace")
+    )
     if named:
         os.environ.setdefault("DJANGO_SETTINGS_MODULE", named[1])
     if (settings := os.environ.get("DJANGO_SETTINGS_MODULE")) and importlib.util.find_spec("django") is not None:
@@ -84,12 +89,29 @@ def cases_of(app: str, services: Sequence[Service]) -> list[Case]:
 
 
 def check(
-    app: str, services: Sequence[Service], cases: Sequence[Case], *, depth: Literal[1, 2] = 1, budget: int = BUDGET,
-    seed: int = 0, database: str | None = None, ignore: Sequence[str] = (),
+    app: str,
+    services: Sequence[Service],
+    cases: Sequence[Case],
+    *,
+    depth: Literal[1, 2] = 1,
+    budget: int = BUDGET,
+    seed: int = 0,
+    database: str | None = None,
+    ignore: Sequence[str] = (),
 ) -> Iterator[Report]:
     """Explores each case, and yields a report for each, with the case's name."""
     for one in cases:
         yield explore(
-            services, start=one.function, invariant=one.invariant, depth=depth, budget=budget, seed=seed, ignore=ignore,
-            database=database, name=one.name, modules=[app.partition(":")[0], one.module], calls=one.calls, loop=one.loop,
+            services,
+            start=one.function,
+            invariant=one.invariant,
+            depth=depth,
+            budget=budget,
+            seed=seed,
+            ignore=ignore,
+            database=database,
+            name=one.name,
+            modules=[app.partition(":")[0], one.module],
+            calls=one.calls,
+            loop=one.loop,
         )

@@ -30,12 +30,22 @@ BUDGET = 2_000
 
 
 def explore(
-    service: Service | Sequence[Service] | Callable[..., object], events: Sequence[object] = (), *,
-    invariant: Callable[..., object] | None = None, depth: Literal[1, 2] = 1, budget: int = BUDGET, seed: int = 0,
+    service: Service | Sequence[Service] | Callable[..., object],
+    events: Sequence[object] = (),
+    *,
+    invariant: Callable[..., object] | None = None,
+    depth: Literal[1, 2] = 1,
+    budget: int = BUDGET,
+    seed: int = 0,
     start: Callable[[Any], Sequence[object] | Awaitable[Sequence[object] | None] | None] | None = None,
-    database: str | None = None, name: str | None = None,
-    modules: Sequence[str] = (), calls: Callable[[Any], object] | None = None, loop: Callable[[], object] | None = None,
-    then: Callable[[], object] | None = None, stand_ins: Sequence[object] = (), ignore: Sequence[str] = (),
+    database: str | None = None,
+    name: str | None = None,
+    modules: Sequence[str] = (),
+    calls: Callable[[Any], object] | None = None,
+    loop: Callable[[], object] | None = None,
+    then: Callable[[], object] | None = None,
+    stand_ins: Sequence[object] = (),
+    ignore: Sequence[str] = (),
 ) -> Report:
     """Explores the handlers of ``service`` (or of several on one database) with ``events``, in this order of publication.
 
@@ -77,6 +87,7 @@ def explore(
     if depth not in (1, 2) or budget < 3:
         raise ConfigError(f"explore(depth={depth}, budget={budget}): the depth is 1 or 2, the budget at least 3 runs")
     with ExitStack() as stack:
+
         def scratch_file() -> str:  # in memory, a reader would wait for a writer, unlike in a file
             return f"sqlite:///{stack.enter_context(TemporaryDirectory(prefix='bothends-check-'))}/scratch.db"
 
@@ -84,8 +95,10 @@ def explore(
             services = [service] if isinstance(service, Service) else list(cast("Sequence[Service]", service))
             simulation = _of_services(services, events, start, database, OwnCode.of(calls, loop), scratch_file)
         elif any(one is not None for one in (start, database, calls, loop)):
-            raise ConfigError("a function starts from the database that it connects to: leave out start=, database=, calls= "
-                              "and loop=, and add its rows beforehand")
+            raise ConfigError(
+                "a function starts from the database that it connects to: leave out start=, database=, calls= "
+                "and loop=, and add its rows beforehand"
+            )
         else:
             simulation = _of_function(service, events, modules, then, stand_ins, scratch_file)
         simulation.invariant, simulation.seed, simulation.then, simulation.stand_ins = invariant, seed, then, stand_ins
@@ -105,14 +118,19 @@ def _open(simulation: Simulation, stack: ExitStack) -> None:
 
 
 def _of_services(
-    services: Sequence[Service], events: Sequence[object], start: Callable[[Any], Any] | None, database: str | None,
-    own: OwnCode | None, scratch_file: Callable[[], str],
+    services: Sequence[Service],
+    events: Sequence[object],
+    start: Callable[[Any], Any] | None,
+    database: str | None,
+    own: OwnCode | None,
+    scratch_file: Callable[[], str],
 ) -> Simulation:
     for included in dict.fromkeys(module for one in services for module in one.include):
         importlib.import_module(included)
     if own is None and not any(consumer.handlers for one in services for consumer in one.consumers.values()):
         raise ConfigError(
-            "explore() needs a service with a handler; are its modules named in include=? For other code, pass calls= or loop=")
+            "explore() needs a service with a handler; are its modules named in include=? For other code, pass calls= or loop="
+        )
 
     def prepare(session: Any, opened: ExploredDatabase) -> None:
         more = simulation.call(start, session) if start is not None else None
@@ -124,7 +142,8 @@ def _of_services(
     url, framework = database or own_url(services), framework_of(services)
     if framework is not None and (database is not None or own is not None):
         raise ConfigError(
-            "a Django project is explored on a scratch database beside its own: leave out database=, calls= and loop=")
+            "a Django project is explored on a scratch database beside its own: leave out database=, calls= and loop="
+        )
     if (own or framework) and url in (None, "sqlite://"):
         url = scratch_file()
     simulation = Simulation(services, prepare, url=url, own=own, framework=framework)
@@ -132,19 +151,31 @@ def _of_services(
 
 
 def _of_function(
-    function: object, calls: Sequence[object], modules: Sequence[str], then: Callable[[], object] | None,
-    stand_ins: Sequence[object], scratch_file: Callable[[], str],
+    function: object,
+    calls: Sequence[object],
+    modules: Sequence[str],
+    then: Callable[[], object] | None,
+    stand_ins: Sequence[object],
+    scratch_file: Callable[[], str],
 ) -> Simulation:
     """Finds out which database the function uses, by a first run that ends where it connects."""
     caller = caller_of(function, calls)
     project = Project(caller, [*modules, *filter(None, [getattr(then, "__module__", None)])])
     scout = Simulation(
-        project.services, project.prepare, url=scratch_file(), modules=project.module_names(), own=caller, framework=project,
-        project=project, then=then, stand_ins=stand_ins, start_s=time())
+        project.services,
+        project.prepare,
+        url=scratch_file(),
+        modules=project.module_names(),
+        own=caller,
+        framework=project,
+        project=project,
+        then=then,
+        stand_ins=stand_ins,
+        start_s=time(),
+    )
     project.scene = scout
     with ExitStack() as stack:
         _open(scout, stack)
         scout.run({})
-    project.scene = simulation = replace(
-        scout, url=project.read_database() or scratch_file(), modules=project.module_names())
+    project.scene = simulation = replace(scout, url=project.read_database() or scratch_file(), modules=project.module_names())
     return simulation

@@ -21,7 +21,8 @@ Survives: TypeAlias = "Callable[..., Report]"
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
-        "markers", "explore(depth=1, budget=2000, seed=0): how survives_every_crash explores in this test",
+        "markers",
+        "explore(depth=1, budget=2000, seed=0): how survives_every_crash explores in this test",
     )
 
 

@@ -76,7 +76,11 @@ class Run:
     """The processes of one run and their crashes."""
 
     def __init__(
-        self, simulation: Setting, recording: Recording, outside: OutsideWorld, published: Published | None,
+        self,
+        simulation: Setting,
+        recording: Recording,
+        outside: OutsideWorld,
+        published: Published | None,
         late_s: float,
     ) -> None:
         self._simulation, self.recording, self._outside = simulation, recording, outside
@@ -97,7 +101,9 @@ class Run:
         jobs = () if isinstance(plan, InOrder) and not plan.jobs else simulation.jobs
         self._timetable = Timetable(jobs, recording, self._clock, self._plan_job, late_s)
         self._consumers = [
-            consumer for service in simulation.services for consumer in service.consumers.values()
+            consumer
+            for service in simulation.services
+            for consumer in service.consumers.values()
             if consumer.handlers and (consumer.schedule is None or consumer in simulation.jobs)
         ]
         for consumer in self._consumers:
@@ -106,7 +112,8 @@ class Run:
         if (own := simulation.own) is not None:
             changed = simulation.memory.changed if simulation.detailed else list
             simulation.own_run = (
-                Loop(own, simulation, changed, self._broker) if own.is_loop else Calls(own, simulation, changed))
+                Loop(own, simulation, changed, self._broker) if own.is_loop else Calls(own, simulation, changed)
+            )
 
     def play(self, published: Callable[[Run], None] | None) -> None:
         """Runs until no work is left. Calls ``published`` after the relay's first pass. Raises Runaway and Moot."""
@@ -187,7 +194,8 @@ class Run:
                 own.deliver_beside(plan.other.message)
             else:
                 next(one for one in self._intakes if one.consumer.name == plan.other.consumer).deliver_beside(
-                    plan.other.message)
+                    plan.other.message
+                )
 
     def _run_task(self, plan: Meeting) -> bool:
         call = self.recording.boundaries[plan.task or 0].call
@@ -263,11 +271,21 @@ class Run:
         resources = {service.name: self._enter(service) for service in simulation.services}
         made: list[ExploredIntake] = self._intakes
         for consumer in self._consumers:
-            made.append(ExploredIntake(
-                consumer, self._database.store_of(consumer.service), self._broker, self.recording, self._clock, self._lives,
-                lease_s=self._database.lease_s, resources=resources[consumer.service.name], run_async=simulation.run_async,
-                guard=simulation.guard, changed=simulation.memory.changed if simulation.detailed else lambda: (),
-            ))
+            made.append(
+                ExploredIntake(
+                    consumer,
+                    self._database.store_of(consumer.service),
+                    self._broker,
+                    self.recording,
+                    self._clock,
+                    self._lives,
+                    lease_s=self._database.lease_s,
+                    resources=resources[consumer.service.name],
+                    run_async=simulation.run_async,
+                    guard=simulation.guard,
+                    changed=simulation.memory.changed if simulation.detailed else lambda: (),
+                )
+            )
         if len(made) != len(self._consumers):
             raise ConfigError("the worker did not start all of its consumers")
 

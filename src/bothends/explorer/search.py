@@ -55,7 +55,8 @@ class Search:
         if self.budget > REPEAT_FROM and _steps(self.undisturbed) != _steps(self._run({})):
             noted.append(
                 "undisturbed, two runs with the same seed do not pass the same boundaries: something is decided outside "
-                         "(threads, the network, a real clock), and stories may not repeat")
+                "(threads, the network, a real clock), and stories may not repeat"
+            )
         findings = refused(simulation.guard, simulation.own) or failures(self.undisturbed, simulation.own) or self._try_singly()
         if not findings:
             self._search()
@@ -73,11 +74,19 @@ class Search:
             findings += refused(simulation.guard, simulation.own)
         noted += closing_notes(simulation)
         left = not_tried(
-            simulation, self.references, self.consumers, depth=self.depth, met=self.met, moot=self.moot, stalled=self.stalled)
+            simulation, self.references, self.consumers, depth=self.depth, met=self.met, moot=self.moot, stalled=self.stalled
+        )
         return Report(
-            name, len(self.undisturbed.recording.boundaries), self.runs, self.failed, tuple(findings[:FINDINGS_MAX]),
+            name,
+            len(self.undisturbed.recording.boundaries),
+            self.runs,
+            self.failed,
+            tuple(findings[:FINDINGS_MAX]),
             self.depth,
-            simulation.seed, self.complete, tuple(noted), tuple(left),
+            simulation.seed,
+            self.complete,
+            tuple(noted),
+            tuple(left),
         )
 
     def _begin(self) -> None:
@@ -87,9 +96,12 @@ class Search:
         if _effects(noise) != _effects(self.undisturbed):  # something has expired by then
             noise = self._run({}, noise_s=A_MOMENT_S)
         self.references = References(
-            self.undisturbed, masks_of(self.undisturbed.saved_state, noise.saved_state, self.simulation.start), self._run,
+            self.undisturbed,
+            masks_of(self.undisturbed.saved_state, noise.saved_state, self.simulation.start),
+            self._run,
             has_invariant=self.simulation.invariant is not None,
-            passing=frozenset(name for name, consumer in self.consumers.items() if consumer.gap == "pass"))
+            passing=frozenset(name for name, consumer in self.consumers.items() if consumer.gap == "pass"),
+        )
 
     def _run(self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False) -> Ending:
         self.runs += 1

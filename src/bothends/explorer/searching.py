@@ -12,8 +12,15 @@ from bothends.explorer.world.meetings import AFTERWARDS
 __all__ = ["Candidate", "pairs", "singles"]
 
 _TELLING = {
-    Kind.COMMIT: 0, Kind.CALL: 0, Kind.ACK: 1, Kind.DELIVER: 1, Kind.RECEIVE: 1, Kind.POLL: 1, Kind.STORE: 1,
-    Kind.DUE: 1, Kind.PUBLISH: 2,
+    Kind.COMMIT: 0,
+    Kind.CALL: 0,
+    Kind.ACK: 1,
+    Kind.DELIVER: 1,
+    Kind.RECEIVE: 1,
+    Kind.POLL: 1,
+    Kind.STORE: 1,
+    Kind.DUE: 1,
+    Kind.PUBLISH: 2,
 }
 
 

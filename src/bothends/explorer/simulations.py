@@ -132,9 +132,14 @@ class Simulation:
             self._own_sqlite = OwnSqlite(names, url, self, self.open_before)
         self.guard = OutsideGuard([url], psycopg=not databases.is_postgresql(url), handling=self._handling, strict=True)
         simulated = installed(self.clock, self._chance, found, self.guard.is_own_thread, self._pause)
-        with simulated, _quiet(), watched(self.guard), self.guard.up(), databases.opened(
-            self.services, url, self, token
-        ) as database, self._standing_in(found, database.stores[0].url):
+        with (
+            simulated,
+            _quiet(),
+            watched(self.guard),
+            self.guard.up(),
+            databases.opened(self.services, url, self, token) as database,
+            self._standing_in(found, database.stores[0].url),
+        ):
             self.database = database
             self.memory = Memory(found, self.services, functions)
             with (self.framework or database).session() as session:
@@ -144,9 +149,11 @@ class Simulation:
             self.start = database.saved_state((), ExploredBroker(ExploredLog(self.recording)), ())
             self._begin = database.keep()
             try:
-                with http_answered(self.memory.ports, *(() if project is None else [project.servers.find])), \
-                        self.memory.replacing(lambda value: None if project is None else project.moved(value)), \
-                        self._watching_imports():
+                with (
+                    http_answered(self.memory.ports, *(() if project is None else [project.servers.find])),
+                    self.memory.replacing(lambda value: None if project is None else project.moved(value)),
+                    self._watching_imports(),
+                ):
                     yield self
             finally:
                 self.recording.over = True
@@ -275,7 +282,12 @@ class Simulation:
         recording = Recording({})
         recording.resume(run.recording)
         self._published = Published(
-            recording, run.log.copy(recording), copy, self.clock.passed_s, self._chance.getstate(), random.getstate(),
+            recording,
+            run.log.copy(recording),
+            copy,
+            self.clock.passed_s,
+            self._chance.getstate(),
+            random.getstate(),
         )
 
     def _ask_invariant(self) -> Violation | None:
@@ -341,5 +353,3 @@ def _quiet() -> Iterator[None]:
         warnings.filterwarnings("ignore", message="The garbage collector is trying to clean up")
         yield
         gc.collect()
-
-

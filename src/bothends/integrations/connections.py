@@ -33,7 +33,8 @@ def not_awaited(names: Iterable[str]) -> EventNotAwaited:
     """Returns the error for events of these types."""
     return EventNotAwaited(
         f"add_async was called and not awaited for: {', '.join(sorted(set(names)))}; nothing was committed. "
-        "Write `await outbox.add_async(...)` before the commit")
+        "Write `await outbox.add_async(...)` before the commit"
+    )
 
 
 def _refuse_forgotten(connection: Connection) -> None:

@@ -88,7 +88,12 @@ class RedisInbox:
         return True
 
     async def run_async(
-        self, function: Callable[[], Awaitable[object]], *, id: str, source: str = "", body: object = None,
+        self,
+        function: Callable[[], Awaitable[object]],
+        *,
+        id: str,
+        source: str = "",
+        body: object = None,
     ) -> bool:
         """Awaits a function as ``run`` calls one, with its parameters. A cancelled run keeps the key until its lease ends."""
         step = self._steps(id, source, body)
@@ -116,7 +121,8 @@ class RedisInbox:
             raise InProgress(f"{self._consumer}: another run has {id!r}, until it or its lease ends; try again later")
         if answer == _CONFLICT:
             raise PayloadConflict(
-                f"{self._consumer} knows the id {id!r} with another body: keep this message for a person to look at")
+                f"{self._consumer} knows the id {id!r} with another body: keep this message for a person to look at"
+            )
         if answer not in (_OWNED, _COMPLETED):
             raise TypeError(f"Redis seems to answer {answer!r}: give RedisInbox a client, not a pipeline")
         return answer == _OWNED

@@ -39,8 +39,11 @@ class _Watched:
 
 def _warn_uncommitted(type: str) -> None:
     _log.warning(
-        "event_not_committed", type=type, effect="its session ended without a commit, so the event is not published",
-        do="call outbox.add before session.commit(); to drop the event on purpose, call session.rollback()")
+        "event_not_committed",
+        type=type,
+        effect="its session ended without a commit, so the event is not published",
+        do="call outbox.add before session.commit(); to drop the event on purpose, call session.rollback()",
+    )
 
 
 def watch(session: Session, schema: str, type: str) -> None:
@@ -102,8 +105,10 @@ def _name(url: URL, schema: str) -> str:
     host, port = (_listed(url.query.get(name)) for name in ("host", "port"))
     named = addresses(host or url.host or "")  # a host of the query may have its port with it
     return postgresql_of(
-        ",".join(host for host, _ in named), port or ",".join(own or str(url.port or "") for _, own in named),
-        url.database or url.username or "", schema,
+        ",".join(host for host, _ in named),
+        port or ",".join(own or str(url.port or "") for _, own in named),
+        url.database or url.username or "",
+        schema,
     )
 
 

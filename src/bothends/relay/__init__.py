@@ -39,7 +39,12 @@ class Relay:
     """
 
     def __init__(
-        self, store: Store, broker: Broker, *, name: str = "relay", settings: RelaySettings | None = None,
+        self,
+        store: Store,
+        broker: Broker,
+        *,
+        name: str = "relay",
+        settings: RelaySettings | None = None,
         observe: Observe = lambda _: None,
     ) -> None:
         self._store, self._broker, self._name, self._observe = store, broker, name, observe
@@ -52,9 +57,7 @@ class Relay:
     def _turned(self) -> None:
         self.turns += 1
 
-    def run(
-        self, stop: threading.Event, ready: threading.Event | None = None, *, stop_timeout_s: float = 20.0
-    ) -> None:
+    def run(self, stop: threading.Event, ready: threading.Event | None = None, *, stop_timeout_s: float = 20.0) -> None:
         """Publishes until ``stop`` is set, then waits at most ``stop_timeout_s`` seconds for the broker to confirm what
         was sent. Sets ``ready`` when this relay holds a lease for the first time.
 
@@ -83,8 +86,11 @@ class Relay:
                 self._run_lease(stop, stop_timeout_s, wake_up, ready or threading.Event())
                 continue
             except FencedOff:
-                _log.warning("relay_fenced", relay=self._former,
-                             effect="its lease ran out, so other relays took over its lanes; it registers again")
+                _log.warning(
+                    "relay_fenced",
+                    relay=self._former,
+                    effect="its lease ran out, so other relays took over its lanes; it registers again",
+                )
                 self._observe(Fenced(self._former or 0))
             except Exception as error:
                 if not isinstance(error, StoreUnavailable | PublishError) and fault_of(error) is None:
@@ -118,8 +124,18 @@ class Relay:
             self._check_broker(steps, connection)
             run(clear_stops(self._store.admin, OUTBOX), connection)
             lease = RelayLease(
-                self._store, steps, steps.executor(connection), self._broker, self._settings, self._name, wake_up,
-                self._observe, self._former, replicate, self._receipts)
+                self._store,
+                steps,
+                steps.executor(connection),
+                self._broker,
+                self._settings,
+                self._name,
+                wake_up,
+                self._observe,
+                self._former,
+                replicate,
+                self._receipts,
+            )
             self._former = lease.me
             outages.back(self._store.url, self._name)
             lease.serve(stop, ready, stop_timeout_s, self._turned)

@@ -29,8 +29,21 @@ class RowBatch:
     """Rows that are published together, from the outbox table (``stream``), the write-ahead log, or ``held`` or ``delayed``."""
 
     __slots__ = (
-        "blocked", "blocked_lanes", "confirmed", "delays", "done", "failures", "forget", "holds", "kind", "number", "page",
-        "read", "rows", "segments", "size",
+        "blocked",
+        "blocked_lanes",
+        "confirmed",
+        "delays",
+        "done",
+        "failures",
+        "forget",
+        "holds",
+        "kind",
+        "number",
+        "page",
+        "read",
+        "rows",
+        "segments",
+        "size",
     )
 
     def __init__(self, kind: Literal["stream", "log", "held", "delayed"], rows: list[Row]) -> None:
@@ -77,13 +90,17 @@ class RowBatch:
 def too_large() -> PublishError:
     return PublishError(
         f"the event's body has more than {BODY_MAX // 2**20} MB. It was not written by add, which refuses such bodies: write "
-        f"it again with a smaller body, and discard this one", blame=Blame.MESSAGE, reason="too_large")
+        f"it again with a smaller body, and discard this one",
+        blame=Blame.MESSAGE,
+        reason="too_large",
+    )
 
 
 def rejected(batch: RowBatch) -> list[tuple[Row, PublishError]]:
     """Returns the rows that the broker refused, with its errors."""
     return [
-        (batch.rows[index], error) for index, error in sorted(batch.failures.items())
+        (batch.rows[index], error)
+        for index, error in sorted(batch.failures.items())
         if error.reason != NOT_SENT and error.blame is Blame.MESSAGE
     ]
 

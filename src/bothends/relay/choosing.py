@@ -36,8 +36,10 @@ class Choice:
 
     def has_page(self, head: Head) -> bool:
         return (
-            (self.since is None or head.at >= self.since) and (self.until is None or head.at <= self.until)
-            and (not self.manifests or any(first <= head.manifest <= last for first, last in self.manifests)))
+            (self.since is None or head.at >= self.since)
+            and (self.until is None or head.at <= self.until)
+            and (not self.manifests or any(first <= head.manifest <= last for first, last in self.manifests))
+        )
 
     def has_event(self, key: bytes | None, id: str) -> bool:
         return (not self.keys or key in self.keys) and (not self.ids or id in self.ids)
@@ -91,8 +93,10 @@ def _add_pages(store: Store, run: Run, chosen: Chosen, after: int, newest: int, 
         for head in heads:
             wanted = head.id <= chosen.after and choice.has_page(head)
             names = [(one[KEY], one[ID].decode(errors="replace")) for one in events.get(head.id, ())]
-            chosen.plan.add(Planned(head.topic, key, id, head.id, position, wanted and choice.has_event(key, id), head.at)
-                            for position, (key, id) in enumerate(names))
+            chosen.plan.add(
+                Planned(head.topic, key, id, head.id, position, wanted and choice.has_event(key, id), head.at)
+                for position, (key, id) in enumerate(names)
+            )
             searched(head.count)
 
 
@@ -115,10 +119,13 @@ def _add_manifests(store: Store, run: Run, chosen: Chosen) -> None:
 def add_unsettled(store: Store, run: Run, chosen: Chosen) -> None:
     """Adds the events that were kept after the search, and those that a stopped relay may have published without keeping them:
     the first ones of the outbox and of the log, and the held and due ones. Needed only for copies that go ahead of these."""
+
     def add(rows: Sequence[tuple[str, str, str, bytes | None, str | bytes]]) -> None:
         chosen.plan.add(
             Planned(topic, key, id if isinstance(id, str) else id.decode(errors="replace"), 0, 0, False, 0.0)
-            for source, type_, topic, key, id in rows if type_ and source == chosen.choice.source)
+            for source, type_, topic, key, id in rows
+            if type_ and source == chosen.choice.source
+        )
 
     _add_pages(store, run, chosen, chosen.after, run(kept.newest(store.admin)), lambda _: None)
     add(run(kept.held_names(store.admin, _UNSETTLED_MAX)))

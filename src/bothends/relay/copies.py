@@ -54,7 +54,11 @@ def copies(store: Store, run: Run, chosen: Chosen, common: Resent) -> Iterator[O
 
 
 def _probes(
-    plan: ResendPlan, event: Planned, place: int, row: tuple[Any, ...], said: Resent,
+    plan: ResendPlan,
+    event: Planned,
+    place: int,
+    row: tuple[Any, ...],
+    said: Resent,
 ) -> Generator[OutboxRow, None, int | None]:
     if plan.others(event, OTHERS_MAX) >= OTHERS_MAX:
         return None
@@ -90,9 +94,22 @@ def _copy(row: tuple[Any, ...], said: Resent) -> OutboxRow:
     """The header comes first, since a schema's two headers must stay the last."""
     [record] = outgoing([row])
     return OutboxRow(
-        id=resent.ID_PREFIX + uuid7(), source=row[SOURCE], type="", topic=record.topic, key=record.key, body=record.value,
-        content_type=None, time=rfc3339(said.sent), version=1, attributes={}, deliver_at=None, delay_s=None, strict=False,
-        given_id=False, headers=[resent.encode(said), *(one for one in record.headers if one[0] != resent.HEADER)])
+        id=resent.ID_PREFIX + uuid7(),
+        source=row[SOURCE],
+        type="",
+        topic=record.topic,
+        key=record.key,
+        body=record.value,
+        content_type=None,
+        time=rfc3339(said.sent),
+        version=1,
+        attributes={},
+        deliver_at=None,
+        delay_s=None,
+        strict=False,
+        given_id=False,
+        headers=[resent.encode(said), *(one for one in record.headers if one[0] != resent.HEADER)],
+    )
 
 
 def is_event(row: OutboxRow) -> bool:

@@ -7,8 +7,20 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 __all__ = [
-    "BrokerPaused", "BrokerResumed", "DeadLettered", "Fenced", "LanesChanged", "Observe", "Published", "Registered", "Rejected",
-    "SourceChanged", "Stopped", "StoreLost", "TopicAway", "TopicBack",
+    "BrokerPaused",
+    "BrokerResumed",
+    "DeadLettered",
+    "Fenced",
+    "LanesChanged",
+    "Observe",
+    "Published",
+    "Registered",
+    "Rejected",
+    "SourceChanged",
+    "Stopped",
+    "StoreLost",
+    "TopicAway",
+    "TopicBack",
 ]
 
 

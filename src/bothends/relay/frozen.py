@@ -19,8 +19,11 @@ _log = logs.get("relay")
 
 _REFUSED_S = 300.0
 """Seconds until the next try after the database has refused."""
-_WARNING = Trouble("workers_not_watched", "a relay publishes, but the database does not let it end frozen workers",
-                   "run `bothends doctor` with the relay's database URL")
+_WARNING = Trouble(
+    "workers_not_watched",
+    "a relay publishes, but the database does not let it end frozen workers",
+    "run `bothends doctor` with the relay's database URL",
+)
 
 
 class FrozenWorkers:
@@ -40,8 +43,9 @@ class FrozenWorkers:
             if fault_of(error) is not StoreFault.OTHER:
                 raise
             self._try_at = now + _REFUSED_S
-            _log.warning("workers_not_watched", error=error, effect="this relay publishes, but ends no frozen worker",
-                         do=_WARNING.fix)
+            _log.warning(
+                "workers_not_watched", error=error, effect="this relay publishes, but ends no frozen worker", do=_WARNING.fix
+            )
             self._warn()
             return
         if ended:

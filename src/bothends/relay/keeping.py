@@ -101,13 +101,13 @@ def _changed(stored: Keep | None, seconds: float | None, now_s: float, *, starts
 def _pages(source: str, topic: str, rows: Sequence[Row]) -> Iterator[NewPage]:
     """Packs rows into pages that each fit into a manifest."""
     for begin in range(0, len(rows), manifests.IDS_MAX):
-        some = rows[begin:begin + manifests.IDS_MAX]
+        some = rows[begin : begin + manifests.IDS_MAX]
         by_type: dict[str, list[str]] = {type_: [] for type_ in dict.fromkeys([row[TYPE] for row in some])}
         for row in some:
             by_type[row[TYPE]].append(row[ID].decode(errors="replace"))
         page = NewPage(source, topic, len(some), _json(by_type), _pack(some))
         if len(some) > 1 and (len(page.ids) > manifests.BYTES_MAX or len(page.events) > _PAGE_BYTES):
-            yield from _pages(source, topic, some[:len(some) // 2])
-            yield from _pages(source, topic, some[len(some) // 2:])
+            yield from _pages(source, topic, some[: len(some) // 2])
+            yield from _pages(source, topic, some[len(some) // 2 :])
         else:
             yield page

@@ -50,16 +50,35 @@ class RelayLease:
     database's log; it is None for polling."""
 
     def __init__(
-        self, store: Store, steps: RelaySteps, executor: Executor, broker: Broker, settings: RelaySettings, name: str,
-        wake_up: WakeUp, observe: Observe, former: int | None, replicate: Callable[[], Replication] | None, receipts: Receipts,
+        self,
+        store: Store,
+        steps: RelaySteps,
+        executor: Executor,
+        broker: Broker,
+        settings: RelaySettings,
+        name: str,
+        wake_up: WakeUp,
+        observe: Observe,
+        former: int | None,
+        replicate: Callable[[], Replication] | None,
+        receipts: Receipts,
     ) -> None:
         self._steps, self._executor, self._broker, self._name = steps, executor, broker, name
         self._settings, self._wake_up, self._observe = settings, wake_up, observe
         self._breaker = Breaker()
-        self.me = run(steps.leases.register(
-            name=name, pid=os.getpid(), host=socket.gethostname()[:255], lease_s=settings.lease_s, former=former,
-            process=this_process(), wants=settings.source, source="poll" if replicate is None else "standby",
-        ), executor)
+        self.me = run(
+            steps.leases.register(
+                name=name,
+                pid=os.getpid(),
+                host=socket.gethostname()[:255],
+                lease_s=settings.lease_s,
+                former=former,
+                process=this_process(),
+                wants=settings.source,
+                source="poll" if replicate is None else "standby",
+            ),
+            executor,
+        )
         self._pipeline = Pipeline(self.me, store.admin, steps, executor, broker, settings, name, self._renew_if_due, receipts)
         self._receipts = receipts
         self._run = self._pipeline.run
@@ -209,13 +228,27 @@ class RelayLease:
 
     def _renew(self, now: float) -> None:
         settings, unavailable = self._settings, self._pipeline.unavailable
-        detail = self._breaker.reason if self._breaker.open else (
-            "topics unavailable: " + "; ".join(f"{topic} ({unavailable[topic].reason})" for topic in sorted(unavailable)[:10])
-            if unavailable else "")
-        renewed = self._run(self._steps.leases.renew(
-            self.me, lease_s=settings.lease_s, state="paused" if self._breaker.open else "ok", detail=detail[:500],
-            wants=settings.source, source=self._source.name, reason=self._source.reason,
-        ))
+        detail = (
+            self._breaker.reason
+            if self._breaker.open
+            else (
+                "topics unavailable: "
+                + "; ".join(f"{topic} ({unavailable[topic].reason})" for topic in sorted(unavailable)[:10])
+                if unavailable
+                else ""
+            )
+        )
+        renewed = self._run(
+            self._steps.leases.renew(
+                self.me,
+                lease_s=settings.lease_s,
+                state="paused" if self._breaker.open else "ok",
+                detail=detail[:500],
+                wants=settings.source,
+                source=self._source.name,
+                reason=self._source.reason,
+            )
+        )
         if not renewed:
             raise FencedOff
         self._renewed_at = now
@@ -264,8 +297,13 @@ class RelayLease:
             # The cause is in a report that still waited for another record. Unless its topic is found, this happens again.
             self._ask_about([topic for topic in unreported if topic not in unavailable])
             if self._retries.trouble is None and unavailable.keys().isdisjoint(unreported):
-                _log.warning("publish_failed", relay=self.me, error=failure, effect="unconfirmed events are sent again",
-                             do="if this repeats, look for a partition without a leader")
+                _log.warning(
+                    "publish_failed",
+                    relay=self.me,
+                    error=failure,
+                    effect="unconfirmed events are sent again",
+                    do="if this repeats, look for a partition without a leader",
+                )
         for topic, error in causes.items():
             if error.blame is Blame.TOPIC:
                 self._retries.topic_failed(topic, error)
@@ -306,8 +344,10 @@ class RelayLease:
             return
         if silent_s >= self._settings.silence_s:
             pipeline.failure = PublishError(
-                f"the publisher reported nothing for {silent_s:.0f} s, but the broker answers", blame=Blame.BROKER,
-                reason="silent")
+                f"the publisher reported nothing for {silent_s:.0f} s, but the broker answers",
+                blame=Blame.BROKER,
+                reason="silent",
+            )
             return
         waiting = next((batch.rows for batch in pipeline.window if not batch.done), [])
         if away := self._ask_about(list(dict.fromkeys(row[TOPIC] for row in waiting))[:_SILENCE_TOPICS_MAX]):

@@ -65,10 +65,13 @@ class Lister:
     def _add_heartbeats(self, known: dict[tuple[str, str], KeptTopic], unlisted: Sequence[Head], now_s: float) -> bool:
         """Gives each quiet topic an empty page. A time in the future was written before the clock was set back."""
         busy = {(head.source, head.topic) for head in unlisted}
-        quiet = [NewPage(*place, 0, b"{}", b"") for place, one in known.items()
-                 if place not in busy and not one.ended and not 0 <= now_s - one.listed_at < manifests.HEARTBEAT_S]
+        quiet = [
+            NewPage(*place, 0, b"{}", b"")
+            for place, one in known.items()
+            if place not in busy and not one.ended and not 0 <= now_s - one.listed_at < manifests.HEARTBEAT_S
+        ]
         if quiet:
-            self._keeper.store(quiet[:4 * _MANIFESTS_MAX])
+            self._keeper.store(quiet[: 4 * _MANIFESTS_MAX])
         return bool(quiet)
 
     def _number(self, topic: KeptTopic | None, pages: Sequence[Sequence[Head]], now_s: float) -> KeptTopic:

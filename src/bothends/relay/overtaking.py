@@ -102,4 +102,4 @@ class Overtaking:
 
 
 def _saying(row: Row, said: resent.Resent, headers: Headers) -> Row:
-    return (*row[:HEADERS], pack_headers([resent.encode(said), *headers[1:]]), *row[HEADERS + 1:])
+    return (*row[:HEADERS], pack_headers([resent.encode(said), *headers[1:]]), *row[HEADERS + 1 :])

@@ -51,8 +51,16 @@ class Pipeline:
     """Has the batches in flight of one relay. ``renew`` renews the lease if that is due, and is called in every wait."""
 
     def __init__(
-        self, me: int, admin: AdminSteps, steps: RelaySteps, executor: Executor, broker: Broker, settings: RelaySettings,
-        name: str, renew: Callable[[], None], receipts: Receipts | None = None,
+        self,
+        me: int,
+        admin: AdminSteps,
+        steps: RelaySteps,
+        executor: Executor,
+        broker: Broker,
+        settings: RelaySettings,
+        name: str,
+        renew: Callable[[], None],
+        receipts: Receipts | None = None,
     ) -> None:
         self.me, self.steps, self.broker, self.settings, self.name = me, steps, broker, settings, name
         self._executor, self._renew, self._receipts = executor, renew, receipts
@@ -132,9 +140,7 @@ class Pipeline:
             return more
         batch = self._sorted("stream", page.rows)
         batch.read = page.rows
-        batch.segments = [
-            (stream.lanes, stream.hwm, stream.snapshot) for stream in page.streams if stream.target is None
-        ]
+        batch.segments = [(stream.lanes, stream.hwm, stream.snapshot) for stream in page.streams if stream.target is None]
         if more:
             self.fetcher.ask()
         if not self.send(batch):
@@ -168,8 +174,12 @@ class Pipeline:
                 batch.forget.append(row[SEQ])
                 batch.confirmed += self._known[row[SEQ]]
             elif row[FLAG] == UNREADABLE:
-                batch.hold(row, "passed", reason="unreadable",
-                           error="a message in the log with the prefix of bothends, but not an event")
+                batch.hold(
+                    row,
+                    "passed",
+                    reason="unreadable",
+                    error="a message in the log with the prefix of bothends, but not an event",
+                )
             elif row[FLAG] == TOO_LARGE:
                 batch.give_up(row, self.policies.of(row), "too_large", str(too_large()))
             elif row[FLAG] == DELAYED:  # before the cases that hold a row, which loses the time at which it is due
@@ -317,8 +327,11 @@ class Pipeline:
         delays = [seq for batch in ready for seq in batch.delays]
         if holds or delays:
             rows = {row[SEQ]: row for batch in ready for row in batch.read}
-            self.fenced(self.steps.log(messages=False).keep(
-                self.me, [(hold, rows[hold.seq]) for hold in holds], [rows[seq] for seq in delays]))
+            self.fenced(
+                self.steps.log(messages=False).keep(
+                    self.me, [(hold, rows[hold.seq]) for hold in holds], [rows[seq] for seq in delays]
+                )
+            )
         for batch in ready:
             self.log_published += len(batch.rows) + batch.confirmed
             if batch.page is not None:
@@ -394,8 +407,7 @@ class Pipeline:
         self.settle([batch])
         if batch.kind == "held" and refused:
             error = refused[0][1]
-            self.fenced(self.steps.held.suspect(
-                self.me, [row[SEQ] for row, _ in refused], error.reason, uncut(str(error))))
+            self.fenced(self.steps.held.suspect(self.me, [row[SEQ] for row, _ in refused], error.reason, uncut(str(error))))
 
     def abandon(self) -> None:
         publisher, self._publisher, self.full = self._publisher, None, False

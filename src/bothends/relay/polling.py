@@ -64,9 +64,12 @@ class Polling:
             self.next_at = now
             return found
         self._wait_s = pause_s(
-            self._wait_s, took_s=time.monotonic() - now, rows=len(window[-1].rows) if found else 0,
+            self._wait_s,
+            took_s=time.monotonic() - now,
+            rows=len(window[-1].rows) if found else 0,
             busy=now - self._last_rows_at < _BUSY_S,
-            busy_s=self._settings.poll_busy_s, idle_s=self._settings.poll_idle_s,
+            busy_s=self._settings.poll_busy_s,
+            idle_s=self._settings.poll_idle_s,
         )
         self.next_at = now + self._wait_s
         return False

@@ -53,5 +53,6 @@ class Receipts:
     def _sweep(self, new: Receipt) -> Steps[None]:
         self._sweep_at = time.monotonic() + _COVERED_S
         found = yield from receipts.stored(self._texts)
-        yield from receipts.remove(self._texts, [
-            one for one in found if one.age_s > (_COVERED_S if one.receipt.history == new.history else KEPT_S)])
+        yield from receipts.remove(
+            self._texts, [one for one in found if one.age_s > (_COVERED_S if one.receipt.history == new.history else KEPT_S)]
+        )

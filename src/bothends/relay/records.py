@@ -11,8 +11,23 @@ from bothends.codecs.cloudevents import ATTRIBUTES, is_text, unpack_attributes, 
 from bothends.codecs.resent import ID_PREFIX
 
 __all__ = [
-    "ATTEMPTS", "BODY", "FLAG", "HEADERS", "ID", "KEY", "LANE", "SEQ", "SOURCE", "STATE", "TIME", "TOPIC", "TYPE", "Row",
-    "is_resent", "judged", "outgoing",
+    "ATTEMPTS",
+    "BODY",
+    "FLAG",
+    "HEADERS",
+    "ID",
+    "KEY",
+    "LANE",
+    "SEQ",
+    "SOURCE",
+    "STATE",
+    "TIME",
+    "TOPIC",
+    "TYPE",
+    "Row",
+    "is_resent",
+    "judged",
+    "outgoing",
 ]
 
 Row = tuple[Any, ...]

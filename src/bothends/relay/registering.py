@@ -53,7 +53,7 @@ class Registering:
         id = self._registry.register(subject, kind, last[SCHEMA], wait_s=wait_s)
         if id is None:
             raise RegistryError(f"{self._registry.url} has not answered yet")
-        return record._replace(value=id.to_bytes(len(NO_ID)) + record.value[len(NO_ID):], headers=record.headers[:-2])
+        return record._replace(value=id.to_bytes(len(NO_ID)) + record.value[len(NO_ID) :], headers=record.headers[:-2])
 
     def poll(self, timeout_s: float) -> list[BatchReport]:
         return self._with_unsent(self._inner.poll(0.0 if self._unsent and not self._inner.pending() else timeout_s))

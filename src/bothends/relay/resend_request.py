@@ -55,9 +55,14 @@ def find(console: Console, wanted: Wanted, searched: Callable[[int], object] = l
             found.append((database, choose(database.store, partial(run, executor=database.connection), choice, searched)))
         if not (some := [one for one in found if one[1].plan.counts() or any(one[1].manifests.values())]):
             oldest = min((chosen.oldest for _, chosen in found if chosen.oldest is not None), default=None)
-            raise NotThere("no kept event matches; " + (
-                "none is kept: outbox_keep= holds for events that are published after it was set" if oldest is None
-                else f"the oldest was published at {rfc3339(oldest)}: check the topic, times, keys and ids"))
+            raise NotThere(
+                "no kept event matches; "
+                + (
+                    "none is kept: outbox_keep= holds for events that are published after it was set"
+                    if oldest is None
+                    else f"the oldest was published at {rfc3339(oldest)}: check the topic, times, keys and ids"
+                )
+            )
     except BaseException:
         for _, chosen in found:
             chosen.close()
@@ -71,8 +76,10 @@ def find(console: Console, wanted: Wanted, searched: Callable[[int], object] = l
 def _choices(console: Console, wanted: Wanted) -> Iterator[tuple[Database, Choice]]:
     services = [one for one in console.app.chosen(wanted.service) if wanted.source in (None, one.source)]
     if not services:
-        raise ConfigError(f"{console.app.name} has no service with the source {wanted.source!r}; run this command in the "
-                          "application that publishes these events")
+        raise ConfigError(
+            f"{console.app.name} has no service with the source {wanted.source!r}; run this command in the "
+            "application that publishes these events"
+        )
     if len(wanted.keys) + len(wanted.ids) > _NAMED_MAX:
         raise ConfigError(f"more than {_NAMED_MAX} keys and ids; choose by topic and time instead")
     for id in wanted.ids:
@@ -81,17 +88,30 @@ def _choices(console: Console, wanted: Wanted) -> Iterator[tuple[Database, Choic
     places = list(dict.fromkeys((console.database(one), one.source) for one in services))
     places = [(database, source) for database, source in places if source in database.ask(kept.keeps(database.store.admin))]
     if not places:
-        raise ConfigError(f"{', '.join(one.name for one in services)} has kept no published events; give the Service "
-                          "outbox_keep=timedelta(days=7), and start its relay")
+        raise ConfigError(
+            f"{', '.join(one.name for one in services)} has kept no published events; give the Service "
+            "outbox_keep=timedelta(days=7), and start its relay"
+        )
     if wanted.manifests is not None and (wanted.topic is None or len(places) > 1):
-        raise ConfigError("each topic of each source and database numbers its own manifests; give --topic, and --source "
-                          "or --service")
+        raise ConfigError(
+            "each topic of each source and database numbers its own manifests; give --topic, and --source or --service"
+        )
     for database, source in places:
         now_s = database.ask(kept.now_s(database.store.admin))
         by_message = any(need_source(console.app.settings[one.name]) == "message" for one in services if one.source == source)
-        yield database, Choice(
-            source, wanted.topic and wanted.topic.strip(), _time(wanted.since, now_s), _time(wanted.until, now_s),
-            frozenset(map(parse, wanted.keys)), frozenset(wanted.ids), _numbers(wanted.manifests), by_message)
+        yield (
+            database,
+            Choice(
+                source,
+                wanted.topic and wanted.topic.strip(),
+                _time(wanted.since, now_s),
+                _time(wanted.until, now_s),
+                frozenset(map(parse, wanted.keys)),
+                frozenset(wanted.ids),
+                _numbers(wanted.manifests),
+                by_message,
+            ),
+        )
 
 
 def _time(text: str | None, now_s: float) -> float | None:
@@ -105,7 +125,8 @@ def _time(text: str | None, now_s: float) -> float | None:
         at = None
     if at is None or at.tzinfo is None:
         raise ConfigError(
-            f"{text[:100]!r} is no time; write one with its zone, as 2026-03-01T12:00:00Z, or a duration such as 2h")
+            f"{text[:100]!r} is no time; write one with its zone, as 2026-03-01T12:00:00Z, or a duration such as 2h"
+        )
     return at.timestamp()
 
 
@@ -114,23 +135,40 @@ def _numbers(text: str | None) -> list[tuple[int, int]]:
         return [] if text is None else ranges_of(text)
     except ValueError:
         raise ConfigError(
-            f"{str(text)[:100]!r} names no manifests; write their numbers as `bothends health` does: 5-7,9") from None
+            f"{str(text)[:100]!r} names no manifests; write their numbers as `bothends health` does: 5-7,9"
+        ) from None
 
 
 def report(console: Console, found: Sequence[Chosen], sending: Sending) -> dict[str, Any]:
     """Returns the numbers of events and manifests by topic, what was asked for and is not kept, and ``notes`` on the risks."""
     topics = [
-        {"source": one.choice.source, "topic": topic, "events": counts.get(topic, 0),
-         "manifests": sum(last - first + 1 for first, last in one.manifests.get(topic, ()))}
-        for one in found for counts in [one.plan.counts()] for topic in sorted(counts.keys() | one.manifests.keys())]
+        {
+            "source": one.choice.source,
+            "topic": topic,
+            "events": counts.get(topic, 0),
+            "manifests": sum(last - first + 1 for first, last in one.manifests.get(topic, ())),
+        }
+        for one in found
+        for counts in [one.plan.counts()]
+        for topic in sorted(counts.keys() | one.manifests.keys())
+    ]
     topics = [one for one in topics if one["events"] or one["manifests"]]
-    notes = [f"{one.choice.source} has kept nothing from before {rfc3339(one.oldest)}" for one in found
-             if one.oldest is not None and one.choice.since is not None and one.choice.since < one.oldest]
-    notes += [f"{one.choice.source} has at times kept no events, so those from before count as late"
-              for one in found if one.oldest is not None and max(one.oldest, one.choice.since or 0.0) < one.whole_since]
+    notes = [
+        f"{one.choice.source} has kept nothing from before {rfc3339(one.oldest)}"
+        for one in found
+        if one.oldest is not None and one.choice.since is not None and one.choice.since < one.oldest
+    ]
+    notes += [
+        f"{one.choice.source} has at times kept no events, so those from before count as late"
+        for one in found
+        if one.oldest is not None and max(one.oldest, one.choice.since or 0.0) < one.whole_since
+    ]
     names = {name for consumer in console.app.declared() for name in (consumer.name, *console.names(consumer))}
-    notes += [f"{console.app.name} does not declare {name}: if that is misspelt, every consumer drops the copies"
-              for name in sending.to or () if name not in names]
+    notes += [
+        f"{console.app.name} does not declare {name}: if that is misspelt, every consumer drops the copies"
+        for name in sending.to or ()
+        if name not in names
+    ]
     for consumer in console.app.declared():
         addressed = sending.to is None or not {consumer.name, *console.names(consumer)}.isdisjoint(sending.to)
         reads = any(one["topic"] in consumer.topics for one in topics)
@@ -138,5 +176,10 @@ def report(console: Console, found: Sequence[Chosen], sending: Sending) -> dict[
             notes.append(f"{console.app.full_name(consumer)} makes a dead letter of each copy that it cannot recognise: {why}")
     notes.append("other programs, inbox.add and workers of older releases see ordinary copies, whichever consumer they are for")
     not_kept = [one for one in found[0].not_kept if all(one in other.not_kept for other in found)]
-    return {"events": sum(int(str(one["events"])) for one in topics), "topics": topics, "for": sending.to, "not_kept": not_kept,
-            "notes": notes}
+    return {
+        "events": sum(int(str(one["events"])) for one in topics),
+        "topics": topics,
+        "for": sending.to,
+        "not_kept": not_kept,
+        "notes": notes,
+    }

@@ -52,12 +52,18 @@ class Sending:
             raise ConfigError(f"a resend is for 1 to {_NAMES_MAX} consumers; name them, or send to all")
         for name in self.to or ():
             if "." not in name.strip(".") or len(name) > 200 or not name.isprintable() or set(name) & set(" ,"):
-                raise ConfigError(f"{name[:200]!r} is no consumer's full name; write one as `bothends status` shows it, "
-                                  "such as inventory.stock")
+                raise ConfigError(
+                    f"{name[:200]!r} is no consumer's full name; write one as `bothends status` shows it, "
+                    "such as inventory.stock"
+                )
 
 
 def resend(
-    store: Store, connection: Connection, chosen: Chosen, sending: Sending, actor: Actor,
+    store: Store,
+    connection: Connection,
+    chosen: Chosen,
+    sending: Sending,
+    actor: Actor,
     sent: Callable[[int], object] = lambda _: None,
 ) -> None:
     """Adds the copies, and tells ``sent`` each number of events. After an interruption it may be run again, since inboxes drop
@@ -83,8 +89,9 @@ def resend(
     finally:
         if me is not None:
             ask(store.relay.leases.leave(me))
-        connection.execute(admin.change(
-            "delete from {s}.meta where name = :row and value like :mine", row=_TURN, mine=f"%{name}%"))
+        connection.execute(
+            admin.change("delete from {s}.meta where name = :row and value like :mine", row=_TURN, mine=f"%{name}%")
+        )
 
 
 def _take_turn(store: Store, name: str) -> Steps[None]:
@@ -99,8 +106,16 @@ def _take_turn(store: Store, name: str) -> Steps[None]:
 def _take_lanes(store: Store, connection: Connection) -> int:
     """Registers as a relay that has every lane, since only a lane's relay may add held rows. Returns the registration."""
     leases, ask = store.relay.leases, partial(run, executor=connection)
-    me: int = ask(leases.register(
-        name="resend", pid=os.getpid(), host=socket.gethostname()[:255], lease_s=_TURN_S, former=None, process=this_process()))
+    me: int = ask(
+        leases.register(
+            name="resend",
+            pid=os.getpid(),
+            host=socket.gethostname()[:255],
+            lease_s=_TURN_S,
+            former=None,
+            process=this_process(),
+        )
+    )
     for other, process in ask(leases.others(me)):
         if lives(process) is False:
             ask(leases.leave(other))
@@ -138,6 +153,13 @@ def _detail(chosen: Chosen, sending: Sending) -> dict[str, Any]:
     """Has no keys, which may be personal data."""
     choice = chosen.choice
     return {
-        "events": sum(chosen.plan.counts().values()), "for": sending.to or "all", "topic": choice.topic, "since": choice.since,
-        "until": choice.until, "ids": sorted(choice.ids)[:_NAMES_MAX], "keys": len(choice.keys), "manifests": choice.manifests,
-        "first": sending.first}
+        "events": sum(chosen.plan.counts().values()),
+        "for": sending.to or "all",
+        "topic": choice.topic,
+        "since": choice.since,
+        "until": choice.until,
+        "ids": sorted(choice.ids)[:_NAMES_MAX],
+        "keys": len(choice.keys),
+        "manifests": choice.manifests,
+        "first": sending.first,
+    }

@@ -231,10 +231,17 @@ class Retries:
             dead = error.reason in AT_ONCE or policy.exhausted(attempts)
             delay_s = None if dead else policy.delay_s(attempts, random.random())
             passed = dead and policy.then == "pass"
-            self._pipeline.fenced(self._held.retry(
-                self._me, row[SEQ], attempts=attempts, delay_s=delay_s, passed=passed, reason=error.reason,
-                error=uncut(str(error)),
-            ))
+            self._pipeline.fenced(
+                self._held.retry(
+                    self._me,
+                    row[SEQ],
+                    attempts=attempts,
+                    delay_s=delay_s,
+                    passed=passed,
+                    reason=error.reason,
+                    error=uncut(str(error)),
+                )
+            )
             self._observe(Rejected(row[TOPIC], error.reason, attempts))
             if dead:
                 self._observe(DeadLettered(row[TOPIC], error.reason, not passed and row[KEY] is not None))

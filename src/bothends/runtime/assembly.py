@@ -54,7 +54,11 @@ class Assembly:
     are stuck; it must be None unless a supervisor starts a new one."""
 
     def __init__(
-        self, app: App, changed: asyncio.Event, meter: Meter | None = None, probes: Probes | None = None,
+        self,
+        app: App,
+        changed: asyncio.Event,
+        meter: Meter | None = None,
+        probes: Probes | None = None,
         exit: Callable[[int], object] | None = None,
     ) -> None:
         self._meter, self._probes, self._exit = meter, probes, exit
@@ -64,8 +68,11 @@ class Assembly:
         counts_s = [settings.log_counts_s for settings in app.settings.values() if settings.log_counts_s]
         self._counts_s = min(counts_s, default=0.0)
         self._counters = Counters(self._counts_s)
-        steps = [(url, partial(self._create_declared, service)) for service in app.services
-                 if app.settings[service.name].create_topics and (url := app.settings[service.name].broker_url)]
+        steps = [
+            (url, partial(self._create_declared, service))
+            for service in app.services
+            if app.settings[service.name].create_topics and (url := app.settings[service.name].broker_url)
+        ]
         self._topics = TopicMaker(steps) if steps else None
 
     @contextlib.asynccontextmanager
@@ -116,8 +123,11 @@ class Assembly:
         """Returns the next report for the supervisor. Any thread may call it."""
         assert self._meter is not None
         assert self._probes is not None
-        unready = [f"{one.name} {'has stopped: see the log' if one.ended else 'is starting'}"
-                   for one in threads.components if one.ended or not one.ready.is_set()]
+        unready = [
+            f"{one.name} {'has stopped: see the log' if one.ended else 'is starting'}"
+            for one in threads.components
+            if one.ended or not one.ready.is_set()
+        ]
         return Report(list(self._meter.read(reset=True).items()), self._probes.dead, self._probes.away() + unready)
 
     def _observe(self, record: object) -> None:
@@ -159,8 +169,11 @@ class Assembly:
         return self._stores[key]
 
     def _relay(self, outbox: OutboxOf, task: Mapping[str, Any]) -> Component:
-        publishing = [self._app.settings[service.name] for service in outbox.services
-                      if self._app.settings[service.name].broker_url or needs_broker(service)]
+        publishing = [
+            self._app.settings[service.name]
+            for service in outbox.services
+            if self._app.settings[service.name].broker_url or needs_broker(service)
+        ]
         if not publishing:
             _log.info("no_broker", outbox=outbox.name, effect="its jobs run; events that are added wait in the outbox")
             return Component(f"relay {outbox.name}", _rest)
@@ -174,15 +187,24 @@ class Assembly:
             raise ConfigError(f"the services {outbox.name} share one outbox but differ in registry_url; give them one")
         broker = self.broker(settings)
         relay = Relay(
-            self.store(settings, outbox.schema), broker, name=f"{socket.gethostname()}-{outbox.name}",
+            self.store(settings, outbox.schema),
+            broker,
+            name=f"{socket.gethostname()}-{outbox.name}",
             settings=RelaySettings(
                 policies={service.source: service.publish for service in outbox.services},
                 keeps=_keeps(outbox.services),
-                lease_s=settings.lease_s, renew_s=settings.lease_s / 4, batch_max=settings.relay_batch_max,
-                source=outbox.source, wal_budget_mb=settings.wal_budget_mb,
-                poll_busy_s=settings.poll_busy_s, poll_idle_s=settings.poll_idle_s, adopt=bool(task.get("adopt")),
+                lease_s=settings.lease_s,
+                renew_s=settings.lease_s / 4,
+                batch_max=settings.relay_batch_max,
+                source=outbox.source,
+                wal_budget_mb=settings.wal_budget_mb,
+                poll_busy_s=settings.poll_busy_s,
+                poll_idle_s=settings.poll_idle_s,
+                adopt=bool(task.get("adopt")),
                 count_topics=self._meter is not None,
-                runtime_dir=settings.runtime_dir, registry=Registry(next(iter(registries), None))),
+                runtime_dir=settings.runtime_dir,
+                registry=Registry(next(iter(registries), None)),
+            ),
             observe=self._observer(broker, settings),
         )
         if self._meter is not None:
@@ -220,12 +242,22 @@ class Assembly:
         # A job never calls its broker, so it needs no URL.
         broker = self.broker(settings).grouped(store) if consumer.schedule is None else open_broker("memory://jobs")
         worker = Worker(
-            consumer, store, broker,
-            prefix=settings.group_prefix, member=f"{socket.gethostname()}-{index}", lease_s=settings.lease_s,
-            loop=self._loop, resources=resources, observe=self._observe, by_message=by_message, exit=self._exit,
+            consumer,
+            store,
+            broker,
+            prefix=settings.group_prefix,
+            member=f"{socket.gethostname()}-{index}",
+            lease_s=settings.lease_s,
+            loop=self._loop,
+            resources=resources,
+            observe=self._observe,
+            by_message=by_message,
+            exit=self._exit,
             registry_url=settings.registry_url,
-            adopt=bool(task.get("adopt")), room=Room(settings.parked_max, settings.parked_max_mb * 1024**2),
-            transaction_s=settings.transaction_s, services=[service.name for service in self._app.services],
+            adopt=bool(task.get("adopt")),
+            room=Room(settings.parked_max, settings.parked_max_mb * 1024**2),
+            transaction_s=settings.transaction_s,
+            services=[service.name for service in self._app.services],
             timed=None if self._meter is None else self._meter.worker(self._group(consumer), consumer),
         )
         component = self._component(f"worker {worker.group}", worker, task, settings if consumer.schedule is None else None)
@@ -285,8 +317,13 @@ class Assembly:
 
 def _keeps(services: Sequence[Service]) -> dict[str, float | None]:
     """Returns the seconds for which each source keeps its events: the longest, if services share one."""
-    return {one.source: max((other.outbox_keep.total_seconds() for other in services
-                             if other.source == one.source and other.outbox_keep), default=None) for one in services}
+    return {
+        one.source: max(
+            (other.outbox_keep.total_seconds() for other in services if other.source == one.source and other.outbox_keep),
+            default=None,
+        )
+        for one in services
+    }
 
 
 def _rest(stop: threading.Event, ready: threading.Event) -> None:

@@ -83,7 +83,8 @@ def _need_real_threads() -> None:
         return
     raise ConfigError(
         f"the application has let {library} replace Python's threads or queues, and relays and workers need real ones; "
-        "patch only in the entry point of your web server, which the module that declares your services must not import")
+        "patch only in the entry point of your web server, which the module that declares your services must not import"
+    )
 
 
 def settle_memory() -> None:

@@ -30,15 +30,19 @@ class Meter:
         """Handler calls that are not yet in the tally, which would cost too much per call."""
 
     def relay(self, topics: Iterable[str]) -> None:
-        self._tally.add((("relay_published_total", topic, outcome), [0])
-                        for topic in (OTHER, *topics) for outcome in ("published", "rejected", "dead"))
+        self._tally.add(
+            (("relay_published_total", topic, outcome), [0])
+            for topic in (OTHER, *topics)
+            for outcome in ("published", "rejected", "dead")
+        )
 
     def worker(self, group: str, consumer: Consumer) -> Callable[[str, float, bool], None]:
         """Returns the function that counts a handler's call: (event type, seconds, whether it raised)."""
         self.observe(Delivered(group, {outcome.value: 0 for outcome in Outcome}, 0.0))
         series = {
             handler.event.type: [("handler_duration_seconds", group, name_of(handler.function), how) for how in ("ok", "error")]
-            for handler in consumer.handlers.values()}
+            for handler in consumer.handlers.values()
+        }
         self._tally.add((one, _EMPTY) for both in series.values() for one in both)
 
         def timed(type: str, seconds: float, failed: bool) -> None:

@@ -109,6 +109,7 @@ class Probes:
     @contextmanager
     def running(self, stop: threading.Event) -> Iterator[None]:
         """Looks until ``stop`` is set or the block ends. A silent server delays that end by three seconds at most."""
+
         def run() -> None:
             with self._closing:
                 self.look()

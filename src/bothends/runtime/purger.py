@@ -30,7 +30,11 @@ class Purger:
     ``broker`` may be None if none of them reads a topic."""
 
     def __init__(
-        self, store: Store, broker: Broker | None, mine: Sequence[Consumer], settings: Settings,
+        self,
+        store: Store,
+        broker: Broker | None,
+        mine: Sequence[Consumer],
+        settings: Settings,
         retentions: Sequence[Retention],
     ) -> None:
         self._store, self._broker, self._mine, self._settings, self._retentions = store, broker, mine, settings, retentions
@@ -69,8 +73,11 @@ class Purger:
 
     def _warn(self, error: Exception) -> None:
         """Tells ``health``, unless the database cannot be written: it finds that by itself."""
-        warning = Trouble("not_purged", f"old rows are not removed, so the tables grow: {told(error)}",
-                          "see `not_purged` in a worker's log, or run `bothends purge`")
+        warning = Trouble(
+            "not_purged",
+            f"old rows are not removed, so the tables grow: {told(error)}",
+            "see `not_purged` in a worker's log, or run `bothends purge`",
+        )
         lasts_s, self._warned = 2 * self._settings.purge_interval_s + _PURGE_S, True
         try:
             with closing(self._store.connect(name="bothends purge")) as connection:
@@ -82,11 +89,21 @@ class Purger:
         settings, purged = self._settings, Purged()
         with closing(self._store.connect(name="bothends purge")) as connection:
             keeps = {settings.group_prefix + consumer.name: keep_of(consumer, self._broker) for consumer in self._mine}
-            purge(connection, self._store.admin, keeps, settings, retentions=self._retentions, purged=purged,
-                  keep_going=lambda: not stop.is_set())
+            purge(
+                connection,
+                self._store.admin,
+                keeps,
+                settings,
+                retentions=self._retentions,
+                purged=purged,
+                keep_going=lambda: not stop.is_set(),
+            )
             if self._warned:
                 run(warnings.clear(self._store.admin, settings.service, "not_purged"), connection)
                 self._warned = False
         if any(purged.rows.values()):
-            _log.info("purged", **{what.replace(" ", "_"): n for what, n in purged.rows.items() if n},
-                      longest_s=round(purged.longest_s, 4))
+            _log.info(
+                "purged",
+                **{what.replace(" ", "_"): n for what, n in purged.rows.items() if n},
+                longest_s=round(purged.longest_s, 4),
+            )

@@ -93,7 +93,9 @@ def spawn(module: str) -> SpareProcess:
     try:
         process = subprocess.Popen(
             [sys.executable, "-m", module, str(theirs.fileno())],
-            pass_fds=(theirs.fileno(),), stdin=subprocess.DEVNULL, start_new_session=True,
+            pass_fds=(theirs.fileno(),),
+            stdin=subprocess.DEVNULL,
+            start_new_session=True,
         )
     except OSError:
         ours.close()
@@ -177,7 +179,7 @@ class Link:
                 self._unsent += what
             try:
                 while self._unsent:
-                    self._unsent = self._unsent[self._socket.send(self._unsent):]
+                    self._unsent = self._unsent[self._socket.send(self._unsent) :]
             except TimeoutError:
                 return  # the parent is frozen and its buffer is full; if it dies, the socket is closed
             except OSError:

@@ -78,8 +78,13 @@ class Supervisor:
     """
 
     def __init__(
-        self, tasks: Sequence[Task], *, stop_timeout_s: float = 20.0, silence_s: float = SILENCE_S,
-        early: list[SpareProcess] | None = None, spares: int = 0,
+        self,
+        tasks: Sequence[Task],
+        *,
+        stop_timeout_s: float = 20.0,
+        silence_s: float = SILENCE_S,
+        early: list[SpareProcess] | None = None,
+        spares: int = 0,
     ) -> None:
         if not tasks:
             raise ValueError("a supervisor without a task has nothing to do")
@@ -174,15 +179,25 @@ class Supervisor:
         elif excused:
             child.heard_at = now
         elif now - child.heard_at > (self._silence_s if child.has_beaten else START_S):
-            _log.error("child_silent", child=child.task.name, child_pid=child.process.pid,
-                       silent_s=round(now - child.heard_at, 1), effect="it is killed and started again")
+            _log.error(
+                "child_silent",
+                child=child.task.name,
+                child_pid=child.process.pid,
+                silent_s=round(now - child.heard_at, 1),
+                effect="it is killed and started again",
+            )
             child.process.kill()
             child.heard_at = now
         elif child.ready_at is None and self._stop_by is None and now - child.complained_at > UNREADY_S:
             child.complained_at = now
-            _log.warning("child_not_ready", child=child.task.name, child_pid=child.process.pid,
-                         waited_s=round(now - child.started_at), effect="some or all of its work has not begun",
-                         do="if no outage is logged, look for an import of the application that blocks")
+            _log.warning(
+                "child_not_ready",
+                child=child.task.name,
+                child_pid=child.process.pid,
+                waited_s=round(now - child.started_at),
+                effect="some or all of its work has not begun",
+                do="if no outage is logged, look for an import of the application that blocks",
+            )
 
     def _start(self, child: _Child, now: float) -> None:
         self._started_at = now
@@ -302,8 +317,12 @@ class Supervisor:
     def _end_stop(self) -> None:
         for child in self._children:
             if child.process is not None and child.process.poll() is None:
-                _log.warning("child_killed", child=child.task.name, child_pid=child.process.pid,
-                             effect="it did not stop in time; its unfinished messages run again in another process")
+                _log.warning(
+                    "child_killed",
+                    child=child.task.name,
+                    child_pid=child.process.pid,
+                    effect="it did not stop in time; its unfinished messages run again in another process",
+                )
                 self._kill(child)
 
     def _kill(self, child: _Child) -> None:

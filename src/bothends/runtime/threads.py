@@ -50,7 +50,9 @@ class ComponentThreads:
     """Runs each component in a thread. Calls ``changed``, from any thread, when a component is ready or has ended."""
 
     def __init__(
-        self, components: Sequence[Component], changed: Callable[[], None] = lambda: None,
+        self,
+        components: Sequence[Component],
+        changed: Callable[[], None] = lambda: None,
         describes: Mapping[str, object] | None = None,
     ) -> None:
         self.components = list(components)
@@ -63,7 +65,8 @@ class ComponentThreads:
         for component in self.components:
             component.ready = _Ready(self._changed)
             component.thread = threading.Thread(
-                target=self._work, args=(component,), name=f"bothends-{component.name}"[:60], daemon=True)
+                target=self._work, args=(component,), name=f"bothends-{component.name}"[:60], daemon=True
+            )
             component.thread.start()
 
     def _work(self, component: Component) -> None:
@@ -85,7 +88,8 @@ class ComponentThreads:
     def is_alive(self) -> bool:
         """Returns False if a component has ended unexpectedly, and not for an error that an operator must fix."""
         return self.stop_event.is_set() or not any(
-            m.ended and not isinstance(m.error, ConfigError | PositionLost) for m in self.components)
+            m.ended and not isinstance(m.error, ConfigError | PositionLost) for m in self.components
+        )
 
     def has_work(self) -> bool:
         """Returns whether a relay or worker still runs."""

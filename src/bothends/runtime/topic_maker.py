@@ -51,6 +51,7 @@ class TopicMaker:
 
     def before(self, run: _Run) -> _Run:
         """Returns ``run``, delayed until all is created."""
+
         def delayed(stop: threading.Event, ready: threading.Event) -> None:
             while not self.made.wait(_LOOK_S):
                 if stop.is_set():

@@ -40,8 +40,15 @@ if TYPE_CHECKING:
     from bothends.core.schedule import Schedule
 
 __all__ = [
-    "PUBLISH_RETRY", "BatchHandlerDecorator", "Consumer", "Handler", "HandlerDecorator", "Service", "gives_coroutines",
-    "check_receivers", "name_of",
+    "PUBLISH_RETRY",
+    "BatchHandlerDecorator",
+    "Consumer",
+    "Handler",
+    "HandlerDecorator",
+    "Service",
+    "gives_coroutines",
+    "check_receivers",
+    "name_of",
 ]
 
 E = TypeVar("E")
@@ -134,12 +141,22 @@ class Consumer:
 
     @overload
     def handle(
-        self, event: type[E], *, effects: bool = False, batch: Literal[False] = False, pipeline: bool = False,
+        self,
+        event: type[E],
+        *,
+        effects: bool = False,
+        batch: Literal[False] = False,
+        pipeline: bool = False,
     ) -> HandlerDecorator[E]: ...
     @overload
     def handle(self, event: type[E], *, batch: Literal[True]) -> BatchHandlerDecorator[E]: ...
     def handle(
-        self, event: type[E], *, effects: bool = False, batch: bool = False, pipeline: bool = False,
+        self,
+        event: type[E],
+        *,
+        effects: bool = False,
+        batch: bool = False,
+        pipeline: bool = False,
     ) -> HandlerDecorator[E]:
         """Registers a handler for one event type: a function ``(event)`` or ``(event, ctx)``, or a coroutine function.
 
@@ -170,7 +187,8 @@ class Consumer:
         if pipeline and (effects or batch):
             raise ConfigError(
                 f"{self.name}: a handler with {'effects' if effects else 'batch'}=True gains nothing from pipeline=True, which "
-                f"sends the writes of many calls together; remove pipeline=True")
+                f"sends the writes of many calls together; remove pipeline=True"
+            )
         return (BatchHandlerDecorator if batch else HandlerDecorator)(self, event, effects, batch, pipeline)
 
     def check_versions(self) -> None:
@@ -179,8 +197,12 @@ class Consumer:
             if not upcasters.reads_older_as_is(handler.event):
                 check_upcasters(handler.event)
             elif upcasters.warn_once(handler.event):
-                _log.warning("no_upcaster", type=handler.event.type, effect="older versions are read as the handler's version",
-                             do="write an upcaster, or add oldest=True to its @event")
+                _log.warning(
+                    "no_upcaster",
+                    type=handler.event.type,
+                    effect="older versions are read as the handler's version",
+                    do="write an upcaster, or add oldest=True to its @event",
+                )
             for event in chain(handler.event, "up"):
                 if event.codec is not None:
                     format_of(event)
@@ -280,8 +302,14 @@ class Service:
         """Lists problems of the relay and the workers in this process. ``bothends.running`` sets it while they run."""
         self.inbox = Inbox(self, schema)
         self.outbox = Outbox(
-            service=name, source=self.source, schema=schema, repeated_headers=repeated_headers,
-            relay_source=relay_source, format=format, debezium=debezium, broker_url=self._broker_url,
+            service=name,
+            source=self.source,
+            schema=schema,
+            repeated_headers=repeated_headers,
+            relay_source=relay_source,
+            format=format,
+            debezium=debezium,
+            broker_url=self._broker_url,
         )
         self.replies = replies
         self.caller: Caller = DatabaseCaller(self, schema)
@@ -316,11 +344,14 @@ class Service:
         batch_max: int = 100,
         at_most_once: bool = False,
         ordered: bool = True,
-        inbox: bool = True, inbox_keep: timedelta | Literal["forever"] | None = None,
+        inbox: bool = True,
+        inbox_keep: timedelta | Literal["forever"] | None = None,
         schema_patience: timedelta = timedelta(hours=24),
         dead_letter_topic: str | None = None,
-        gap: Literal["wait", "pass", "dead"] = "wait", gap_patience: timedelta = timedelta(minutes=15),
-        reply_to: str | Sequence[str] = "*", late: Literal["dead", "run"] = "dead",
+        gap: Literal["wait", "pass", "dead"] = "wait",
+        gap_patience: timedelta = timedelta(minutes=15),
+        reply_to: str | Sequence[str] = "*",
+        late: Literal["dead", "run"] = "dead",
     ) -> Consumer:
         """Declares one subscription.
 
@@ -358,13 +389,28 @@ class Service:
         if name in self.consumers:
             raise ConfigError(f"service {self.name} has a consumer {name!r} already; a second needs a name of its own")
         consumer = Consumer(
-            service=self, short_name=name, owner=owner, runbook=runbook, retry=retry, start=start, format=format,
+            service=self,
+            short_name=name,
+            owner=owner,
+            runbook=runbook,
+            retry=retry,
+            start=start,
+            format=format,
             declared_topics=None if topic is None else (topic,) if isinstance(topic, str) else tuple(topic),
-            timeout_s=float(timeout_s), aliases=tuple(aliases), batch_max=whole(name, "batch_max", batch_max),
+            timeout_s=float(timeout_s),
+            aliases=tuple(aliases),
+            batch_max=whole(name, "batch_max", batch_max),
             concurrency=None if concurrency is None else whole(name, "concurrency", concurrency),
-            at_most_once=at_most_once, inbox=inbox, inbox_keep=inbox_keep, schema_patience=schema_patience,
-            dead_letter_topic=dead_letter_topic, gap=gap, gap_patience=gap_patience,
-            reply_to=(reply_to,) if isinstance(reply_to, str) else tuple(reply_to), ordered=ordered, late=late,
+            at_most_once=at_most_once,
+            inbox=inbox,
+            inbox_keep=inbox_keep,
+            schema_patience=schema_patience,
+            dead_letter_topic=dead_letter_topic,
+            gap=gap,
+            gap_patience=gap_patience,
+            reply_to=(reply_to,) if isinstance(reply_to, str) else tuple(reply_to),
+            ordered=ordered,
+            late=late,
         )
         check_ranges(consumer)
         check_queues(consumer, self.consumers.values())
@@ -373,8 +419,15 @@ class Service:
         return consumer
 
     def ask(
-        self, command: object, *, reply: type[R], timeout_s: float, id: str | None = None, expires: bool = True,
-        correlation_id: str | None = None, traceparent: str | None = None,
+        self,
+        command: object,
+        *,
+        reply: type[R],
+        timeout_s: float,
+        id: str | None = None,
+        expires: bool = True,
+        correlation_id: str | None = None,
+        traceparent: str | None = None,
     ) -> R:
         """Sends a command and returns its handler's answer. The request is committed at once, on a connection of its own.
 
@@ -396,23 +449,66 @@ class Service:
             EffectNotAllowed: In a handler: while its transaction is open, without ``id``, or if it would wait for itself.
             ConfigError: Without ``Service(replies=...)``, for wrong arguments, and while 10,000 requests wait in the process.
         """
-        return cast("R", self.caller.ask(Request(
-            self.outbox, self.replies, command, reply=reply, timeout_s=timeout_s, id=id, expires=expires,
-            correlation_id=correlation_id, traceparent=traceparent)))
+        return cast(
+            "R",
+            self.caller.ask(
+                Request(
+                    self.outbox,
+                    self.replies,
+                    command,
+                    reply=reply,
+                    timeout_s=timeout_s,
+                    id=id,
+                    expires=expires,
+                    correlation_id=correlation_id,
+                    traceparent=traceparent,
+                )
+            ),
+        )
 
     async def ask_async(
-        self, command: object, *, reply: type[R], timeout_s: float, id: str | None = None, expires: bool = True,
-        correlation_id: str | None = None, traceparent: str | None = None,
+        self,
+        command: object,
+        *,
+        reply: type[R],
+        timeout_s: float,
+        id: str | None = None,
+        expires: bool = True,
+        correlation_id: str | None = None,
+        traceparent: str | None = None,
     ) -> R:
         """Asks as ``ask`` does, with its parameters, without blocking the event loop. Cancelling ends only the waiting."""
-        return cast("R", await self.caller.ask_async(Request(
-            self.outbox, self.replies, command, reply=reply, timeout_s=timeout_s, id=id, expires=expires,
-            correlation_id=correlation_id, traceparent=traceparent)))
+        return cast(
+            "R",
+            await self.caller.ask_async(
+                Request(
+                    self.outbox,
+                    self.replies,
+                    command,
+                    reply=reply,
+                    timeout_s=timeout_s,
+                    id=id,
+                    expires=expires,
+                    correlation_id=correlation_id,
+                    traceparent=traceparent,
+                )
+            ),
+        )
 
     def job(
-        self, name: str, *, every: timedelta | None = None, cron: str | None = None, timezone: str = "UTC",
-        missed: Literal["latest", "all", "skip"] = "latest", effects: bool = False, retry: Retry = Retry(),
-        timeout_s: float = 3600.0, owner: str | None = None, runbook: str | None = None, aliases: Sequence[str] = (),
+        self,
+        name: str,
+        *,
+        every: timedelta | None = None,
+        cron: str | None = None,
+        timezone: str = "UTC",
+        missed: Literal["latest", "all", "skip"] = "latest",
+        effects: bool = False,
+        retry: Retry = Retry(),
+        timeout_s: float = 3600.0,
+        owner: str | None = None,
+        runbook: str | None = None,
+        aliases: Sequence[str] = (),
     ) -> HandlerDecorator[JobRun]:
         """Declares a function ``(run, ctx)`` that workers run on a schedule, one run at a time.
 
@@ -435,8 +531,17 @@ class Service:
         if retry.then == "hold":
             raise ConfigError(f"job {name}: a dead run holds nothing; Retry(attempts=None) lets later runs wait for a failure")
         consumer = self.consumer(
-            name, topic=(), owner=owner, runbook=runbook, retry=retry, timeout_s=timeout_s, aliases=aliases, concurrency=1,
-            batch_max=1, inbox_keep=timedelta(days=7, seconds=retry_horizon_s(retry) + 1))
+            name,
+            topic=(),
+            owner=owner,
+            runbook=runbook,
+            retry=retry,
+            timeout_s=timeout_s,
+            aliases=aliases,
+            concurrency=1,
+            batch_max=1,
+            inbox_keep=timedelta(days=7, seconds=retry_horizon_s(retry) + 1),
+        )
         consumer.schedule = schedule
         return consumer.handle(JobRun, effects=effects)
 
@@ -462,4 +567,5 @@ def check_receivers(services: Sequence[Service]) -> None:
             if others := [one.name for one in consumers if one is not first and command in one.commands]:
                 raise ConfigError(
                     f"{first.name} and {others[0]} both handle the command {command!r}, so it would be carried out twice; keep "
-                    f"one handler, and let it emit an event for the other")
+                    f"one handler, and let it emit an event for the other"
+                )

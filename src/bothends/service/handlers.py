@@ -82,7 +82,12 @@ class HandlerDecorator(Generic[E]):
     """The decorator that ``consumer.handle(Event)`` returns. It returns the function unchanged, so a unit test can call it."""
 
     def __init__(
-        self, consumer: _Registers, event: type[E], effects: bool, batch: bool = False, pipeline: bool = False,
+        self,
+        consumer: _Registers,
+        event: type[E],
+        effects: bool,
+        batch: bool = False,
+        pipeline: bool = False,
     ) -> None:
         self._consumer, self._event, self._effects, self._batch, self._pipeline = consumer, event, effects, batch, pipeline
 
@@ -95,8 +100,7 @@ class HandlerDecorator(Generic[E]):
 
     def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]:
         parameters = [
-            p for p in inspect.signature(fn).parameters.values()
-            if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)
+            p for p in inspect.signature(fn).parameters.values() if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)
         ]
         required = [p for p in parameters if p.default is p.empty]
         called = name_of(fn)
@@ -115,11 +119,19 @@ class HandlerDecorator(Generic[E]):
                 f"for events"
             )
         # With a synchronous ctx, a decorator may wrap a coroutine function and run it, so only the decorated function counts.
-        is_async = inspect.iscoroutinefunction(fn) if context in ("Context", "BatchContext") else gives_coroutines(
-            fn, declared=context in _CONTEXTS)
+        is_async = (
+            inspect.iscoroutinefunction(fn)
+            if context in ("Context", "BatchContext")
+            else gives_coroutines(fn, declared=context in _CONTEXTS)
+        )
         handler = Handler(
-            event=describe(self._event), function=fn, is_async=is_async,
-            takes_context=len(parameters) > 1, effects=self._effects, batch=self._batch, pipeline=self._pipeline,
+            event=describe(self._event),
+            function=fn,
+            is_async=is_async,
+            takes_context=len(parameters) > 1,
+            effects=self._effects,
+            batch=self._batch,
+            pipeline=self._pipeline,
         )
         if self._effects and not handler.takes_context:
             raise ConfigError(f"{called}: effects=True needs (event, ctx): it calls ctx.begin() itself")

@@ -57,13 +57,17 @@ def check_sequence(consumer: Declared, handler: Handler) -> None:
     if consumer.gap not in ("wait", "pass", "dead") or not timedelta(0) < patience <= GAP_PATIENCE_MAX:
         raise ConfigError(f"consumer {name}: gap is 'wait', 'pass' or 'dead', and gap_patience above 0 and at most 7 days")
     if handler.effects and consumer.gap == "pass" and any(queue_of(topic) for topic in consumer.declared_topics or ()):
-        raise ConfigError(f"consumer {name}: with gap='pass' on a queue, the outside call for an old version could end after "
-                          f"that for a newer one; use gap='wait', or emit an event and make the call in its handler")
+        raise ConfigError(
+            f"consumer {name}: with gap='pass' on a queue, the outside call for an old version could end after "
+            f"that for a newer one; use gap='wait', or emit an event and make the call in its handler"
+        )
     for other in (one.event for one in consumer.handlers.values() if one.event.sequence is not None):
         shared = consumer.declared_topics is not None or other.topic == event.topic
         if shared and isinstance(other.key, str) and isinstance(event.key, str) and other.key != event.key:
-            raise ConfigError(f"consumer {name}: versions are counted per topic and key, so {other.key} 7 and {event.key} 7 "
-                              f"would be one entity; make a consumer for each, or give key= a function if they are one")
+            raise ConfigError(
+                f"consumer {name}: versions are counted per topic and key, so {other.key} 7 and {event.key} 7 "
+                f"would be one entity; make a consumer for each, or give key= a function if they are one"
+            )
 
 
 def whole(consumer: str, option: str, value: object) -> int:
@@ -89,11 +93,14 @@ def check_ranges(consumer: Declared) -> None:
 def check_keep(service: str, keep: object, *, debezium: bool) -> None:
     """Raises ConfigError unless ``keep`` is None, or a value of ``outbox_keep`` that can work."""
     if keep is not None and not (isinstance(keep, timedelta) and timedelta(minutes=1) <= keep <= timedelta(days=3_660)):
-        raise ConfigError(f"service {service}: outbox_keep={keep!r} is no duration from a minute to ten years; write "
-                          "timedelta(days=7)")
+        raise ConfigError(
+            f"service {service}: outbox_keep={keep!r} is no duration from a minute to ten years; write timedelta(days=7)"
+        )
     if keep is not None and debezium:
-        raise ConfigError(f"service {service}: only a relay keeps published events, and Debezium publishes these; remove "
-                          "outbox_keep= or debezium=True")
+        raise ConfigError(
+            f"service {service}: only a relay keeps published events, and Debezium publishes these; remove "
+            "outbox_keep= or debezium=True"
+        )
 
 
 def check_queues(consumer: Declared, others: Iterable[Declared]) -> None:
@@ -108,10 +115,14 @@ def check_queues(consumer: Declared, others: Iterable[Declared]) -> None:
         raise ConfigError(f"consumer {name} reads queues and topics: make a consumer for each kind")
     for other in others:
         if shared := set(queues) & set(other.declared_topics or ()):
-            raise ConfigError(f"consumers {other.name} and {name} read {shared.pop()!r}: each would get a part of its "
-                              f"messages; give one consumer all handlers, or bind a second queue")
+            raise ConfigError(
+                f"consumers {other.name} and {name} read {shared.pop()!r}: each would get a part of its "
+                f"messages; give one consumer all handlers, or bind a second queue"
+            )
     if consumer.start != "earliest" or consumer.at_most_once:
         raise ConfigError(f"consumer {name}: a queue has no positions, so start= and at_most_once= are for topics")
     if consumer.format is not None and (consumer.format.key is not None or consumer.format.id is ForeignJson.POSITION):
-        raise ConfigError(f"consumer {name}: a queue has neither order nor positions: its format takes no key=, and its id= "
-                          f"is a field or ForeignJson.BODY_HASH")
+        raise ConfigError(
+            f"consumer {name}: a queue has neither order nor positions: its format takes no key=, and its id= "
+            f"is a field or ForeignJson.BODY_HASH"
+        )

@@ -18,7 +18,8 @@ def check_begin(begin: object) -> None:
     if called or not callable(begin) or inspect.isgeneratorfunction(begin) or inspect.isasyncgenfunction(begin):
         raise ConfigError(
             "begin= takes a function that opens a transaction: pass Session.begin or engine.begin, without parentheses. "
-            "A function with `yield` needs @contextmanager or @asynccontextmanager, and must commit at its end")
+            "A function with `yield` needs @contextmanager or @asynccontextmanager, and must commit at its end"
+        )
 
 
 def check_commits(manager: object) -> None:
@@ -28,7 +29,8 @@ def check_commits(manager: object) -> None:
     if handle is not None and handle.name in ("session", "sqlalchemy", "aiosqlite"):
         raise ConfigError(
             f"begin= returned a {cls.__name__}, which does not commit at the end of a `with` block: pass "
-            f"Session.begin, engine.begin, or a context manager of your own that commits")
+            f"Session.begin, engine.begin, or a context manager of your own that commits"
+        )
 
 
 class Strict:

@@ -39,7 +39,8 @@ class BlindSpots(NamedTuple):
 def blind_spots(texts: SqlTexts, consumer: int) -> Steps[BlindSpots]:
     """Alone or inside."""
     found = yield texts.sql(
-        "select {unix}, purged_until, {age:started_at}, start_at from {s}.consumers where id = :id", id=consumer)
+        "select {unix}, purged_until, {age:started_at}, start_at from {s}.consumers where id = :id", id=consumer
+    )
     now_s, purged_until, age_s, declared = found.rows[0] if found.rows else (0.0, 0.0, 0.0, "")
     ignored = {type_: now_s - ago_s for type_, ago_s in (yield from seen(texts, "ignored", consumer)).items()}
     return BlindSpots(now_s, purged_until, ignored, now_s - float(age_s), declared, (yield from starts(texts, consumer)))

@@ -67,14 +67,16 @@ def carried(texts: SqlTexts, consumer: Recorded, *, lock: bool = False) -> Steps
     note = json.loads(found.rows[0][0])
     if isinstance(note, dict):
         return msgspec.convert(note, Carried)
-    return Carried(consumer.group, consumer.group[max(0, consumer.group.rfind(f"{consumer.service}.")):], tuple(note))
+    return Carried(consumer.group, consumer.group[max(0, consumer.group.rfind(f"{consumer.service}.")) :], tuple(note))
 
 
 def keep(texts: SqlTexts, consumer: int, note: Carried) -> Steps[None]:
     """Inside, after ``carried`` with ``lock``. Stores the note."""
     yield texts.change(
-        "update {s}.meta set value = :value where name = :name", name=note_row(consumer),
-        value=msgspec.json.encode(note).decode())
+        "update {s}.meta set value = :value where name = :name",
+        name=note_row(consumer),
+        value=msgspec.json.encode(note).decode(),
+    )
 
 
 def id_name(note: Carried | None, group: str) -> str:

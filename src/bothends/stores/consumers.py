@@ -10,7 +10,16 @@ from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Sql, Steps
 
 __all__ = [
-    "LOST_TOPIC", "SEEN_MAX", "STALLED_S", "WORKER_GONE_S", "Recorded", "Seen", "applications", "by_name", "recorded", "seen",
+    "LOST_TOPIC",
+    "SEEN_MAX",
+    "STALLED_S",
+    "WORKER_GONE_S",
+    "Recorded",
+    "Seen",
+    "applications",
+    "by_name",
+    "recorded",
+    "seen",
     "seen_row",
 ]
 
@@ -76,10 +85,12 @@ def recorded(table: Callable[[str], str]) -> Steps[list[Recorded]]:
     found = yield Sql(
         f"select id, name, group_name, service, former, topics, database, processed > 0 or exists "
         f"(select 1 from {table('inbox')} i where i.consumer = c.id), topics = '[]' and start_at = '' "
-        f"from {table('consumers')} c order by id limit {_CONSUMERS_MAX}")
+        f"from {table('consumers')} c order by id limit {_CONSUMERS_MAX}"
+    )
     return [
-        Recorded(id, name, group, service, tuple(json.loads(former)), tuple(json.loads(topics)), database, bool(handled),
-                 bool(loop))
+        Recorded(
+            id, name, group, service, tuple(json.loads(former)), tuple(json.loads(topics)), database, bool(handled), bool(loop)
+        )
         for id, name, group, service, former, topics, database, handled, loop in found.rows
     ]
 
@@ -94,7 +105,9 @@ def seen(texts: SqlTexts, kind: Seen, consumer: int) -> Steps[dict[str, float]]:
     first = seen_row(kind, consumer, "")
     found = yield texts.sql(
         "select name, value, {unix} from {s}.meta where name like :rows order by value desc, name limit :most",
-        rows=f"{first}%", most=SEEN_MAX)
+        rows=f"{first}%",
+        most=SEEN_MAX,
+    )
     return {name.removeprefix(first): max(0.0, now - float(at)) for name, at, now in found.rows}
 
 

@@ -56,8 +56,18 @@ if TYPE_CHECKING:
     from bothends.stores.steps import Executor, Steps
 
 __all__ = [
-    "AdminSteps", "EffectSteps", "HeldSteps", "InboxSteps", "LeaseSteps", "MarkerSteps", "OutboxSteps", "ParkingSteps",
-    "RelaySteps", "RowSteps", "SessionSteps", "Store",
+    "AdminSteps",
+    "EffectSteps",
+    "HeldSteps",
+    "InboxSteps",
+    "LeaseSteps",
+    "MarkerSteps",
+    "OutboxSteps",
+    "ParkingSteps",
+    "RelaySteps",
+    "RowSteps",
+    "SessionSteps",
+    "Store",
 ]
 
 

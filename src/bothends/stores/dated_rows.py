@@ -25,14 +25,18 @@ def write(texts: SqlTexts, name: str, fields: Sequence[object]) -> Steps[None]:
     yield texts.change(
         "insert into {s}.meta (name, value) values (:name, cast({unix} as text) || ' ' || cast(:value as text)) "
         "on conflict (name) do update set value = excluded.value",
-        name=name, value=json.dumps(fields))
+        name=name,
+        value=json.dumps(fields),
+    )
 
 
 def read(texts: SqlTexts, prefix: str, most: int) -> Steps[list[DatedRow]]:
     """Returns the rows whose names begin with ``prefix``, the latest first."""
     found = yield texts.sql(
         "select name, value, {unix} from {s}.meta where name like :rows order by value desc limit :most",
-        rows=f"{prefix}%", most=most)
+        rows=f"{prefix}%",
+        most=most,
+    )
     rows = []
     for name, value, now_s in found.rows:
         at_s, _, fields = value.partition(" ")

@@ -18,9 +18,18 @@ from bothends.stores.steps import Result, Sql, pyformat
 
 __all__ = ["DjangoExecutor", "dialect_of", "in_transaction", "lent", "may_fail_on_locks", "own_broker", "typed", "url_of"]
 
-_ONLY_DJANGO = frozenset({
-    "assume_role", "client_encoding", "context", "cursor_factory", "isolation_level", "pool", "prepare_threshold",
-    "server_side_binding"})
+_ONLY_DJANGO = frozenset(
+    {
+        "assume_role",
+        "client_encoding",
+        "context",
+        "cursor_factory",
+        "isolation_level",
+        "pool",
+        "prepare_threshold",
+        "server_side_binding",
+    }
+)
 """Entries of ``OPTIONS`` that are no parameters of libpq, or that bothends sets itself."""
 
 
@@ -157,8 +166,9 @@ class _Lent:
 
 def lent(wrapper: Any, driver: object) -> Any:
     """Returns a connection of Django with the backend and settings of ``wrapper``, on the worker's connection ``driver``."""
-    options = {name: value for name, value in wrapper.settings_dict["OPTIONS"].items()
-               if name not in ("pool", "isolation_level")}
+    options = {
+        name: value for name, value in wrapper.settings_dict["OPTIONS"].items() if name not in ("pool", "isolation_level")
+    }
     settings = wrapper.settings_dict | {"OPTIONS": options, "AUTOCOMMIT": True, "CONN_HEALTH_CHECKS": False}
     made = _lent_class(wrapper.__class__)(settings, wrapper.alias)
     made.bothends_driver = driver

@@ -19,8 +19,15 @@ if TYPE_CHECKING:
     import sqlalchemy
 
 __all__ = [
-    "AiosqliteExecutor", "AsyncpgExecutor", "Psycopg2Executor", "PsycopgAsyncExecutor", "PsycopgExecutor",
-    "SqlalchemyExecutor", "SqliteExecutor", "fetched", "like_aiosqlite",
+    "AiosqliteExecutor",
+    "AsyncpgExecutor",
+    "Psycopg2Executor",
+    "PsycopgAsyncExecutor",
+    "PsycopgExecutor",
+    "SqlalchemyExecutor",
+    "SqliteExecutor",
+    "fetched",
+    "like_aiosqlite",
 ]
 
 _UNKNOWN = Result([], -1)

@@ -73,7 +73,7 @@ def within(error: BaseException) -> Iterator[BaseException]:
     for one in found:
         yield one
         parts = one.exceptions if isinstance(one, BaseExceptionGroup) else (one.__cause__ or one.__context__,)
-        found += [part for part in parts if part is not None][:_WITHIN_MAX - len(found)]
+        found += [part for part in parts if part is not None][: _WITHIN_MAX - len(found)]
 
 
 def fault_within(error: BaseException) -> StoreFault | None:
@@ -85,7 +85,8 @@ def cannot_work(error: BaseException) -> bool:
     """Returns whether ``error`` shows an outage of a database that still answers. A connection error is then about a foreign
     server, and a limit such as ``temp_file_limit`` about one statement."""
     return fault_within(error) is StoreFault.UNAVAILABLE and not any(
-        (sqlstate_of(one) or "").startswith(("08", "53400")) for one in within(error))
+        (sqlstate_of(one) or "").startswith(("08", "53400")) for one in within(error)
+    )
 
 
 def is_full(error: BaseException) -> bool:

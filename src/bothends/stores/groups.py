@@ -23,8 +23,10 @@ __all__ = ["GroupRows", "GroupShare", "LogPosition", "TopicLog", "sqlite_groups"
 
 _COLUMNS = ("in_log", "in_number", "at_epoch", "to_position")
 _ROWS = "{rows:v in_log text, in_number int, at_epoch bigint, to_position bigint}"
-_LOCKED = (f"(select v.* from {{s}}.group_positions as o join {_ROWS} on o.log = v.in_log and o.number = v.in_number "
-           "where o.group_name = :group_name order by o.log, o.number {lock}) as v")
+_LOCKED = (
+    f"(select v.* from {{s}}.group_positions as o join {_ROWS} on o.log = v.in_log and o.number = v.in_number "
+    "where o.group_name = :group_name order by o.log, o.number {lock}) as v"
+)
 """Locks the given positions in one order. Without it, two members that change the same rows at once could be a deadlock."""
 _FORGOTTEN_S = 3_600
 """Members that were silent for this many seconds are deleted. They lost their partitions much earlier, when their lease
@@ -78,16 +80,29 @@ class GroupRows:
     def join(self, group: str, name: str, token: str, topics: Sequence[str]) -> Steps[None]:
         """Makes the process ``token`` the member of that name. If another process had the name, its partitions are free at
         once."""
-        yield self._sql("delete from {s}.group_members where group_name = :group_name and abs({seconds} - seen) > "
-                        f"{_FORGOTTEN_S}", group_name=group)
+        yield self._sql(
+            f"delete from {{s}}.group_members where group_name = :group_name and abs({{seconds}} - seen) > {_FORGOTTEN_S}",
+            group_name=group,
+        )
         yield self._sql(
             "insert into {s}.group_members (group_name, name, token, topics, seen) "
             "values (:group_name, :name, :token, :topics, {seconds}) on conflict (group_name, name) do update set "
             "token = excluded.token, topics = excluded.topics, seen = excluded.seen",
-            group_name=group, name=name, token=token, topics=json.dumps(sorted(topics)))
+            group_name=group,
+            name=name,
+            token=token,
+            topics=json.dumps(sorted(topics)),
+        )
 
     def beat(
-        self, group: str, name: str, token: str, logs: Sequence[TopicLog], topics: Sequence[str], *, lease_s: float,
+        self,
+        group: str,
+        name: str,
+        token: str,
+        logs: Sequence[TopicLog],
+        topics: Sequence[str],
+        *,
+        lease_s: float,
     ) -> Steps[GroupShare | None]:
         """Renews the member's lease and takes the free partitions that it should get. Returns None if another process has
         taken the name. ``logs`` are the existing ones among the member's ``topics``."""
@@ -95,17 +110,24 @@ class GroupRows:
             "insert into {s}.group_members as m (group_name, name, token, topics, seen) "
             "values (:group_name, :name, :token, :topics, {seconds}) on conflict (group_name, name) do update set "
             "seen = excluded.seen where m.token = excluded.token",
-            group_name=group, name=name, token=token, topics=json.dumps(sorted(topics)))
+            group_name=group,
+            name=name,
+            token=token,
+            topics=json.dumps(sorted(topics)),
+        )
         if not renewed.count:
             return None
         live = yield self._sql(
             f"select name, token, topics from {{s}}.group_members where group_name = :group_name and {_LIVE}",
-            group_name=group, lease_s=lease_s)
+            group_name=group,
+            lease_s=lease_s,
+        )
         readers = {who: (whose, json.loads(read)) for who, whose, read in live.rows} | {name: (token, list(topics))}
         names = {whose: who for who, (whose, _) in readers.items()}
         found = yield self._sql(
             "select log, number, epoch, position, member from {s}.group_positions where group_name = :group_name",
-            group_name=group)
+            group_name=group,
+        )
         owners: dict[str, dict[int, str]] = {}
         known: dict[str, dict[int, LogPosition]] = {}
         for *position, owner in found.rows:
@@ -134,7 +156,11 @@ class GroupRows:
         taken = yield self._sql(
             f"update {{s}}.group_positions as p set member = :token, epoch = p.epoch + 1 from {_LOCKED} "
             "where p.group_name = :group_name and p.log = v.in_log and p.number = v.in_number and p.epoch = v.at_epoch "
-            "returning log, number, epoch, position", taking, group_name=group, token=token)
+            "returning log, number, epoch, position",
+            taking,
+            group_name=group,
+            token=token,
+        )
         return [LogPosition(*row) for row in taken.rows]
 
     def begin(self, group: str, topic: str, log: str, positions: Mapping[int, int]) -> Steps[None]:
@@ -143,7 +169,10 @@ class GroupRows:
             "insert into {s}.group_positions (group_name, log, number, topic, position) "
             f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} where true "
             "order by v.in_number on conflict (group_name, log, number) do nothing",
-            [LogPosition(log, number, 0, position) for number, position in positions.items()], group_name=group, topic=topic)
+            [LogPosition(log, number, 0, position) for number, position in positions.items()],
+            group_name=group,
+            topic=topic,
+        )
 
     def store(self, group: str, positions: Sequence[LogPosition]) -> Steps[list[tuple[str, int]]]:
         """Moves positions forward, never back. Returns the partitions (log, number) that no other member has taken since."""
@@ -151,7 +180,10 @@ class GroupRows:
             "update {s}.group_positions as p "
             f"set position = case when v.to_position > p.position then v.to_position else p.position end from {_LOCKED} "
             "where p.group_name = :group_name and p.log = v.in_log and p.number = v.in_number and p.epoch = v.at_epoch "
-            "returning log, number", positions, group_name=group)
+            "returning log, number",
+            positions,
+            group_name=group,
+        )
         return [(log, number) for log, number in stored.rows]
 
     def give_up(self, group: str, token: str, partitions: Iterable[tuple[str, int]]) -> Steps[None]:
@@ -159,23 +191,31 @@ class GroupRows:
         yield self._sql(
             f"update {{s}}.group_positions as p set member = '' from {_LOCKED} "
             "where p.group_name = :group_name and p.log = v.in_log and p.number = v.in_number and p.member = :token",
-            [LogPosition(log, number, 0, 0) for log, number in partitions], group_name=group, token=token)
+            [LogPosition(log, number, 0, 0) for log, number in partitions],
+            group_name=group,
+            token=token,
+        )
 
     def leave(self, group: str, token: str) -> Steps[None]:
         """Ends the membership, which frees the member's partitions."""
-        yield self._sql("delete from {s}.group_members where group_name = :group_name and token = :token",
-                        group_name=group, token=token)
+        yield self._sql(
+            "delete from {s}.group_members where group_name = :group_name and token = :token", group_name=group, token=token
+        )
 
     def positions(self, group: str) -> Steps[list[LogPosition]]:
         found = yield self._sql(
             "select log, number, epoch, position from {s}.group_positions where group_name = :group_name order by log, number",
-            group_name=group)
+            group_name=group,
+        )
         return [LogPosition(*row) for row in found.rows]
 
     def has_read(self, group: str, topic: str) -> Steps[bool]:
         """Returns whether the group has a position in this topic, or in a deleted one of the same name."""
-        found = yield self._sql("select count(*) from {s}.group_positions where group_name = :group_name and topic = :topic",
-                                group_name=group, topic=topic)
+        found = yield self._sql(
+            "select count(*) from {s}.group_positions where group_name = :group_name and topic = :topic",
+            group_name=group,
+            topic=topic,
+        )
         return bool(found.rows[0][0])
 
     def set_position(self, group: str, topic: str, log: str, number: int, position: int, *, lease_s: float) -> Steps[bool]:
@@ -184,13 +224,20 @@ class GroupRows:
             "insert into {s}.group_positions as p (group_name, log, number, topic, position) "
             f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} where {_DESERTED} "
             "on conflict (group_name, log, number) do update set position = excluded.position, epoch = p.epoch + 1",
-            [LogPosition(log, number, 0, position)], group_name=group, topic=topic, lease_s=lease_s)
+            [LogPosition(log, number, 0, position)],
+            group_name=group,
+            topic=topic,
+            lease_s=lease_s,
+        )
         return bool(done.count)
 
     def forget(self, group: str, *, lease_s: float) -> Steps[bool]:
         """Deletes the group's positions. Returns False, and changes nothing, if it has a live member."""
-        yield self._sql(f"delete from {{s}}.group_positions where group_name = :group_name and {_DESERTED}",
-                        group_name=group, lease_s=lease_s)
+        yield self._sql(
+            f"delete from {{s}}.group_positions where group_name = :group_name and {_DESERTED}",
+            group_name=group,
+            lease_s=lease_s,
+        )
         return (yield from self.is_deserted(group, lease_s=lease_s))
 
     def is_deserted(self, group: str, *, lease_s: float) -> Steps[bool]:

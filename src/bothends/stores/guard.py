@@ -125,7 +125,10 @@ class Guard:
     _values: tuple[Any, ...] = ()
 
     def keep(
-        self, driver: object, add: Callable[[Sequence[OutboxRow]], Steps[None]], ask: Callable[[Steps[None]], Any],
+        self,
+        driver: object,
+        add: Callable[[Sequence[OutboxRow]], Steps[None]],
+        ask: Callable[[Steps[None]], Any],
     ) -> None:
         """Remembers the connection's settings. Must be called once the connection is as each handler should find it.
         ``driver`` is what handlers get, ``add`` writes emitted events, and ``ask`` runs steps on this connection."""
@@ -212,7 +215,8 @@ class Guard:
         if (run := RUNNING.get()) is not None and run.over:
             raise too_late(
                 "a task uses the worker's connection after the handler has returned or failed: use asyncio.TaskGroup, which "
-                "ends its tasks, instead of gather or create_task")
+                "ends its tasks, instead of gather or create_task"
+            )
         if self._process is not None and self._process != os.getpid():
             raise RuntimeError("a process that a handler has forked uses the worker's connection: open one of its own there")
 
@@ -242,13 +246,15 @@ class Guard:
         if self.thread is not None and self.thread != get_ident():
             raise too_late(
                 "a thread uses the worker's connection after the handler has returned or failed: wait in the handler for the "
-                "threads that it starts")
+                "threads that it starts"
+            )
 
     def refuse_after_the_end(self) -> NoReturn:
         """Refuses a statement of a handler whose transaction has ended, since it would be committed at once."""
         raise HandlerEndedTransaction(
             "the handler went on after a statement had ended the worker's transaction (ROLLBACK, ON CONFLICT ROLLBACK, "
-            "RAISE(ROLLBACK)): use a savepoint, or let the error out")
+            "RAISE(ROLLBACK)): use a savepoint, or let the error out"
+        )
 
     def refuse(self, what: str) -> None:
         self.stay()

@@ -12,8 +12,18 @@ from bothends.errors import Blame, BothendsError
 from bothends.stores.rows import OrderingKey
 
 __all__ = [
-    "HEADS_BYTES_MAX", "LAPSES_MAX", "WAITING_MAX", "Admitted", "Consumed", "Entry", "Known", "Lease", "OpenRun", "Parked",
-    "RegisteredConsumer", "StartMarkerGone",
+    "HEADS_BYTES_MAX",
+    "LAPSES_MAX",
+    "WAITING_MAX",
+    "Admitted",
+    "Consumed",
+    "Entry",
+    "Known",
+    "Lease",
+    "OpenRun",
+    "Parked",
+    "RegisteredConsumer",
+    "StartMarkerGone",
 ]
 
 WAITING_MAX = 16

@@ -164,15 +164,14 @@ def _join_session(session: Any, work: Work[T], writes: bool) -> T:
 def _several_databases(trouble: str) -> ConfigError:
     return ConfigError(
         f"this session has several databases and {trouble}; use a session without binds=, or the connection that the business "
-        f"rows go through: add(session.connection(bind_arguments={{'mapper': Order}}), ...)")
+        f"rows go through: add(session.connection(bind_arguments={{'mapper': Order}}), ...)"
+    )
 
 
 def _join_sqlalchemy(connection: sqlalchemy.Connection, work: Work[T], writes: bool) -> T:
     dialect = connection.dialect
     if dialect.driver not in _DRIVERS:
-        raise TypeError(
-            f"SQLAlchemy's {dialect.name}+{dialect.driver} cannot be joined; use one of: {', '.join(_DRIVERS)}"
-        )
+        raise TypeError(f"SQLAlchemy's {dialect.name}+{dialect.driver} cannot be joined; use one of: {', '.join(_DRIVERS)}")
     if writes:
         _check_sqlalchemy(connection)
     name: Dialect = "sqlite" if dialect.name == "sqlite" else "postgresql"
@@ -194,11 +193,15 @@ class _Explaining:
         if isinstance(lite, UnicodeEncodeError) or sqlstate_of(error) == _UNTRANSLATABLE:
             raise InvalidEvent(
                 "an id, source, type or attribute has a character that the encoding of the database or the connection lacks; "
-                "roll back, and leave the character out or use the encoding UTF8") from error
+                "roll back, and leave the character out or use the encoding UTF8"
+            ) from error
         unknown_in_sqlite = attribute_of(lite, "sqlite_errorcode") == sqlite3.SQLITE_ERROR
         if unknown_in_sqlite or sqlstate_of(error) in _NO_SUCH_THING:
-            error.add_note(hint(
-                "The tables of bothends may be missing: see `bothends schema status`; `bothends schema apply` creates them"))
+            error.add_note(
+                hint(
+                    "The tables of bothends may be missing: see `bothends schema status`; `bothends schema apply` creates them"
+                )
+            )
 
 
 _EXPLAINING = _Explaining()
@@ -216,8 +219,8 @@ def _check_sqlalchemy(connection: sqlalchemy.Connection) -> None:
         alone = _sqlite_commits_by_itself(driver)
     if alone:
         raise _no_transaction(
-            "SQLAlchemy in AUTOCOMMIT", "with engine.begin() as connection: ..., on an engine without "
-            "isolation_level='AUTOCOMMIT'"
+            "SQLAlchemy in AUTOCOMMIT",
+            "with engine.begin() as connection: ..., on an engine without isolation_level='AUTOCOMMIT'",
         )
     if connection.dialect.name == "sqlite" and connection.in_nested_transaction() and not _begun(connection, driver):
         raise UnsafeSavepoint(

@@ -19,14 +19,33 @@ from bothends.stores.dialect import AdminSteps, SqlTexts
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Head", "Keep", "KeptTopic", "NewPage", "events_of", "first_page", "heads", "held_names", "keep", "keeps", "list_pages",
-    "manifest_rows", "manifests_of", "newest", "note_added", "now_s", "oldest", "put_first", "set_keep", "topics", "unlisted",
+    "Head",
+    "Keep",
+    "KeptTopic",
+    "NewPage",
+    "events_of",
+    "first_page",
+    "heads",
+    "held_names",
+    "keep",
+    "keeps",
+    "list_pages",
+    "manifest_rows",
+    "manifests_of",
+    "newest",
+    "note_added",
+    "now_s",
+    "oldest",
+    "put_first",
+    "set_keep",
+    "topics",
+    "unlisted",
 ]
 
 _KEEP = "keep:"
 _SOURCES_MAX = _TOPICS_MAX = 10_000
 _HEADS_MAX, _READ_BYTES = 500, 8 * 1024 * 1024
-_NEVER, _FIRST_SEQ, _PUT_MAX = 1e12, -10**12, 100
+_NEVER, _FIRST_SEQ, _PUT_MAX = 1e12, -(10**12), 100
 _HEAD = "select id, source, topic, at, count, size, coalesce(manifest, 0), length(ids) from {s}.kept"
 
 
@@ -86,14 +105,17 @@ def now_s(texts: SqlTexts) -> Steps[float]:
 
 def keeps(texts: SqlTexts) -> Steps[dict[str, Keep]]:
     found = yield texts.sql(
-        "select name, value from {s}.meta where name like :rows limit :most", rows=f"{_KEEP}%", most=_SOURCES_MAX)
+        "select name, value from {s}.meta where name like :rows limit :most", rows=f"{_KEEP}%", most=_SOURCES_MAX
+    )
     return {name.removeprefix(_KEEP): Keep(*json.loads(value)[:4]) for name, value in found.rows}
 
 
 def set_keep(texts: SqlTexts, source: str, declared: Keep) -> Steps[None]:
     yield texts.change(
         "insert into {s}.meta (name, value) values (:name, :value) on conflict (name) do update set value = excluded.value",
-        name=_KEEP + source, value=json.dumps(declared))
+        name=_KEEP + source,
+        value=json.dumps(declared),
+    )
 
 
 # Writing
@@ -105,21 +127,30 @@ def keep(admin: AdminSteps, held: HeldSteps, me: int, pages: Sequence[NewPage]) 
     params: dict[str, Any] = {}
     rows = []
     for n, page in enumerate(pages):
-        params |= {f"source_{n}": page.source, f"topic_{n}": page.topic, f"count_{n}": page.count, f"ids_{n}": page.ids,
-                   f"events_{n}": page.events, f"manifest_{n}": None if manifests.has_manifests(page.topic) else 0}
+        params |= {
+            f"source_{n}": page.source,
+            f"topic_{n}": page.topic,
+            f"count_{n}": page.count,
+            f"ids_{n}": page.ids,
+            f"events_{n}": page.events,
+            f"manifest_{n}": None if manifests.has_manifests(page.topic) else 0,
+        }
         rows.append(
             f"select {n} as n, cast(:source_{n} as text) as source, cast(:topic_{n} as text) as topic, "
             f"cast(:count_{n} as int) as count, cast(:manifest_{n} as bigint) as manifest, "
-            f"cast(:ids_{n} as {admin.blob}) as ids, cast(:events_{n} as {admin.blob}) as events")
+            f"cast(:ids_{n} as {admin.blob}) as ids, cast(:events_{n} as {admin.blob}) as events"
+        )
     text = (
         "insert into {s}.kept (source, topic, at, count, size, manifest, ids, events) select source, topic, {unix}, count, "
-        f"length(events), manifest, ids, events from ({' union all '.join(rows)}) p where true")
+        f"length(events), manifest, ids, events from ({' union all '.join(rows)}) p where true"
+    )
     return held.fenced(me, [Change(text, params, " order by n" if len(pages) > 1 else "")], flush=False)
 
 
 def topics(texts: SqlTexts) -> Steps[list[KeptTopic]]:
     found = yield texts.sql(
-        f"select {', '.join(KeptTopic._fields)} from {{s}}.kept_topics order by ended, source, topic limit {_TOPICS_MAX}")
+        f"select {', '.join(KeptTopic._fields)} from {{s}}.kept_topics order by ended, source, topic limit {_TOPICS_MAX}"
+    )
     return [KeptTopic(*row[:-1], bool(row[-1])) for row in found.rows]  # type: ignore[call-arg]
 
 
@@ -132,25 +163,37 @@ def unlisted(texts: SqlTexts, most: int) -> Steps[list[Head]]:
 def list_pages(held: HeldSteps, texts: SqlTexts, me: int, now: KeptTopic, pages: Sequence[Sequence[Head]]) -> Steps[bool]:
     """Gives each of ``pages`` the number of a manifest, up to ``now.listed``, and stores ``now``. Fenced."""
     first = now.listed - len(pages) + 1
-    listed = [{"page": head.id, "number": number, "size": len(some)}
-              for number, some in enumerate(pages, first) for head in some]
+    listed = [
+        {"page": head.id, "number": number, "size": len(some)} for number, some in enumerate(pages, first) for head in some
+    ]
     casts = ("text", "text", "text", "float", "bigint", "bigint", "float", "float", "boolean")
     values = ", ".join(f"cast(:{name} as {kind})" for name, kind in zip(KeptTopic._fields, casts, strict=True))
     changed = ", ".join(f"{name} = excluded.{name}" for name in ("listed", "listed_at", "busy_at", "ended"))
-    return held.fenced(me, [
-        Change("update {s}.kept as k set manifest = numbers.number, pages = numbers.size "
-               "from {rows:numbers page bigint, number bigint, size int} where k.id = numbers.page and k.id {any:pages}",
-               {"numbers": json.dumps(listed), "pages": texts.values(one["page"] for one in listed)}),
-        Change(f"insert into {{s}}.kept_topics ({', '.join(KeptTopic._fields)}) select {values} where true", now._asdict(),
-               f" on conflict (source, topic) do update set {changed}"),
-    ])
+    return held.fenced(
+        me,
+        [
+            Change(
+                "update {s}.kept as k set manifest = numbers.number, pages = numbers.size "
+                "from {rows:numbers page bigint, number bigint, size int} where k.id = numbers.page and k.id {any:pages}",
+                {"numbers": json.dumps(listed), "pages": texts.values(one["page"] for one in listed)},
+            ),
+            Change(
+                f"insert into {{s}}.kept_topics ({', '.join(KeptTopic._fields)}) select {values} where true",
+                now._asdict(),
+                f" on conflict (source, topic) do update set {changed}",
+            ),
+        ],
+    )
 
 
 def note_added(texts: SqlTexts, topic: KeptTopic, number: int) -> Steps[None]:
     """Records that the manifests up to ``number`` are in the outbox. May be repeated."""
     yield texts.change(
         "update {s}.kept_topics set added = :number where source = :source and topic = :topic and added < :number",
-        source=topic.source, topic=topic.topic, number=number)
+        source=topic.source,
+        topic=topic.topic,
+        number=number,
+    )
 
 
 # Reading
@@ -171,27 +214,45 @@ def oldest(texts: SqlTexts, source: str) -> Steps[float | None]:
 
 
 def first_page(
-    texts: SqlTexts, source: str, topic: str | None, *, since: float | None, manifest: int | None,
+    texts: SqlTexts,
+    source: str,
+    topic: str | None,
+    *,
+    since: float | None,
+    manifest: int | None,
 ) -> Steps[int | None]:
     """Returns the lowest id of the source's pages from this time on, or from this manifest of the topic on."""
     if manifest is None:
         found = yield texts.sql(
-            "select min(id + 0) from {s}.kept where source = :source and at >= :since", source=source, since=since or 0.0)
+            "select min(id + 0) from {s}.kept where source = :source and at >= :since", source=source, since=since or 0.0
+        )
     else:
         found = yield texts.sql(
             "select min(id + 0) from {s}.kept where source = :source and topic = :topic and manifest > 0 "
-            "and manifest >= :first", source=source, topic=topic, first=manifest)
+            "and manifest >= :first",
+            source=source,
+            topic=topic,
+            first=manifest,
+        )
     return None if found.rows[0][0] is None else int(found.rows[0][0])
 
 
 def manifests_of(
-    texts: SqlTexts, topic: KeptTopic, *, since: float | None, until: float | None,
+    texts: SqlTexts,
+    topic: KeptTopic,
+    *,
+    since: float | None,
+    until: float | None,
 ) -> Steps[tuple[int, int] | None]:
     """Returns the first and the last of the manifests that have pages of this time."""
     found = yield texts.sql(
         "select min(manifest), max(manifest) from {s}.kept where source = :source and topic = :topic and manifest > 0 "
-        "and at between :since and :until", source=topic.source, topic=topic.topic, since=since or 0.0,
-        until=_NEVER if until is None else until)
+        "and at between :since and :until",
+        source=topic.source,
+        topic=topic.topic,
+        since=since or 0.0,
+        until=_NEVER if until is None else until,
+    )
     return None if found.rows[0][0] is None else (found.rows[0][0], found.rows[0][1])
 
 
@@ -220,30 +281,67 @@ def events_of(texts: SqlTexts, pages: Sequence[int]) -> Steps[dict[int, list[lis
 
 
 def manifest_rows(
-    texts: SqlTexts, topic: KeptTopic, first: int, last: int, *, epoch: str, again: bool = False,
+    texts: SqlTexts,
+    topic: KeptTopic,
+    first: int,
+    last: int,
+    *,
+    epoch: str,
+    again: bool = False,
 ) -> Steps[Mapping[int, OutboxRow]]:
     """Returns the outbox rows of these manifests, by number. Leaves out those whose pages are not all kept any more."""
     found = yield texts.sql(
         "select manifest, pages, at, ids, {unix} from {s}.kept where source = :source and topic = :topic "
         "and manifest > 0 and manifest between :first and :last order by manifest, id",
-        source=topic.source, topic=topic.topic, first=first, last=last)
+        source=topic.source,
+        topic=topic.topic,
+        first=first,
+        last=last,
+    )
     declared = (yield from keeps(texts)).get(topic.source)
     by_number: dict[int, list[tuple[Any, ...]]] = {}
     for row in found.rows:
         by_number.setdefault(row[0], []).append(row)
-    return {number: _row_of(manifests.Manifest(
-        topic.source, topic.topic, topic.outbox, epoch, number, topic.began, until=max(row[2] for row in rows), sent=rows[0][4],
-        pages=[msgspec.Raw(b"[%r,%b]" % (at, ids)) for _, _, at, ids, _ in rows if ids != b"{}"],
-        last=topic.ended and number == topic.listed, again=again, whole=declared.whole_since if declared else 0.0,
-    )) for number, rows in by_number.items() if len(rows) == rows[0][1]}
+    return {
+        number: _row_of(
+            manifests.Manifest(
+                topic.source,
+                topic.topic,
+                topic.outbox,
+                epoch,
+                number,
+                topic.began,
+                until=max(row[2] for row in rows),
+                sent=rows[0][4],
+                pages=[msgspec.Raw(b"[%r,%b]" % (at, ids)) for _, _, at, ids, _ in rows if ids != b"{}"],
+                last=topic.ended and number == topic.listed,
+                again=again,
+                whole=declared.whole_since if declared else 0.0,
+            )
+        )
+        for number, rows in by_number.items()
+        if len(rows) == rows[0][1]
+    }
 
 
 def _row_of(manifest: manifests.Manifest) -> OutboxRow:
     return OutboxRow(
-        id=uuid7(), source=manifest.source, type=manifests.TYPE, topic=manifests.topic_for(manifest.topic),
-        key=manifest.outbox.encode(), body=msgspec.json.encode(manifest), content_type="application/json",
-        time=rfc3339(manifest.sent), version=1, attributes={}, headers=[], deliver_at=None, delay_s=None, strict=False,
-        given_id=False)
+        id=uuid7(),
+        source=manifest.source,
+        type=manifests.TYPE,
+        topic=manifests.topic_for(manifest.topic),
+        key=manifest.outbox.encode(),
+        body=msgspec.json.encode(manifest),
+        content_type="application/json",
+        time=rfc3339(manifest.sent),
+        version=1,
+        attributes={},
+        headers=[],
+        deliver_at=None,
+        delay_s=None,
+        strict=False,
+        given_id=False,
+    )
 
 
 # Copies that go ahead of the outbox
@@ -263,8 +361,12 @@ def put_first(admin: AdminSteps, rows: Sequence[OutboxRow]) -> Steps[None]:
     last = (yield admin.sql("select coalesce(max(seq), :none) from {s}.held where seq < 0", none=_FIRST_SEQ)).rows[0][0]
     names = ("seq", "lane", *FIELDS.split(", "))
     for begin in range(0, len(rows), _PUT_MAX):
-        some = [columns(row) | {"seq": seq, "lane": seq % LANES if row.key is None else lane(row.key)}
-                for seq, row in enumerate(rows[begin:begin + _PUT_MAX], last + 1 + begin)]
+        some = [
+            columns(row) | {"seq": seq, "lane": seq % LANES if row.key is None else lane(row.key)}
+            for seq, row in enumerate(rows[begin : begin + _PUT_MAX], last + 1 + begin)
+        ]
         values = ", ".join(f"({', '.join(f':{name}_{n}' for name in names)}, 'unavailable')" for n in range(len(some)))
-        yield admin.change(f"insert into {{s}}.held ({', '.join(names)}, state) values {values}",
-                           **{f"{name}_{n}": row[name] for n, row in enumerate(some) for name in names})
+        yield admin.change(
+            f"insert into {{s}}.held ({', '.join(names)}, state) values {values}",
+            **{f"{name}_{n}": row[name] for n, row in enumerate(some) for name in names},
+        )

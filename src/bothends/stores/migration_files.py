@@ -24,7 +24,8 @@ _FROM_0001 = re.compile(r"^\{0001:(\w+)\}$", re.MULTILINE)
 _WITHIN = re.compile(r"\s*create trigger\b(?s:.*)\bbegin\b(?!(?s:.*)\bend\s*$)")
 """Matches the beginning of a trigger that goes on after a ``;``."""
 _TOKEN = re.compile(
-    r"(?P<comment>--[^\n]*)|'(?:[^']|'')*'|\"(?:[^\"]|\"\")*\"|(?P<quote>\$\w*\$).*?(?P=quote)|(?P<end>;)", re.DOTALL)
+    r"(?P<comment>--[^\n]*)|'(?:[^']|'')*'|\"(?:[^\"]|\"\")*\"|(?P<quote>\$\w*\$).*?(?P=quote)|(?P<end>;)", re.DOTALL
+)
 
 
 class Migration(NamedTuple):
@@ -88,7 +89,7 @@ def statements(text: str, schema: str) -> list[str]:
     found, begin, kept = [], 0, ""
     for token in _TOKEN.finditer(text):
         if token["comment"] or token["end"]:
-            kept += text[begin:token.start()]
+            kept += text[begin : token.start()]
             begin = token.end()
         if token["end"] and _WITHIN.match(kept):
             kept += ";"

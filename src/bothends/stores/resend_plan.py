@@ -38,10 +38,13 @@ class ResendPlan:
         publishes from an earlier event on, so only the last copies are in order."""
         rows = [(place, *event) for place, event in enumerate(events, self._place + 1)]
         self._place += len(rows)
-        self._file.executemany("""
+        self._file.executemany(
+            """
             insert into events select ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8
             where ?7 or exists (select 1 from events where topic = ?2 and key = ?3)
-            on conflict (id) do update set place = excluded.place, chosen = chosen or excluded.chosen""", rows)
+            on conflict (id) do update set place = excluded.place, chosen = chosen or excluded.chosen""",
+            rows,
+        )
 
     def counts(self) -> dict[str, int]:
         """Returns the number of chosen events by topic."""
@@ -59,13 +62,15 @@ class ResendPlan:
         """Yields place and id of the events of this one's key behind ``place``."""
         return self._file.execute(
             "select place, id from events where topic = ? and key = ? and place > ? order by place",
-            (event.topic, event.key, place))
+            (event.topic, event.key, place),
+        )
 
     def others(self, event: Planned, most: int) -> int:
         """Counts the events of this one's key that are not chosen, up to ``most``."""
         counted = self._file.execute(
             "select count(*) from (select 1 from events where topic = ? and key = ? and not chosen limit ?)",
-            (event.topic, event.key, most))
+            (event.topic, event.key, most),
+        )
         return int(counted.fetchone()[0])
 
     def close(self) -> None:

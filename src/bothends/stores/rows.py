@@ -11,7 +11,14 @@ import msgspec
 from bothends.message import Headers, Record, RecordPosition
 
 __all__ = [
-    "BlockedKey", "EffectKey", "EffectRow", "OrderingKey", "StoredMessage", "pack_headers", "queue_key", "unpack_headers",
+    "BlockedKey",
+    "EffectKey",
+    "EffectRow",
+    "OrderingKey",
+    "StoredMessage",
+    "pack_headers",
+    "queue_key",
+    "unpack_headers",
 ]
 
 KEY_MAX = 1_000

@@ -30,8 +30,19 @@ if TYPE_CHECKING:
     from bothends.stores import Store
 
 __all__ = [
-    "Migration", "Plan", "SchemaStatus", "apply", "grants", "migrate", "migrations", "misfit", "need", "plan", "script",
-    "shape", "status",
+    "Migration",
+    "Plan",
+    "SchemaStatus",
+    "apply",
+    "grants",
+    "migrate",
+    "migrations",
+    "misfit",
+    "need",
+    "plan",
+    "script",
+    "shape",
+    "status",
 ]
 
 LOCK_S, TRIES = 2.0, 10
@@ -89,7 +100,7 @@ def shape(store: Store, *, connection: Connection | None = None) -> Shape:
 def status(store: Store, *, connection: Connection | None = None) -> SchemaStatus:
     """Returns the version of the database's tables and the missing migrations. Writes nothing."""
     found = shape(store, connection=connection)
-    pending = [m.name for m in migrations(store.dialect.name)[found.start:]]
+    pending = [m.name for m in migrations(store.dialect.name)[found.start :]]
     return SchemaStatus(found.version, found.latest, [_FIRST_LINE, *pending] if found.first_line else pending)
 
 
@@ -127,8 +138,10 @@ def plan(store: Store, found: Shape, target: int | None = None) -> Plan:
     if refusal := found.refusal():
         raise ConfigError(f"{mask(store.url)} {refusal}")
     if found.version > len(every) and target is not None:
-        raise ConfigError(f"{mask(store.url)} has schema version {found.version}, and this package knows {len(every)}; go down "
-                          "with the release that went up")
+        raise ConfigError(
+            f"{mask(store.url)} has schema version {found.version}, and this package knows {len(every)}; go down "
+            "with the release that went up"
+        )
     now, target = min(found.start, len(every)), len(every) if target is None else target
     steps = [(f"{m.name} up", m.up) for m in every[now:target]]
     steps += [(f"{m.name} down", m.down) for m in reversed(every[target:now])]
@@ -174,7 +187,8 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
 def _no_relay_runs(store: Store) -> Steps[None]:
     """Only relays have a row that shows within seconds whether they run. A lease that ends later than possible has ended."""
     leased = yield store.admin.sql(
-        "select host, pid, process from {s}.relays where -{age:lease_until} between 0 and lease_s + 1 order by id limit 100")
+        "select host, pid, process from {s}.relays where -{age:lease_until} between 0 and lease_s + 1 order by id limit 100"
+    )
     if running := [f"process {pid} on {host}" for host, pid, process in leased.rows if lives(process) is not False]:
         raise _RelaysRun(f"a relay is running ({running[0]}); {NOT_ROLLING}")
 
@@ -207,7 +221,8 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
             sleep(LOCK_S)
         raise StoreUnavailable(
             "the migration could not lock the tables of bothends, and nothing was changed; look in pg_stat_activity for a long "
-            "transaction, such as a backup, and try again when it has ended")
+            "transaction, such as a backup, and try again when it has ended"
+        )
     finally:
         own.rollback()
         if connection is None:
@@ -233,8 +248,10 @@ def script(store: Store, *, since: int = 0, first_line: bool = False) -> str:
     way = plan(store, Shape(min(since, latest), latest, first_line=first_line))
     parts = [] if way.rolling else [f"-- Not for a rolling upgrade: {NOT_ROLLING}.\n"]
     if since and not first_line:
-        parts.append("-- Fails on the tables of the first release, whatever their version: they need --first-line.\n"
-                     f"select group_name from {store.admin.table('consumers')} limit 0;\n")
+        parts.append(
+            "-- Fails on the tables of the first release, whatever their version: they need --first-line.\n"
+            f"select group_name from {store.admin.table('consumers')} limit 0;\n"
+        )
     elif name and not first_line:
         parts.append(f"create schema if not exists {name};\n")
     parts += [f"-- {step.removesuffix(' up')}\n{with_schema(text, name)}" for step, text in way.steps]

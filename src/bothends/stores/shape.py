@@ -53,24 +53,35 @@ class Shape(NamedTuple):
     def refusal(self) -> str | None:
         """Returns why this package must neither use nor migrate the tables, as the end of a sentence about the database."""
         if self.oldest_code > self.latest:
-            return (f"has schema version {self.version}, which needs a bothends that knows version {self.oldest_code}, and "
-                    f"this one knows {self.latest}; upgrade bothends")
+            return (
+                f"has schema version {self.version}, which needs a bothends that knows version {self.oldest_code}, and "
+                f"this one knows {self.latest}; upgrade bothends"
+            )
         if not self.faults:
             return None
         more = len(self.faults) - _FAULTS_SHOWN
         faults = ", ".join(self.faults[:_FAULTS_SHOWN]) + (f", and {more} more" if more > 0 else "")
         if not self.version:
-            return (f"has no schema version of bothends, but {faults}; give bothends a schema or database of its own, or "
-                    "restore its table meta")
-        return (f"has tables of no known shape: they say version {self.version}, but {faults}; undo the change (`bothends "
-                "schema sql` prints the original statements), or finish the migrations with the release that began them")
+            return (
+                f"has no schema version of bothends, but {faults}; give bothends a schema or database of its own, or "
+                "restore its table meta"
+            )
+        return (
+            f"has tables of no known shape: they say version {self.version}, but {faults}; undo the change (`bothends "
+            "schema sql` prints the original statements), or finish the migrations with the release that began them"
+        )
 
     def problem(self) -> str | None:
         """Returns why this package cannot run on the tables as they are, in the same form."""
         if (refusal := self.refusal()) or self.start >= self.latest:
             return refusal
-        has = ("the tables of the first release" if self.first_line
-               else f"schema version {self.version}" if self.version else "no tables of bothends")
+        has = (
+            "the tables of the first release"
+            if self.first_line
+            else f"schema version {self.version}"
+            if self.version
+            else "no tables of bothends"
+        )
         return f"has {has}, and this package needs version {self.latest}; run `bothends schema apply`"
 
 
@@ -109,8 +120,12 @@ def _read(admin: AdminSteps, latest: int) -> Steps[Shape]:
     first_line = _FIRST_LINE_VERSION <= version <= latest and "drainer" in found.get(_short(admin, "blocked_keys"), ())
     expected = _known(admin.dialect.name, first_line=True)[5] if first_line else known.get(min(version, latest), {})
     faults = [f"{table} is missing" for table in expected if table not in found]
-    faults += [f"{table} has no column {name}" for table, names in expected.items() if table in found
-               for name in sorted(names - found[table])]
+    faults += [
+        f"{table} has no column {name}"
+        for table, names in expected.items()
+        if table in found
+        for name in sorted(names - found[table])
+    ]
     stray = known[version].keys() - known[_STAMPED] if first_line and version in known else set()
     others = found.keys() - expected - stray
     faults += [f"a table {table} is there already" for table in known.get(latest, {}) if table in others]

@@ -15,8 +15,21 @@ from functools import lru_cache, partial
 from typing import Any, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 __all__ = [
-    "Asking", "AsyncExecutor", "Calls", "Executor", "Result", "Run", "Sql", "Steps", "begin", "drive", "drive_async",
-    "numbered", "pyformat", "run", "run_async",
+    "Asking",
+    "AsyncExecutor",
+    "Calls",
+    "Executor",
+    "Result",
+    "Run",
+    "Sql",
+    "Steps",
+    "begin",
+    "drive",
+    "drive_async",
+    "numbered",
+    "pyformat",
+    "run",
+    "run_async",
 ]
 
 C = TypeVar("C")

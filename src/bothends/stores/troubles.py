@@ -55,8 +55,10 @@ def note(texts: SqlTexts, place: str, reporter: str, trouble: Trouble) -> Steps[
 def noted(texts: SqlTexts) -> Steps[list[Noted]]:
     """Returns the stored troubles, the latest first."""
     found = yield from dated_rows.read(texts, "trouble:", _ROWS_MAX)
-    return [Noted(row, place, reporter, Trouble(kind, what, fix), age_s)
-            for row, (place, reporter, kind, what, fix, *_), _, age_s in found]
+    return [
+        Noted(row, place, reporter, Trouble(kind, what, fix), age_s)
+        for row, (place, reporter, kind, what, fix, *_), _, age_s in found
+    ]
 
 
 def clear(texts: SqlTexts, place: str, reporter: str) -> Steps[None]:
@@ -100,5 +102,7 @@ def backlog_old(queue: str, age_s: float | None, keep_s: float | None) -> Troubl
     if age_s is None or keep_s is None or age_s < keep_s / 2:
         return None
     return Trouble(
-        "backlog_old", f"a message has waited {age_s / 3600:.3g} h in {queue}, which deletes it after {keep_s / 3600:.3g} h",
-        "start more workers, or raise the queue's retention")
+        "backlog_old",
+        f"a message has waited {age_s / 3600:.3g} h in {queue}, which deletes it after {keep_s / 3600:.3g} h",
+        "start more workers, or raise the queue's retention",
+    )

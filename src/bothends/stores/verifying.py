@@ -17,9 +17,26 @@ from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Open", "Source", "Start", "absent", "checked", "is_dropped", "note_dropped", "note_no_inbox", "note_start",
-    "open_manifests", "pending", "probed", "receive", "record_probe", "settle", "sources", "start_row", "starts",
-    "unsettled_s", "verify_from",
+    "Open",
+    "Source",
+    "Start",
+    "absent",
+    "checked",
+    "is_dropped",
+    "note_dropped",
+    "note_no_inbox",
+    "note_start",
+    "open_manifests",
+    "pending",
+    "probed",
+    "receive",
+    "record_probe",
+    "settle",
+    "sources",
+    "start_row",
+    "starts",
+    "unsettled_s",
+    "verify_from",
 ]
 
 _ROWS_MAX = 10_000
@@ -98,12 +115,18 @@ def note_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]
     yield texts.change(
         "insert into {s}.dropped (consumer, id, source, at) select :consumer, id, source, {unix} "
         "from {rows:names id text, source text} where true order by id, source on conflict do nothing",
-        consumer=consumer, names=json.dumps([{"source": source, "id": id} for source, id in names], ensure_ascii=False))
+        consumer=consumer,
+        names=json.dumps([{"source": source, "id": id} for source, id in names], ensure_ascii=False),
+    )
 
 
 def is_dropped(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[bool]:
-    found = yield texts.sql("select 1 from {s}.dropped where consumer = :consumer and id = :id and source = :source",
-                            consumer=consumer, source=name[0], id=name[1])
+    found = yield texts.sql(
+        "select 1 from {s}.dropped where consumer = :consumer and id = :id and source = :source",
+        consumer=consumer,
+        source=name[0],
+        id=name[1],
+    )
     return bool(found.rows)
 
 
@@ -111,7 +134,12 @@ def probed(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes) 
     """Inside. Returns how many probes of this key have come, and the place of the newest event that they found."""
     found = yield texts.sql(
         "select probes, newest from {s}.resent_keys where consumer = :consumer and resend = :resend and topic = :topic "
-        "and key = :key", consumer=consumer, resend=resend, topic=topic, key=key)
+        "and key = :key",
+        consumer=consumer,
+        resend=resend,
+        topic=topic,
+        key=key,
+    )
     return (found.rows[0][0], found.rows[0][1]) if found.rows else (0, 0)
 
 
@@ -122,7 +150,14 @@ def record_probe(texts: SqlTexts, consumer: int, resend: str, topic: str, key: b
         "values (:consumer, :resend, :topic, :key, :first, :newest, {unix}) on conflict (consumer, resend, topic, key) "
         "do update set probes = case when k.probes + 1 = :number then k.probes + 1 else k.probes end, "
         "newest = case when k.newest > excluded.newest then k.newest else excluded.newest end",
-        consumer=consumer, resend=resend, topic=topic, key=key, first=int(number == 1), number=number, newest=newest)
+        consumer=consumer,
+        resend=resend,
+        topic=topic,
+        key=key,
+        first=int(number == 1),
+        number=number,
+        newest=newest,
+    )
 
 
 # Receiving
@@ -131,13 +166,18 @@ def record_probe(texts: SqlTexts, consumer: int, resend: str, topic: str, key: b
 def sources(texts: SqlTexts, consumer: int) -> Steps[list[Source]]:
     found = yield texts.sql(
         f"select {', '.join(Source._fields)} from {{s}}.sources where consumer = :consumer order by id desc limit {_ROWS_MAX}",
-        consumer=consumer)
+        consumer=consumer,
+    )
     rows = (Source(*row) for row in reversed(found.rows))
     return [one._replace(gaps=[Gap(*gap) for gap in json.loads(str(one.gaps))], ended=bool(one.ended)) for one in rows]
 
 
 def receive(
-    texts: SqlTexts, consumer: int, received: Sequence[tuple[Manifest, list[Page]]], *, young_s: float,
+    texts: SqlTexts,
+    consumer: int,
+    received: Sequence[tuple[Manifest, list[Page]]],
+    *,
+    young_s: float,
 ) -> Steps[None]:
     """Inside, and only one transaction of a consumer at a time. Stores manifests, and drops their copies. Earlier manifests of
     a new source are expected only if it began at most ``young_s`` seconds ago."""
@@ -162,18 +202,36 @@ def receive(
         yield texts.change(
             "update {s}.sources set number = :number, gaps = :gaps, until = :until, stated = :stated, ended = :ended, "
             "quiet_since = {unix}, checked_at = {unix} where id = :id",
-            id=now.id, number=now.number, gaps=json.dumps(now.gaps), until=now.until, stated=now.stated, ended=now.ended)
+            id=now.id,
+            number=now.number,
+            gaps=json.dumps(now.gaps),
+            until=now.until,
+            stated=now.stated,
+            ended=now.ended,
+        )
         if manifest.whole and (whole := min(manifest.whole - ahead_s, now.until)) > now.since:
             yield from verify_from(texts, consumer, now, whole)
         if count := manifests.count_of(pages):
             yield texts.change(
                 "insert into {s}.manifests (consumer, origin, number, since, count, pages) "
-                "values (:consumer, :origin, :number, :since, :count, :pages)", consumer=consumer, origin=now.id,
-                number=manifest.number, since=since, count=count, pages=msgspec.json.encode(pages))
+                "values (:consumer, :origin, :number, :since, :count, :pages)",
+                consumer=consumer,
+                origin=now.id,
+                number=manifest.number,
+                since=since,
+                count=count,
+                pages=msgspec.json.encode(pages),
+            )
 
 
 def _new_source(
-    texts: SqlTexts, consumer: int, manifest: Manifest, family: Sequence[Source], began: float, since: float, *,
+    texts: SqlTexts,
+    consumer: int,
+    manifest: Manifest,
+    family: Sequence[Source],
+    began: float,
+    since: float,
+    *,
     from_first: bool,
 ) -> Steps[Source]:
     """Makes the row as it would be before this manifest. A new epoch goes on where the latest one has ended."""
@@ -181,13 +239,39 @@ def _new_source(
     if family:
         before = max(family, key=lambda one: one.until)
         number, until = min(before.number, manifest.number - 1), min(before.until, since)
-    values = {"topic": manifest.topic, "source": manifest.source, "outbox": manifest.outbox, "epoch": manifest.epoch,
-              "began": began, "number": number, "since": until, "until": until}
+    values = {
+        "topic": manifest.topic,
+        "source": manifest.source,
+        "outbox": manifest.outbox,
+        "epoch": manifest.epoch,
+        "began": began,
+        "number": number,
+        "since": until,
+        "until": until,
+    }
     made = yield texts.sql(
         f"insert into {{s}}.sources (consumer, {', '.join(values)}, quiet_since, checked_at) "
-        f"values (:consumer, :{', :'.join(values)}, {{unix}}, {{unix}}) returning id", consumer=consumer, **values)
-    return Source(made.rows[0][0], manifest.topic, manifest.source, manifest.outbox, manifest.epoch, began, number, [], until,
-                  until, 0.0, False, 0, 0.0, 0.0)
+        f"values (:consumer, :{', :'.join(values)}, {{unix}}, {{unix}}) returning id",
+        consumer=consumer,
+        **values,
+    )
+    return Source(
+        made.rows[0][0],
+        manifest.topic,
+        manifest.source,
+        manifest.outbox,
+        manifest.epoch,
+        began,
+        number,
+        [],
+        until,
+        until,
+        0.0,
+        False,
+        0,
+        0.0,
+        0.0,
+    )
 
 
 def _advanced(was: Source, manifest: Manifest, until: float) -> Source | None:
@@ -206,8 +290,13 @@ def verify_from(texts: SqlTexts, consumer: int, of: Source, since: float) -> Ste
     """Inside. Records that no manifests list all the events that this outbox has published to the topic before ``since``."""
     yield texts.change(
         "update {s}.sources set since = :since where consumer = :consumer and topic = :topic and source = :source and "
-        "outbox = :outbox and since < :since", consumer=consumer, topic=of.topic, source=of.source, outbox=of.outbox,
-        since=since)
+        "outbox = :outbox and since < :since",
+        consumer=consumer,
+        topic=of.topic,
+        source=of.source,
+        outbox=of.outbox,
+        since=since,
+    )
 
 
 def checked(texts: SqlTexts, consumer: int, topics: Sequence[str], *, listens: bool) -> Steps[None]:
@@ -216,7 +305,11 @@ def checked(texts: SqlTexts, consumer: int, topics: Sequence[str], *, listens: b
         "update {s}.sources set quiet_since = case when :listens and checked_at > {unix} - :away_s then quiet_since "
         "else {unix} end, checked_at = {unix} where id in "
         "(select id from {s}.sources where consumer = :consumer and topic {text:topics} {skip})",
-        consumer=consumer, topics=texts.values(topics), listens=listens, away_s=_AWAY_S)
+        consumer=consumer,
+        topics=texts.values(topics),
+        listens=listens,
+        away_s=_AWAY_S,
+    )
 
 
 # Comparing
@@ -226,7 +319,9 @@ def pending(texts: SqlTexts, consumer: int) -> Steps[tuple[int, int]]:
     """Returns how many manifests wait for the consumer, up to 10,000, and the id of the newest of these."""
     found = yield texts.sql(
         "select count(*), coalesce(max(id), 0) from (select id from {s}.manifests where consumer = :consumer and "
-        f"missing = false order by id limit {_ROWS_MAX}) waiting", consumer=consumer)
+        f"missing = false order by id limit {_ROWS_MAX}) waiting",
+        consumer=consumer,
+    )
     return found.rows[0][0], found.rows[0][1]
 
 
@@ -234,25 +329,42 @@ def unsettled_s(texts: SqlTexts, consumer: int, most_s: float) -> Steps[float]:
     """Returns the age of the oldest event that is missing or may still turn out to be, among those younger than ``most_s``."""
     found = yield texts.sql(
         "select {unix}, topics, (select min(since) from {s}.manifests where consumer = :consumer and since > {unix} - :most_s) "
-        "from {s}.consumers where id = :consumer", consumer=consumer, most_s=most_s)
+        "from {s}.consumers where id = :consumer",
+        consumer=consumer,
+        most_s=most_s,
+    )
     if not found.rows:
         return 0.0
     [(now_s, topics, open_since)] = found.rows
     read = [one for one in (yield from sources(texts, consumer)) if one.topic in json.loads(topics)]
     latest = {(one.topic, one.source, one.outbox): one for one in sorted(read, key=lambda one: one.until)}
-    times = [open_since or now_s, *(gap.since for one in read for gap in one.gaps),
-             *(one.until for one in latest.values() if not one.ended)]
+    times = [
+        open_since or now_s,
+        *(gap.since for one in read for gap in one.gaps),
+        *(one.until for one in latest.values() if not one.ended),
+    ]
     return float(max(0.0, *(now_s - time for time in times if now_s - time <= most_s)))
 
 
 def open_manifests(
-    texts: SqlTexts, consumer: int, *, missing: bool, after: int, most: int, but: Sequence[int] = (),
+    texts: SqlTexts,
+    consumer: int,
+    *,
+    missing: bool,
+    after: int,
+    most: int,
+    but: Sequence[int] = (),
 ) -> Steps[list[Open]]:
     """Leaves out those of the sources ``but``."""
     found = yield texts.sql(
         "select id, origin, number, pages from {s}.manifests where consumer = :consumer and missing = :missing and id > :after "
-        "and not (origin {any:but}) order by id limit :most", consumer=consumer, missing=missing, after=after, most=most,
-        but=texts.values(but))
+        "and not (origin {any:but}) order by id limit :most",
+        consumer=consumer,
+        missing=missing,
+        after=after,
+        most=most,
+        but=texts.values(but),
+    )
     return [Open(id, origin, number, missing, manifests.decode_pages(pages)) for id, origin, number, pages in found.rows]
 
 
@@ -261,7 +373,10 @@ def absent(texts: SqlTexts, consumer: int, source: str, ids: Sequence[str]) -> S
     lacks = "(select 1 from {s}.%s t where t.consumer = :consumer and t.id = wanted.id and t.source = :source) is null"
     found = yield texts.sql(  # not EXISTS: PostgreSQL might read the whole inbox
         f"select id from {{rows:wanted id text}} where case when {lacks % 'inbox'} then {lacks % 'dropped'} else false end",
-        consumer=consumer, source=source, wanted=msgspec.json.encode([{"id": id} for id in ids if "\0" not in id]).decode())
+        consumer=consumer,
+        source=source,
+        wanted=msgspec.json.encode([{"id": id} for id in ids if "\0" not in id]).decode(),
+    )
     return {id for (id,) in found.rows}
 
 
@@ -270,10 +385,17 @@ def settle(texts: SqlTexts, was: Open, left: Sequence[Page], *, missing: bool, u
     if left:
         done = yield texts.sql(
             "update {s}.manifests set pages = :pages, count = :count, since = :since, missing = :missing "
-            "where id = :id and missing = :was", id=was.id, was=was.missing, pages=msgspec.json.encode(left),
-            count=manifests.count_of(left), since=min(at for at, _ in left), missing=missing)
+            "where id = :id and missing = :was",
+            id=was.id,
+            was=was.missing,
+            pages=msgspec.json.encode(left),
+            count=manifests.count_of(left),
+            since=min(at for at, _ in left),
+            missing=missing,
+        )
     else:
         done = yield texts.sql("delete from {s}.manifests where id = :id", id=was.id)
     if unverified and done.count:
         yield texts.change(
-            "update {s}.sources set unverified = unverified + :more where id = :id", id=was.origin, more=unverified)
+            "update {s}.sources set unverified = unverified + :more where id = :id", id=was.origin, more=unverified
+        )

@@ -18,7 +18,10 @@ def note(texts: SqlTexts, place: str, warning: Trouble, lasts_s: float) -> Steps
     yield texts.change(
         "insert into {s}.meta (name, value) values (:name, cast({unix} + :lasts_s as text) || ' ' || cast(:value as text)) "
         "on conflict (name) do update set value = excluded.value",
-        name=_row(place, warning.kind), lasts_s=float(lasts_s), value=json.dumps([place, *warning]))
+        name=_row(place, warning.kind),
+        lasts_s=float(lasts_s),
+        value=json.dumps([place, *warning]),
+    )
 
 
 def clear(texts: SqlTexts, place: str, kind: str) -> Steps[None]:
@@ -28,7 +31,8 @@ def clear(texts: SqlTexts, place: str, kind: str) -> Steps[None]:
 def lasting(texts: SqlTexts) -> Steps[list[tuple[str, Trouble]]]:
     """Returns the warnings that have not ended, each with its place."""
     found = yield texts.sql(
-        "select value, {unix} from {s}.meta where name like :rows order by name limit :most", rows="warning:%", most=_ROWS_MAX)
+        "select value, {unix} from {s}.meta where name like :rows order by name limit :most", rows="warning:%", most=_ROWS_MAX
+    )
     warnings = []
     for value, now_s in found.rows:
         until_s, _, fields = value.partition(" ")

@@ -80,7 +80,11 @@ def _ask(*command: str) -> str:
 
     try:
         said = subprocess.run(
-            command, capture_output=True, text=True, timeout=_ASK_S, check=False,
+            command,
+            capture_output=True,
+            text=True,
+            timeout=_ASK_S,
+            check=False,
             env={**os.environ, "TZ": "UTC", "LC_ALL": "C"},
         )
         return said.stdout.strip()

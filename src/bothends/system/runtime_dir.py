@@ -45,7 +45,8 @@ def directory(given: str | None = None) -> Path:
     if not os.access(path, os.R_OK | os.W_OK | os.X_OK):
         raise ConfigError(
             f"user {os.getuid()} may not read and write the runtime directory {path}, which belongs to user {found.st_uid}; "
-            f"allow it (chown, or fsGroup in Kubernetes), or {_ANOTHER}")
+            f"allow it (chown, or fsGroup in Kubernetes), or {_ANOTHER}"
+        )
     return path
 
 

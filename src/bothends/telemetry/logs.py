@@ -55,7 +55,8 @@ class EventLogger:
         # The template must be the same each time, since log collectors such as Sentry group lines by it.
         template = " ".join([event, *(f"{name}=%({name})s" for name in given)])
         self.logger.log(
-            level, template, *([given] if given else []), exc_info=exc_info, extra={"event": event, **given}, stacklevel=2)
+            level, template, *([given] if given else []), exc_info=exc_info, extra={"event": event, **given}, stacklevel=2
+        )
 
     debug = partialmethod(_write, logging.DEBUG)
     info = partialmethod(_write, logging.INFO)
@@ -130,8 +131,11 @@ def _redact(record: logging.LogRecord, hide: Callable[[str], str]) -> None:
         given |= dict.fromkeys(given.keys() - _STANDARD)
     if record.exc_info and (raised := record.exc_info[1]) is not None:
         hidden = traceback_of(raised, hide)  # Python's own indents the texts in a group, so a secret of several lines is missed
-        if not is_small(raised) or hidden != traceback_of(raised) or hide(
-                text := logging.Formatter().formatException(record.exc_info)) != text:
+        if (
+            not is_small(raised)
+            or hidden != traceback_of(raised)
+            or hide(text := logging.Formatter().formatException(record.exc_info)) != text
+        ):
             record.exc_info, record.exc_text = None, hidden
 
 
@@ -156,7 +160,11 @@ def setup(format: str = "auto", level: str = "info", stream: TextIO | None = Non
 
 
 def _log_warning(
-    message: Warning | str, category: type[Warning], filename: str, lineno: int, file: TextIO | None = None,
+    message: Warning | str,
+    category: type[Warning],
+    filename: str,
+    lineno: int,
+    file: TextIO | None = None,
     line: str | None = None,
 ) -> None:
     """Writes a Python warning as a log line, with the fields of the message that is being handled."""
@@ -175,8 +183,10 @@ def _record_fields(record: logging.LogRecord, always: dict[str, object]) -> dict
     at = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
     ours = record.name.startswith("bothends") and hasattr(record, "event")
     line: dict[str, object] = {
-        "at": at.replace("+00:00", "Z"), "level": record.levelname.lower(),
-        "event": getattr(record, "event", "") if ours else _cut(record.getMessage()), **always,
+        "at": at.replace("+00:00", "Z"),
+        "level": record.levelname.lower(),
+        "event": getattr(record, "event", "") if ours else _cut(record.getMessage()),
+        **always,
     }
     if not record.name.startswith("bothends"):
         line["logger"] = record.name

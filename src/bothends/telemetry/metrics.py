@@ -18,8 +18,18 @@ if TYPE_CHECKING:
     from prometheus_client import Metric as Family
 
 __all__ = [
-    "BUCKETS_S", "CONTENT_TYPE", "OF_DATABASES", "OF_PROCESSES", "OTHER", "TOPICS_MAX", "Collector", "Series", "Tally",
-    "Values", "client", "text",
+    "BUCKETS_S",
+    "CONTENT_TYPE",
+    "OF_DATABASES",
+    "OF_PROCESSES",
+    "OTHER",
+    "TOPICS_MAX",
+    "Collector",
+    "Series",
+    "Tally",
+    "Values",
+    "client",
+    "text",
 ]
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -41,15 +51,19 @@ class Metric(NamedTuple):
 
 OF_PROCESSES = {
     "relay_published_total": Metric(
-        "counter", "destination outcome", "Events by topic: published, rejected (each refusal by the broker) or dead."),
+        "counter", "destination outcome", "Events by topic: published, rejected (each refusal by the broker) or dead."
+    ),
     "messages_total": Metric(
-        "counter", "consumer outcome", "Deliveries and retries: processed, parked, dead, duplicate, conflict or ignored."),
+        "counter", "consumer outcome", "Deliveries and retries: processed, parked, dead, duplicate, conflict or ignored."
+    ),
     "handler_attempts_total": Metric("counter", "consumer outcome", "Attempts as the retry policy counts them: ok or error."),
     "inbox_duplicates_total": Metric("counter", "consumer", "Duplicates that the inbox kept from the handlers."),
     "handler_duration_seconds": Metric(
-        "histogram", "consumer handler outcome", "Calls of a handler, including repeats after a rollback: ok or error."),
+        "histogram", "consumer handler outcome", "Calls of a handler, including repeats after a rollback: ok or error."
+    ),
     "delivery_latency_seconds": Metric(
-        "histogram", "consumer", "From the event's time to its handler's commit, including delays, retries and redrives."),
+        "histogram", "consumer", "From the event's time to its handler's commit, including delays, retries and redrives."
+    ),
     "process_restarts_total": Metric("counter", "child", "Child processes that died or could not be started."),
     "process_live": Metric("gauge", "", "1 if /livez answers 200."),
     "process_ready": Metric("gauge", "", "1 if /readyz answers 200."),
@@ -73,9 +87,11 @@ OF_DATABASES = {
     "consumer_lag": Metric("gauge", "consumer", "Messages at the broker that the consumer has not yet finished."),
     "consumer_drain_seconds": Metric("gauge", "consumer", "Time to handle the lag at the current rate; +Inf for never."),
     "consumer_work": Metric(
-        "gauge", "consumer", "For autoscalers: messages that wait, run, or are due within two minutes. 0 while paused."),
+        "gauge", "consumer", "For autoscalers: messages that wait, run, or are due within two minutes. 0 while paused."
+    ),
     "consumer_useful_workers": Metric(
-        "gauge", "consumer", "For autoscalers: how many workers can share that work (partitions with lag, and due keys)."),
+        "gauge", "consumer", "For autoscalers: how many workers can share that work (partitions with lag, and due keys)."
+    ),
     "parked_messages": Metric("gauge", "consumer", "Messages that wait for a retry, or behind another one of their key."),
     "parked_keys": Metric("gauge", "consumer", "Keys that wait, for any reason."),
     "parked_oldest_age_seconds": Metric("gauge", "consumer", "The longest time that a parked key has waited."),
@@ -91,9 +107,11 @@ OF_DATABASES = {
     "events_missing": Metric("gauge", "consumer", "Published events that never arrived. Left out until a manifest has come."),
     "manifests_missing": Metric("gauge", "consumer", "Manifests that never arrived. Left out until one has come."),
     "verified_age_seconds": Metric(
-        "gauge", "consumer", "Age of the time up to which all its sources are verified. Lag and missing events let it grow."),
+        "gauge", "consumer", "Age of the time up to which all its sources are verified. Lag and missing events let it grow."
+    ),
     "verification_stalled": Metric(
-        "gauge", "consumer", "Above 0 if, while a worker lives, no manifest has come or none was compared for ten minutes."),
+        "gauge", "consumer", "Above 0 if, while a worker lives, no manifest has come or none was compared for ten minutes."
+    ),
     "job_late_seconds": Metric("gauge", "consumer", "How long ago a scheduled job's next run should have begun."),
 }
 _ALL = OF_PROCESSES | OF_DATABASES

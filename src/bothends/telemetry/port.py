@@ -84,8 +84,10 @@ def serving(host: str, port: int, metrics: Callable[[], str], dead: Problems = l
     try:
         server = _Server(host or "127.0.0.1", port, metrics, {"/livez": dead, "/readyz": unready})
     except OSError as error:
-        raise ConfigError(f"metrics cannot be served on port {port} of {host}: {error.strerror}; "
-                          "give each command on a machine its own port, and an address of that machine") from error
+        raise ConfigError(
+            f"metrics cannot be served on port {port} of {host}: {error.strerror}; "
+            "give each command on a machine its own port, and an address of that machine"
+        ) from error
     with server:
         threading.Thread(target=server.serve_forever, args=(0.1,), name="bothends-metrics", daemon=True).start()
         host, port, *_ = server.socket.getsockname()

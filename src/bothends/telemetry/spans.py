@@ -54,10 +54,19 @@ class Spans:
         parent = _context(carrier_of(cause) if inherited else row.attributes)
         if not parent.is_valid or (inherited and parent.trace_id == current.trace_id):
             parent = current
-        span = self._start("create", row.topic, parent, [] if parent is current else [current], {
-            "messaging.message.id": row.id, "messaging.message.conversation_id": row.attributes.get("correlationid"),
-            "messaging.message.body.size": len(row.body or b""), "cloudevents.event_type": row.type,
-            "cloudevents.event_source": row.source})
+        span = self._start(
+            "create",
+            row.topic,
+            parent,
+            [] if parent is current else [current],
+            {
+                "messaging.message.id": row.id,
+                "messaging.message.conversation_id": row.attributes.get("correlationid"),
+                "messaging.message.body.size": len(row.body or b""),
+                "cloudevents.event_type": row.type,
+                "cloudevents.event_source": row.source,
+            },
+        )
         _W3C.inject(row.attributes, trace.set_span_in_context(span))
         if len(row.attributes.get("tracestate", "")) > _TRACESTATE_MAX:
             del row.attributes["tracestate"]
@@ -67,18 +76,42 @@ class Spans:
         """Starts the span of one record on its way to the broker. None if its trace is not recorded."""
         envelope = {name[3:]: value.decode(errors="replace") for name, value in headers if name.startswith("ce_")}
         parent = _context(envelope)
-        return None if not parent.trace_flags.sampled else self._start("send", topic, parent, [parent], {
-            "messaging.system": system, "messaging.message.id": envelope.get("id"),
-            "cloudevents.event_type": envelope.get("type")}, began_ns)
+        return (
+            None
+            if not parent.trace_flags.sampled
+            else self._start(
+                "send",
+                topic,
+                parent,
+                [parent],
+                {
+                    "messaging.system": system,
+                    "messaging.message.id": envelope.get("id"),
+                    "cloudevents.event_type": envelope.get("type"),
+                },
+                began_ns,
+            )
+        )
 
     def process(self, consumer: str, messages: Sequence[Message], attempt: int, redrives: int) -> AbstractContextManager[Span]:
         """Surrounds one call of a handler. A call with several messages begins a trace of its own, linked to their traces."""
         first, links = messages[0], [_context(carrier_of(message)) for message in messages[:LINKS_MAX]]
         alone = len(messages) == 1
         own = _about(first) | {"bothends.redrives": redrives} if alone else {"messaging.batch.message_count": len(messages)}
-        return _current(self._start("process", first.topic, links[0] if alone else trace.INVALID_SPAN_CONTEXT, links, {
-            "messaging.consumer.group.name": consumer, "cloudevents.event_type": first.type, "bothends.attempt": attempt,
-            **own}))
+        return _current(
+            self._start(
+                "process",
+                first.topic,
+                links[0] if alone else trace.INVALID_SPAN_CONTEXT,
+                links,
+                {
+                    "messaging.consumer.group.name": consumer,
+                    "cloudevents.event_type": first.type,
+                    "bothends.attempt": attempt,
+                    **own,
+                },
+            )
+        )
 
     def once(self, name: str) -> AbstractContextManager[Span]:
         """Surrounds ``ctx.once``."""
@@ -87,8 +120,13 @@ class Spans:
 
     def set_aside(self, consumer: str, message: Message, operation: str, failure: Failure | None) -> None:
         """Records that a message was parked or became a dead letter, also if no handler has run."""
-        span = self._start(operation, message.topic, _context(carrier_of(message)), [], {
-            "messaging.consumer.group.name": consumer, **_about(message)})
+        span = self._start(
+            operation,
+            message.topic,
+            _context(carrier_of(message)),
+            [],
+            {"messaging.consumer.group.name": consumer, **_about(message)},
+        )
         if failure is not None:
             span.set_attributes({"error.type": failure.reason, "bothends.fingerprint": failure.fingerprint})
             span.set_status(StatusCode.ERROR, failure.error)
@@ -100,8 +138,10 @@ class Spans:
             kind, text = type(error).__qualname__, describe_error(error, hide)
             span.set_attribute("error.type", kind)
             span.set_status(StatusCode.ERROR, text)
-            span.add_event("exception", {
-                "exception.type": kind, "exception.message": text, "exception.stacktrace": traceback_of(error, hide)})
+            span.add_event(
+                "exception",
+                {"exception.type": kind, "exception.message": text, "exception.stacktrace": traceback_of(error, hide)},
+            )
 
     def current_ids(self) -> dict[str, str | None]:
         current = trace.get_current_span().get_span_context()
@@ -117,22 +157,38 @@ class Spans:
             return NonRecordingSpan(parent)
 
     def _start(
-        self, operation: str, topic: str, parent: SpanContext, links: Sequence[SpanContext], attributes: Mapping[str, Any],
+        self,
+        operation: str,
+        topic: str,
+        parent: SpanContext,
+        links: Sequence[SpanContext],
+        attributes: Mapping[str, Any],
         began_ns: int | None = None,
     ) -> Span:
         type_ = operation if operation in _KINDS else "settle"
         return self._begin(
-            f"{operation} {topic}", parent, _KINDS[type_],
-            {"messaging.system": "bothends", "messaging.operation.name": operation, "messaging.operation.type": type_,
-             "messaging.destination.name": topic, **{name: value for name, value in attributes.items() if value is not None}},
-            [Link(link) for link in links if link.is_valid], began_ns)
+            f"{operation} {topic}",
+            parent,
+            _KINDS[type_],
+            {
+                "messaging.system": "bothends",
+                "messaging.operation.name": operation,
+                "messaging.operation.type": type_,
+                "messaging.destination.name": topic,
+                **{name: value for name, value in attributes.items() if value is not None},
+            },
+            [Link(link) for link in links if link.is_valid],
+            began_ns,
+        )
 
 
 def _about(message: Message) -> dict[str, Any]:
     return {
-        "messaging.message.id": message.id, "messaging.message.conversation_id": message.correlation_id,
+        "messaging.message.id": message.id,
+        "messaging.message.conversation_id": message.correlation_id,
         "messaging.destination.partition.id": str(message.partition) if message.partition >= 0 else None,
-        "cloudevents.event_type": message.type, "cloudevents.event_source": message.source,
+        "cloudevents.event_type": message.type,
+        "cloudevents.event_source": message.source,
     }
 
 

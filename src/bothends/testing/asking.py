@@ -42,7 +42,10 @@ class SettlingCaller:
     and its next run finds the reply."""
 
     def __init__(
-        self, database: StageDatabase, clock: VirtualClock, settle: Callable[[], object],
+        self,
+        database: StageDatabase,
+        clock: VirtualClock,
+        settle: Callable[[], object],
         settle_async: Callable[[], Awaitable[object]],
     ) -> None:
         self._database, self._clock, self._settle, self._settle_async = database, clock, settle, settle_async

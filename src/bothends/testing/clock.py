@@ -93,4 +93,6 @@ def retry_now(store: Store, consumer: int) -> Steps[None]:
     """Makes all parked retries of ``consumer`` due now, without moving the clock for other consumers."""
     yield store.admin.sql(
         "update {s}.blocked_keys set next_at = {ago:since_s} where consumer = :consumer and state = 'retrying'",
-        consumer=consumer, since_s=1.0)._replace(rows=False)
+        consumer=consumer,
+        since_s=1.0,
+    )._replace(rows=False)

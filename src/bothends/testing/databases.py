@@ -169,9 +169,7 @@ def _engine(store: Store) -> Engine:
     from bothends.stores.sqlite.connection import location
 
     def connect() -> sqlite3.Connection:
-        connection = sqlite3.connect(
-            location(store.url), uri=True, check_same_thread=False, timeout=BUSY_TIMEOUT_MS / 1e3
-        )
+        connection = sqlite3.connect(location(store.url), uri=True, check_same_thread=False, timeout=BUSY_TIMEOUT_MS / 1e3)
         # Otherwise a reader of a shared in-memory database locks the tables that it has read until its transaction ends.
         connection.execute("pragma read_uncommitted = true")
         return connection

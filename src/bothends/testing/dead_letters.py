@@ -42,13 +42,32 @@ def dead_of(store: Store, consumers: Mapping[int, Consumer]) -> Steps[list[Dead]
         f" where d.state = 'open' and d.consumer in ({numbers}) order by d.id"
     )
     found = []
-    for (number, name, reason, error, attempts, id, topic, log, partition, offset, key, body, headers,
-         timestamp_ms) in result.rows:
+    for (
+        number,
+        name,
+        reason,
+        error,
+        attempts,
+        id,
+        topic,
+        log,
+        partition,
+        offset,
+        key,
+        body,
+        headers,
+        timestamp_ms,
+    ) in result.rows:
         if (consumer := consumers.get(number)) is None or consumer.name != name:
             continue
         record = Record(
-            RecordPosition(topic, partition, offset), _bytes(key), _bytes(body), unpack_headers(bytes(headers)), timestamp_ms,
-            log)
+            RecordPosition(topic, partition, offset),
+            _bytes(key),
+            _bytes(body),
+            unpack_headers(bytes(headers)),
+            timestamp_ms,
+            log,
+        )
         found.append(Dead(name, reason, error, attempts, id, read(consumer, record).event))
     return found
 

@@ -120,8 +120,13 @@ class OutsideGuard:
     """
 
     def __init__(
-        self, databases: Iterable[str] = (), *, reachable: Iterable[str] = (), psycopg: bool = True,
-        handling: Callable[[], tuple[str, Where | None]] = lambda: ("", None), strict: bool = False,
+        self,
+        databases: Iterable[str] = (),
+        *,
+        reachable: Iterable[str] = (),
+        psycopg: bool = True,
+        handling: Callable[[], tuple[str, Where | None]] = lambda: ("", None),
+        strict: bool = False,
     ) -> None:
         self.databases = [normal_database(url) for url in databases]
         self._files = {os.path.realpath(sqlite_file(location(url))) for url in self.databases if url.startswith("sqlite:")}
@@ -187,7 +192,8 @@ class OutsideGuard:
         """Returns whether handlers are responsible for what this thread does now. That includes older threads while they run
         the user's code or a job of a thread pool."""
         return self.is_own_thread() or any(
-            is_users(frame.f_code.co_filename) or _POOLS in frame.f_code.co_filename for frame in _frames())
+            is_users(frame.f_code.co_filename) or _POOLS in frame.f_code.co_filename for frame in _frames()
+        )
 
     # What is heard
 
@@ -380,7 +386,9 @@ def _is_relative(arguments: tuple[Any, ...]) -> bool:
 _ENTRIES = {
     **dict.fromkeys(("os.remove", "os.rmdir", "shutil.rmtree", "os.mkdir", "os.truncate"), slice(1)),
     **dict.fromkeys(("os.chmod", "os.chown", "os.utime"), slice(1)),
-    "os.rename": slice(2), "os.link": slice(1, 2), "os.symlink": slice(1, 2),
+    "os.rename": slice(2),
+    "os.link": slice(1, 2),
+    "os.symlink": slice(1, 2),
 }
 """The events that change something without opening it, and the arguments that name it."""
 _HEARING: dict[str, Callable[[OutsideGuard, tuple[Any, ...]], None]] = {
@@ -393,7 +401,8 @@ _HEARING: dict[str, Callable[[OutsideGuard, tuple[Any, ...]], None]] = {
     "tempfile.mkdtemp": lambda guard, arguments: guard.temporary(arguments[0]),
     **dict.fromkeys(("os.remove", "os.rename", "os.rmdir", "os.truncate", "os.link", "os.symlink", "shutil.rmtree"), _change),
     **dict.fromkeys(
-        ("subprocess.Popen", "os.system", "os.posix_spawn", "os.spawn", "os.exec", "os.fork", "os.forkpty", "pty.spawn"), _run),
+        ("subprocess.Popen", "os.system", "os.posix_spawn", "os.spawn", "os.exec", "os.fork", "os.forkpty", "pty.spawn"), _run
+    ),
 }
 
 

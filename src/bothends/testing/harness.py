@@ -54,8 +54,13 @@ class Harness:
     """
 
     def __init__(
-        self, *services: Service, database: str | Mapping[str, str] | None = None, resources: Mapping[str, Any] = {},
-        servers: Sequence[str | Answering] = (), deliver_twice: bool = False, guard: bool = True,
+        self,
+        *services: Service,
+        database: str | Mapping[str, str] | None = None,
+        resources: Mapping[str, Any] = {},
+        servers: Sequence[str | Answering] = (),
+        deliver_twice: bool = False,
+        guard: bool = True,
     ) -> None:
         names = [service.name for service in services]
         if not services:

@@ -65,6 +65,7 @@ class Answering(RecordedPort):
 
     def answer(self, verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer:
         """Passes a request to the stand-in, and records it."""
+
         def ask() -> Answer:
             answered: Answer = self._port(verb, path, headers, body)
             return answered
@@ -85,9 +86,13 @@ class Answering(RecordedPort):
         overwrites = verb in _OVERWRITING
         reads = verb in _READING or fields.get("grant_type") == "client_credentials"  # OAuth gives any number of tokens
         return OutsideCall(
-            f"{verb} {self._name}{general}", key, tuple(fields.items()), reads,
+            f"{verb} {self._name}{general}",
+            key,
+            tuple(fields.items()),
+            reads,
             effect=Effect.LAST if overwrites else Effect.EACH,
-            target=f"{self._name}{path}" if overwrites else "", scope=self._name,
+            target=f"{self._name}{path}" if overwrites else "",
+            scope=self._name,
         )
 
 

@@ -46,21 +46,36 @@ class Intake:
         self.consumer, self.database = consumer, database
         start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start
         inbox = database.store.inbox
-        registered = database.run(inbox.register(
-            name=consumer.name, service=consumer.service.name, owner=consumer.owner or "", start_at=start,
-            topics=consumer.topics,
-        ))
+        registered = database.run(
+            inbox.register(
+                name=consumer.name,
+                service=consumer.service.name,
+                owner=consumer.owner or "",
+                start_at=start,
+                topics=consumer.topics,
+            )
+        )
         self.number: int = registered.id
         database.run(inbox.wake_schema(self.number))
         self.plan = ConsumerConfig(
-            consumer=consumer, number=self.number, group=registered.group, store=database.store,
-            worker=f"harness-{uuid.uuid4().hex}", lease_s=LEASE_S, now=clock.now, random=lambda: 0.0,
+            consumer=consumer,
+            number=self.number,
+            group=registered.group,
+            store=database.store,
+            worker=f"harness-{uuid.uuid4().hex}",
+            lease_s=LEASE_S,
+            now=clock.now,
+            random=lambda: 0.0,
         )
         check_middleware(self.plan)
         self.runner: Runner | AsyncRunner = (AsyncRunner if consumer.is_async else Runner)(self.plan, resources=resources)
         self._subscription: Subscription = broker.subscribe(
-            consumer.name, consumer.topics, start=StartAt(consumer.start),
-            assigned=lambda partitions: None, revoked=lambda partitions, lost: None, at_most_once=consumer.at_most_once,
+            consumer.name,
+            consumer.topics,
+            start=StartAt(consumer.start),
+            assigned=lambda partitions: None,
+            revoked=lambda partitions, lost: None,
+            at_most_once=consumer.at_most_once,
         )
         self._subscription.poll(0, 0.0)  # joins the group, so that "latest" begins here
         self._clock = clock
@@ -78,7 +93,7 @@ class Intake:
         """Makes batches as a worker would, to be run one after another."""
         deliveries = [read(self.consumer, record) for record in records]
         size = self.consumer.batch_max
-        return [Batch(self.plan, deliveries[at:at + size]) for at in range(0, len(deliveries), size)]
+        return [Batch(self.plan, deliveries[at : at + size]) for at in range(0, len(deliveries), size)]
 
     def settle(self, deliveries: Sequence[Delivery]) -> None:
         """Acknowledges finished messages, after their batch has run."""
@@ -89,7 +104,8 @@ class Intake:
         """Returns one retry for each key that is due."""
         self._plan_job()
         leases: list[Lease] = self.database.run(
-            self.database.store.inbox.lease_due(self.number, self.plan.worker, lease_s=LEASE_S, most=LEASES_MAX))
+            self.database.store.inbox.lease_due(self.number, self.plan.worker, lease_s=LEASE_S, most=LEASES_MAX)
+        )
         return [KeyRetry(self.plan, lease) for lease in leases]
 
     def next_retry_s(self) -> float | None:

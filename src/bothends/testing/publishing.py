@@ -110,12 +110,30 @@ def take_events(store: Store) -> Steps[list[OutboxRow]]:
     """Deletes the oldest events from the outbox, and returns them in the order of ``add``."""
     result = yield store.admin.sql(
         "delete from {s}.outbox where seq in (select seq from {s}.outbox order by seq limit :most) returning seq, id, source, "
-        "type, topic, key, body, content_type, time, version, attributes, headers, deliver_at", most=_PAGE)
+        "type, topic, key, body, content_type, time, version, attributes, headers, deliver_at",
+        most=_PAGE,
+    )
     taken = []
     for row in sorted(result.rows):
         _, id, source, type, topic, key, body, content_type, when, version, attributes, headers, due = row
         due = datetime.fromtimestamp(due, UTC) if isinstance(due, int | float) else due
-        taken.append(OutboxRow(
-            id, source, type, topic, key, body, content_type, when, version, unpack_attributes(attributes),
-            unpack_headers(headers), due, delay_s=None, strict=False, given_id=False))
+        taken.append(
+            OutboxRow(
+                id,
+                source,
+                type,
+                topic,
+                key,
+                body,
+                content_type,
+                when,
+                version,
+                unpack_attributes(attributes),
+                unpack_headers(headers),
+                due,
+                delay_s=None,
+                strict=False,
+                given_id=False,
+            )
+        )
     return taken

@@ -22,8 +22,14 @@ from bothends.ids import derived_id
 from bothends.message import Message
 
 __all__ = [
-    "AsyncRecordingBatchContext", "AsyncRecordingContext", "RecordingBatchContext", "RecordingContext", "async_batch_context",
-    "async_context", "batch_context", "context",
+    "AsyncRecordingBatchContext",
+    "AsyncRecordingContext",
+    "RecordingBatchContext",
+    "RecordingContext",
+    "async_batch_context",
+    "async_context",
+    "batch_context",
+    "context",
 ]
 
 D = TypeVar("D", default=Any)
@@ -90,7 +96,12 @@ class _Recorder:
         self.replies.append(answer)
 
     def once(
-        self, name: str, call: Callable[[str], Any], *, result: type[Any], key: str | None,
+        self,
+        name: str,
+        call: Callable[[str], Any],
+        *,
+        result: type[Any],
+        key: str | None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Any],
     ) -> Any:
         planned = self._plan(name)
@@ -176,7 +187,12 @@ class _AsyncRecorder(_Recorder):
             self._reading = False
 
     async def once(
-        self, name: str, call: Callable[[str], Awaitable[Any]], *, result: type[Any], key: str | None,
+        self,
+        name: str,
+        call: Callable[[str], Awaitable[Any]],
+        *,
+        result: type[Any],
+        key: str | None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Any],
     ) -> Any:
         planned = self._plan(name)
@@ -256,16 +272,27 @@ class AsyncRecordingContext(AsyncContext[D]):
 
 @overload
 def context(
-    *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None,
+    *,
+    attempt: int = 1,
+    message: Message | None = None,
+    effects: dict[str, object] | None = None,
     resources: Any = None,
 ) -> RecordingContext[Any]: ...
 @overload
 def context(
-    db: D, *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None,
+    db: D,
+    *,
+    attempt: int = 1,
+    message: Message | None = None,
+    effects: dict[str, object] | None = None,
     resources: Any = None,
 ) -> RecordingContext[D]: ...
 def context(
-    db: Any = _NOTHING, *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None,
+    db: Any = _NOTHING,
+    *,
+    attempt: int = 1,
+    message: Message | None = None,
+    effects: dict[str, object] | None = None,
     resources: Any = None,
 ) -> RecordingContext[Any]:
     """Makes the context for one call of a synchronous handler. ``db`` is the test's own session or connection.
@@ -277,69 +304,102 @@ def context(
     ``ctx.resources``.
     """
     envelope = message if message is not None else _MESSAGE
-    return RecordingContext(
-        _Recorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources)
+    return RecordingContext(_Recorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources)
 
 
 @overload
 def async_context(
-    *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None,
+    *,
+    attempt: int = 1,
+    message: Message | None = None,
+    effects: dict[str, object] | None = None,
     resources: Any = None,
 ) -> AsyncRecordingContext[Any]: ...
 @overload
 def async_context(
-    db: D, *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None,
+    db: D,
+    *,
+    attempt: int = 1,
+    message: Message | None = None,
+    effects: dict[str, object] | None = None,
     resources: Any = None,
 ) -> AsyncRecordingContext[D]: ...
 def async_context(
-    db: Any = _NOTHING, *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None,
+    db: Any = _NOTHING,
+    *,
+    attempt: int = 1,
+    message: Message | None = None,
+    effects: dict[str, object] | None = None,
     resources: Any = None,
 ) -> AsyncRecordingContext[Any]:
     """Makes the context for one call of an asynchronous handler, with the parameters of ``context``."""
     envelope = message if message is not None else _MESSAGE
-    return AsyncRecordingContext(
-        _AsyncRecorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources)
+    return AsyncRecordingContext(_AsyncRecorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources)
 
 
 @overload
 def batch_context(
-    *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None,
+    *,
+    events: Sequence[object],
+    attempt: int = 1,
+    messages: Sequence[Message] | None = None,
     resources: Any = None,
 ) -> RecordingBatchContext[Any]: ...
 @overload
 def batch_context(
-    db: D, *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None,
+    db: D,
+    *,
+    events: Sequence[object],
+    attempt: int = 1,
+    messages: Sequence[Message] | None = None,
     resources: Any = None,
 ) -> RecordingBatchContext[D]: ...
 def batch_context(
-    db: Any = _NOTHING, *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None,
+    db: Any = _NOTHING,
+    *,
+    events: Sequence[object],
+    attempt: int = 1,
+    messages: Sequence[Message] | None = None,
     resources: Any = None,
 ) -> RecordingBatchContext[Any]:
     """Makes the context for one call of a synchronous batch handler with ``events``. ``db`` is the test's own session or
     connection; ``messages`` are the envelopes, one for each event. ``attempt`` and ``resources`` are as for ``context``."""
     envelopes = _envelopes(events, messages)
     return RecordingBatchContext(
-        _BatchRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources)
+        _BatchRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources
+    )
 
 
 @overload
 def async_batch_context(
-    *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None,
+    *,
+    events: Sequence[object],
+    attempt: int = 1,
+    messages: Sequence[Message] | None = None,
     resources: Any = None,
 ) -> AsyncRecordingBatchContext[Any]: ...
 @overload
 def async_batch_context(
-    db: D, *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None,
+    db: D,
+    *,
+    events: Sequence[object],
+    attempt: int = 1,
+    messages: Sequence[Message] | None = None,
     resources: Any = None,
 ) -> AsyncRecordingBatchContext[D]: ...
 def async_batch_context(
-    db: Any = _NOTHING, *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None,
+    db: Any = _NOTHING,
+    *,
+    events: Sequence[object],
+    attempt: int = 1,
+    messages: Sequence[Message] | None = None,
     resources: Any = None,
 ) -> AsyncRecordingBatchContext[Any]:
     """Makes the context for one call of an asynchronous batch handler, with the parameters of ``batch_context``."""
     envelopes = _envelopes(events, messages)
     return AsyncRecordingBatchContext(
-        _BatchRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources)
+        _BatchRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources
+    )
 
 
 def _envelopes(events: Sequence[object], messages: Sequence[Message] | None) -> list[Message]:

@@ -55,6 +55,7 @@ _REPLACED: dict[tuple[int, str], _Replaced] = {}
 def replacing() -> Iterator[Put]:
     """Yields a function that replaces attributes. They are restored at the end of the block."""
     with ExitStack() as undo:
+
         def put(owner: Any, name: str, value: Any) -> None:
             replaced = _REPLACED.setdefault((id(owner), name), _Replaced(owner, name))
             undo.callback(replaced.take_back, value)

@@ -70,15 +70,24 @@ class Scenario:
     ticks_async: int
 
     def __init__(
-        self, service: Service, *, costs: Mapping[str, int] = {}, database: str | None = None, resources: Any = None,
-        servers: Sequence[str | Answering] = (), guard: bool = True,
+        self,
+        service: Service,
+        *,
+        costs: Mapping[str, int] = {},
+        database: str | None = None,
+        resources: Any = None,
+        servers: Sequence[str | Answering] = (),
+        guard: bool = True,
     ) -> None:
         self._service = service
         self._failures: Counter[str] = Counter()
         played = _with_failures(service, self._failures)
         self._stage = stage = Stage(
-            [played], {service.name: database if database is not None else memory_url()},
-            {service.name: resources} if resources is not None else {}, servers, guard=guard,
+            [played],
+            {service.name: database if database is not None else memory_url()},
+            {service.name: resources} if resources is not None else {},
+            servers,
+            guard=guard,
         )
         stage.open()
         self._finalizer = weakref.finalize(self, stage.close)
@@ -226,10 +235,13 @@ def _with_failures(service: Service, failures: Counter[str]) -> Service:
     """Returns a copy of the service whose handlers first fail as often as ``failures`` says for their consumer."""
     played = copy.copy(service)
     played.consumers = {
-        name: dataclasses.replace(consumer, handlers={
-            type: dataclasses.replace(handler, function=_failing(handler, name, failures))
-            for type, handler in consumer.handlers.items()
-        })
+        name: dataclasses.replace(
+            consumer,
+            handlers={
+                type: dataclasses.replace(handler, function=_failing(handler, name, failures))
+                for type, handler in consumer.handlers.items()
+            },
+        )
         for name, consumer in service.consumers.items()
     }
     return played
@@ -242,6 +254,7 @@ def _failing(handler: Handler, consumer: str, failures: Counter[str]) -> Callabl
             raise Transient(f"{consumer} fails, as the scenario says")
 
     if handler.is_async:
+
         @functools.wraps(handler.function)
         async def run_async(*arguments: Any) -> Any:
             fail_if_planned()

@@ -111,7 +111,8 @@ def _again(stage: Stage, delivered: Delivered) -> Generator[Work, None, None]:
     lines = [line for before, after in zip(once.tables, twice.tables, strict=True) for line in difference(before, after)]
     lines += [
         f"topic {topic}: {once.topics.get(topic, 0)} records, then {count}"
-        for topic, count in twice.topics.items() if once.topics.get(topic, 0) != count
+        for topic, count in twice.topics.items()
+        if once.topics.get(topic, 0) != count
     ]
     if once.dead != twice.dead:
         lines.append(f"dead letters: {once.dead}, then {twice.dead}")

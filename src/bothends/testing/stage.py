@@ -39,7 +39,8 @@ def refuse_django(services: Sequence[Service]) -> None:
         if service.orm is not None:
             raise ConfigError(
                 f"service {service.name} has its events and rows in Django's database, which this kind of test does not use; "
-                "test it with bothends.django.testing.Harness")
+                "test it with bothends.django.testing.Harness"
+            )
 
 
 class Stage:
@@ -50,8 +51,13 @@ class Stage:
     """
 
     def __init__(
-        self, services: Sequence[Service], urls: Mapping[str, str], resources: Mapping[str, Any] = {},
-        servers: Sequence[str | Answering] = (), *, guard: bool = True,
+        self,
+        services: Sequence[Service],
+        urls: Mapping[str, str],
+        resources: Mapping[str, Any] = {},
+        servers: Sequence[str | Answering] = (),
+        *,
+        guard: bool = True,
     ) -> None:
         self.services = services
         self._resources = resources
@@ -59,7 +65,8 @@ class Stage:
         self._guarded = guard
         self._stand_ins = [server for server in servers if isinstance(server, Answering)]
         self._guard = OutsideGuard(
-            [*urls.values(), *self._admit()], reachable=[server for server in servers if isinstance(server, str)])
+            [*urls.values(), *self._admit()], reachable=[server for server in servers if isinstance(server, str)]
+        )
         self.broker: Broker = open_broker(f"memory://{memory_name()}")
         self.databases: dict[tuple[str, str], StageDatabase] = {}
         self.intakes: list[Intake] = []
@@ -149,9 +156,12 @@ class Stage:
             finally:
                 guard.end()
         while guard.unrelated:
-            _log.warning("background_action_refused", action=guard.unrelated.popitem()[0],
-                         effect="a library's thread tried it while a handler ran; the test goes on",
-                         do="if a handler gives that library work, replace it in the test")
+            _log.warning(
+                "background_action_refused",
+                action=guard.unrelated.popitem()[0],
+                effect="a library's thread tried it while a handler ran; the test goes on",
+                do="if a handler gives that library work, replace it in the test",
+            )
         refused = [one for one in guard.attempts if one.action is not Action.LEFT]
         guard.attempts.clear()
         if refused:
@@ -188,8 +198,7 @@ class Stage:
                 if consumer.handlers:
                     self._create_topics(consumer.topics)
                     resource = self._resources.get(service.name, resources.get(service.name))
-                    self.intakes.append(
-                        Intake(consumer, self.database_of(service), self.broker, self.clock, resource))
+                    self.intakes.append(Intake(consumer, self.database_of(service), self.broker, self.clock, resource))
 
     def _close(self) -> None:
         self._kept.close()

@@ -19,7 +19,15 @@ from typing import Any, Protocol, TypeVar, cast
 from bothends.errors import ConfigError
 
 __all__ = [
-    "KEY_NAMES", "WATCHING", "CallFailed", "CallTimedOut", "Effect", "OutsideCall", "RecordedPort", "Role", "Watcher",
+    "KEY_NAMES",
+    "WATCHING",
+    "CallFailed",
+    "CallTimedOut",
+    "Effect",
+    "OutsideCall",
+    "RecordedPort",
+    "Role",
+    "Watcher",
     "recorded",
 ]
 
@@ -179,8 +187,14 @@ class RecordedPort:
         target = f"{self._name} {verb if verb == 'expire' else ''}{noun} {[value for _, value in place]}"
         has_target = effect is not Effect.EACH and bool(shown) and (carried is None or doubtful)
         return OutsideCall(
-            label, str(given[carried]) if carried else None, shown, called in self._reads, doubtful,
-            effect if has_target else Effect.EACH, target if has_target else "", role,
+            label,
+            str(given[carried]) if carried else None,
+            shown,
+            called in self._reads,
+            doubtful,
+            effect if has_target else Effect.EACH,
+            target if has_target else "",
+            role,
         )
 
     def _shown(self) -> bytes | None:

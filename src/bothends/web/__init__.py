@@ -31,8 +31,10 @@ def app(service: Service, *others: Service, login: Login | None = None, login_ur
     """
     tokens = tokens_of(resolve(service).web_tokens)
     if login is None and not tokens:
-        raise ConfigError("the dashboard has no login; give it login=, a function from a request to a bothends.web.User, or "
-                          "set BOTHENDS_WEB_TOKENS=NAME:operator:SECRET")
+        raise ConfigError(
+            "the dashboard has no login; give it login=, a function from a request to a bothends.web.User, or "
+            "set BOTHENDS_WEB_TOKENS=NAME:operator:SECRET"
+        )
     return Dashboard(Backend(partial(observed, service, *others)), Access(tokens, login, login_url))
 
 
@@ -47,7 +49,7 @@ def mount(application: ASGIApp, path: str, dashboard: ASGIApp) -> ASGIApp:
     async def dispatch(scope: Scope, receive: Receive, send: Send) -> None:
         root = scope.get("root_path", "") + path.rstrip("/")
         if scope["type"] == "http" and f"{scope['path']}/".startswith(f"{root}/"):
-            await dashboard({**scope, "root_path": root, "path": root + (scope["path"][len(root):] or "/")}, receive, send)
+            await dashboard({**scope, "root_path": root, "path": root + (scope["path"][len(root) :] or "/")}, receive, send)
         else:
             await application(scope, receive, send)
 

@@ -48,7 +48,8 @@ def tokens_of(setting: str | None) -> dict[str, User]:
         if not name or role not in ("viewer", "operator") or len(secret) < _SECRET_MIN or secret in tokens:
             raise ConfigError(
                 f"entry {n} of web_tokens is wrong; write NAME:viewer:SECRET or NAME:operator:SECRET, each with a secret of "
-                f"its own of at least {_SECRET_MIN} characters, as `openssl rand -hex 24` makes")
+                f"its own of at least {_SECRET_MIN} characters, as `openssl rand -hex 24` makes"
+            )
         tokens[secret] = User(name, "operator" if role == "operator" else "viewer")
     return tokens
 

@@ -35,9 +35,16 @@ def start_job(visit: Visit, asked: inputs.NewJob) -> Done:
     """Starts a redrive job for the dead letters of one cause. Workers carry it out. The same request gets the same job."""
     database, name = visit.consumer(asked.consumer)
     wanted = dead.Filter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=asked.seen)
-    job = database.transact(lambda: redrive_jobs.start(
-        database.store.admin, wanted, visit.actor(asked.reason), most=asked.count, rate=asked.rate,
-        stop_after_failures=asked.stop_after_failures))
+    job = database.transact(
+        lambda: redrive_jobs.start(
+            database.store.admin,
+            wanted,
+            visit.actor(asked.reason),
+            most=asked.count,
+            rate=asked.rate,
+            stop_after_failures=asked.stop_after_failures,
+        )
+    )
     return Done(f"Redrive job {job} has started.", f"/jobs/{database.name}/{job}", job=job)
 
 
@@ -100,7 +107,9 @@ def _with_diff(new: Edited, then: str, change: Callable[[], Done]) -> Done:
 
 
 def _on_letter(
-    visit: Visit, asked: inputs.Redrive | inputs.Edit, steps: Callable[[AdminSteps], Steps[tuple[str, bool]]],
+    visit: Visit,
+    asked: inputs.Redrive | inputs.Edit,
+    steps: Callable[[AdminSteps], Steps[tuple[str, bool]]],
 ) -> Done:
     database = visit.letters(asked.service, [asked.id])
     admin = database.store.admin
@@ -202,8 +211,11 @@ def resend(visit: Visit, asked: inputs.ResendAct) -> Done:
     Above a limit the answer is 409, with the `command` that does the same.
     """
     if (report := resending.send(visit, asked)) is None:
-        return Done("This service has had a resend since your dry run, perhaps by your first press. Nothing more was done.",
-                    "/audit", False)
+        return Done(
+            "This service has had a resend since your dry run, perhaps by your first press. Nothing more was done.",
+            "/audit",
+            False,
+        )
     manifests, not_kept = sum(one["manifests"] for one in report["topics"]), ", ".join(report["not_kept"])
     said = f"Added to the outbox, for its relays: {amount(report['events'], 'event')} and {amount(manifests, 'manifest')}."
     return Done(said, "/missing", problem=f"not kept: {not_kept}" if not_kept else None)
@@ -220,7 +232,11 @@ def dismiss(visit: Visit, asked: inputs.Dismiss) -> Done:
         if asked.version and asked.version != views.missing_version(now["verified"]):
             return Done(f"What {name} misses {_CHANGED}", "/missing", False)
         counts = yield from missing.dismiss(admin, name, visit.actor(asked.reason))
-        return Done(f"Dismissed: {amount(counts['events'], 'event')}, {amount(counts['manifests'], 'manifest')}, "
-                    f"{amount(counts['silent_sources'], 'silent source')}.", "/missing", any(counts.values()))
+        return Done(
+            f"Dismissed: {amount(counts['events'], 'event')}, {amount(counts['manifests'], 'manifest')}, "
+            f"{amount(counts['silent_sources'], 'silent source')}.",
+            "/missing",
+            any(counts.values()),
+        )
 
     return database.transact(if_as_seen)

@@ -94,7 +94,8 @@ class Backend:
             "findings": [one._asdict() for one in findings(numbers) + command_findings(console, None, away)],
             "forecasts": [one._asdict() for one in outlook.forecasts(console, numbers, self._history)],
             "totals": totals | {"missing": None if away else missing_of(numbers["consumers"])},
-            "curves": {name: self._history.curve(name) for name in totals}}
+            "curves": {name: self._history.curve(name) for name in totals},
+        }
 
     def changed(self) -> None:
         self._changes += 1

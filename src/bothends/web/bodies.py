@@ -26,21 +26,31 @@ def body_of(body: bytes | None) -> dict[str, Any]:
     if body is None:
         return {"format": "tombstone", "bytes": 0, "cut": False, "text": ""}
     cut = len(body) > SHOWN_MAX
-    text = body[:SHOWN_MAX].decode(errors="surrogateescape")[:-3 if cut else None]  # the cut may split a character
+    text = body[:SHOWN_MAX].decode(errors="surrogateescape")[: -3 if cut else None]  # the cut may split a character
     if not cut and (json := indented(body)) is not None:
         return {"format": "json", "bytes": len(body), "cut": False, "text": json}
     if "".join(text.split()).isprintable():
         return {"format": "text", "bytes": len(body), "cut": cut, "text": text}
-    rows = [(at, body[at:at + 16]) for at in range(0, min(len(body), _HEX_MAX), 16)]
-    return {"format": "hex", "bytes": len(body), "cut": len(body) > _HEX_MAX, "text": "\n".join(
-        f"{at:04x}  {row.hex(' '):47}  {''.join(chr(byte) if 32 <= byte < 127 else '.' for byte in row)}" for at, row in rows)}
+    rows = [(at, body[at : at + 16]) for at in range(0, min(len(body), _HEX_MAX), 16)]
+    return {
+        "format": "hex",
+        "bytes": len(body),
+        "cut": len(body) > _HEX_MAX,
+        "text": "\n".join(
+            f"{at:04x}  {row.hex(' '):47}  {''.join(chr(byte) if 32 <= byte < 127 else '.' for byte in row)}"
+            for at, row in rows
+        ),
+    }
 
 
 def editable(redactor: Redactor, body: bytes | None) -> str | None:
     """Returns the text for the form, or None for a body that a browser would damage or that is hidden as a whole."""
     plain = body_of(body)
-    if body is None or plain["cut"] or not (plain["format"] == "json" or (
-            plain["format"] == "text" and not redactor and b"\r" not in body)):
+    if (
+        body is None
+        or plain["cut"]
+        or not (plain["format"] == "json" or (plain["format"] == "text" and not redactor and b"\r" not in body))
+    ):
         return None
     shown = body_of(redactor.editable(body))
     return None if shown["cut"] else str(shown["text"])

@@ -33,8 +33,10 @@ __all__ = ["Dashboard"]
 _log = logs.get("web")
 _HEADERS = {
     "content-security-policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
-                               "form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
-    "x-content-type-options": "nosniff", "referrer-policy": "same-origin", "cross-origin-resource-policy": "same-origin",
+    "form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+    "x-content-type-options": "nosniff",
+    "referrer-policy": "same-origin",
+    "cross-origin-resource-policy": "same-origin",
     "cache-control": "no-store",
 }
 _SAID = "bothends-said"
@@ -52,12 +54,16 @@ class Dashboard:
     def __init__(self, backend: Backend, access: Access) -> None:
         self.backend, self.access = backend, access
         table: list[tuple[str, list[str], Endpoint]] = [
-            ("/livez", ["GET"], _alive), ("/static/{name}", ["GET"], _static),
-            ("/login", ["GET", "POST"], self._sign_in), ("/logout", ["POST"], self._sign_out),
+            ("/livez", ["GET"], _alive),
+            ("/static/{name}", ["GET"], _static),
+            ("/login", ["GET", "POST"], self._sign_in),
+            ("/logout", ["POST"], self._sign_out),
             *((route.path, [str(route.method)], partial(self._answer, route)) for route in ROUTES),
-            ("/{rest:path}", ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"], self._unknown)]
-        self.router = routing.Router([
-            routing.Route(path, partial(self._guarded, endpoint), methods=methods) for path, methods, endpoint in table])
+            ("/{rest:path}", ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"], self._unknown),
+        ]
+        self.router = routing.Router(
+            [routing.Route(path, partial(self._guarded, endpoint), methods=methods) for path, methods, endpoint in table]
+        )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         await self.router({**scope, "path_params": {}}, receive, send)  # those of the host's own path are no input
@@ -122,11 +128,20 @@ class Dashboard:
     def _html(self, request: Request, template: str, code: int, **values: Any) -> Response:
         user, query = request.scope.get("bothends.user"), request.scope["query_string"].decode("latin-1")
         token = request.scope.get("bothends.csrf_token")
-        text = showing.render(template, _root(request), {
-            "user": user, "may_act": user is not None and user.role == "operator", "status": None, "said": "",
-            "here": quote(_path(request)) + (f"?{query}" if query else ""),
-            "csrf_field": Markup('<input type="hidden" name="{}" value="{}">').format(_CSRF, token) if token else "",
-            "has_session": self.access.of_session(request) is not None, **values})
+        text = showing.render(
+            template,
+            _root(request),
+            {
+                "user": user,
+                "may_act": user is not None and user.role == "operator",
+                "status": None,
+                "said": "",
+                "here": quote(_path(request)) + (f"?{query}" if query else ""),
+                "csrf_field": Markup('<input type="hidden" name="{}" value="{}">').format(_CSRF, token) if token else "",
+                "has_session": self.access.of_session(request) is not None,
+                **values,
+            },
+        )
         return Response(text.encode(errors="backslashreplace"), code, media_type="text/html")
 
     def _error(self, request: Request, error: Exception) -> Response:
@@ -146,8 +161,16 @@ class Dashboard:
         return response
 
     def _login_page(self, request: Request, *, wrong: bool, then: str | None) -> Response:
-        return self._html(request, "login", 401, wrong=wrong, then=then, by_token=bool(self.access.tokens),
-                          by_link=self.access.by_link, login_url=self.access.login_url)
+        return self._html(
+            request,
+            "login",
+            401,
+            wrong=wrong,
+            then=then,
+            by_token=bool(self.access.tokens),
+            by_link=self.access.by_link,
+            login_url=self.access.login_url,
+        )
 
     async def _sign_in(self, request: Request) -> Response:
         if request.method == "POST":
@@ -182,8 +205,11 @@ async def _static(request: Request) -> Response:
 
 def _check_origin(request: Request, *, api: bool) -> None:
     if not is_own(request, api=api):
-        raise HTTPException(403, "this request did not come from the dashboard's own pages, so nothing was changed; if it "
-                                 "did, use HTTPS, or let your proxy pass on the Host header")
+        raise HTTPException(
+            403,
+            "this request did not come from the dashboard's own pages, so nothing was changed; if it "
+            "did, use HTTPS, or let your proxy pass on the Host header",
+        )
 
 
 def _explained(error: Exception) -> tuple[int, str]:
@@ -205,8 +231,11 @@ def _explained(error: Exception) -> tuple[int, str]:
 
 def _data(request: Request, route: Route, data: dict[str, Any]) -> Response:
     if route.format == "csv":
-        return Response(showing.as_csv(data["dead_letters"]), media_type="text/csv",
-                        headers={"content-disposition": 'attachment; filename="dead-letters.csv"'})
+        return Response(
+            showing.as_csv(data["dead_letters"]),
+            media_type="text/csv",
+            headers={"content-disposition": 'attachment; filename="dead-letters.csv"'},
+        )
     if route.format == "prometheus":
         return Response(data["text"], media_type=CONTENT_TYPE)
     return _json(data | {"servers": [{"url": _root(request) or "/"}]} if route.work is document else data)

@@ -32,8 +32,17 @@ class Hosted:
         self._dashboard = Dashboard(_Inline(load), _Identified({}))
 
     def answer(
-        self, user: User, csrf_token: str, *, method: str, scheme: str, root: str, path: str, query: bytes,
-        headers: Iterable[tuple[str, str]], body: bytes,
+        self,
+        user: User,
+        csrf_token: str,
+        *,
+        method: str,
+        scheme: str,
+        root: str,
+        path: str,
+        query: bytes,
+        headers: Iterable[tuple[str, str]],
+        body: bytes,
     ) -> Answer:
         """Returns the response for ``path`` below ``root``. Each form sends ``csrf_token`` back, for the host to check."""
         sent: list[Message] = []
@@ -45,9 +54,16 @@ class Hosted:
             sent.append(message)
 
         scope = {
-            "type": "http", "method": method, "scheme": scheme, "root_path": root, "path": root + path, "query_string": query,
+            "type": "http",
+            "method": method,
+            "scheme": scheme,
+            "root_path": root,
+            "path": root + path,
+            "query_string": query,
             "headers": [(name.lower().encode("latin-1"), value.encode("latin-1", "replace")) for name, value in headers],
-            "bothends.user": user, "bothends.csrf_token": csrf_token}
+            "bothends.user": user,
+            "bothends.csrf_token": csrf_token,
+        }
         with closing(self._dashboard(scope, receive, send)) as running:
             try:
                 running.send(None)

@@ -104,9 +104,13 @@ class NumberedAct(Numbered):
 
 class Redrive(NumberedAct):
     version: Version = ""
-    effects: Annotated[list[Name], Meta(max_length=100, description=(
-        "For outside calls with an unknown outcome: NAME=not-done, NAME=repeat or NAME=done:JSON."))] = msgspec.field(
-            default_factory=list)
+    effects: Annotated[
+        list[Name],
+        Meta(
+            max_length=100,
+            description=("For outside calls with an unknown outcome: NAME=not-done, NAME=repeat or NAME=done:JSON."),
+        ),
+    ] = msgspec.field(default_factory=list)
 
 
 class Edit(NumberedAct, kw_only=True):
@@ -148,7 +152,8 @@ class Resend(Input):
     event_ids: Annotated[list[Name], Meta(max_length=NAMED_MAX)] = msgspec.field(default_factory=list)
     manifests: Annotated[Name, Meta(description="Numbers of manifests of `topic`, such as 5-7,9.")] | None = None
     consumers: Annotated[list[Name], Meta(max_length=NAMED_MAX, description="Full names. Others drop the copies.")] = (
-        msgspec.field(default_factory=list))
+        msgspec.field(default_factory=list)
+    )
     all_consumers: bool = False
     rate: Annotated[float, Meta(ge=1, le=1_000_000, description="At most so many per second.")] = RATE
 

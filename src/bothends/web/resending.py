@@ -71,8 +71,15 @@ def plan(visit: Visit, asked: inputs.Resend) -> dict[str, Any]:
     sending, database = _sending(asked), _database(visit, asked)
     seen = database.ask(_now(database.store.admin))
     found: dict[str, Any] = {
-        "events": None, "topics": [], "for": sending.to, "not_kept": [], "notes": [], "command": _command(asked, sending),
-        "seen": f"{seen.audit}.{seen.at_ms}", "refused": None}
+        "events": None,
+        "topics": [],
+        "for": sending.to,
+        "not_kept": [],
+        "notes": [],
+        "command": _command(asked, sending),
+        "seen": f"{seen.audit}.{seen.at_ms}",
+        "refused": None,
+    }
     try:
         with _chosen(visit, asked, sending, seen) as chosen:
             found |= resend_request.report(visit.console, [chosen], sending)
@@ -100,12 +107,17 @@ def send(visit: Visit, asked: inputs.ResendAct) -> dict[str, Any] | None:
             count += more
 
         try:
-            _within(CUT_OFF_S, database, sent,
-                    partial(resend, database.store, database.connection, chosen, sending, visit.actor(asked.reason)))
+            _within(
+                CUT_OFF_S,
+                database,
+                sent,
+                partial(resend, database.store, database.connection, chosen, sending, visit.actor(asked.reason)),
+            )
         except TooSlow as error:
             visit.backend.changed()
-            raise TooLarge(f"it was stopped after {CUT_OFF_S:g} s, with {count:,} of {report['events']:,} events sent",
-                           command) from error
+            raise TooLarge(
+                f"it was stopped after {CUT_OFF_S:g} s, with {count:,} of {report['events']:,} events sent", command
+            ) from error
     return report
 
 
@@ -123,10 +135,16 @@ def _database(visit: Visit, asked: inputs.Resend) -> Database:
 
 def _command(asked: inputs.Resend, sending: Sending) -> str:
     given = [
-        ("--service", asked.service), ("--topic", asked.topic), ("--since", asked.since), ("--until", asked.until),
-        ("--manifests", asked.manifests), *(("--key", shown(parse(key))) for key in asked.keys),
-        *(("--id", id_) for id_ in asked.event_ids), *(("--for", name) for name in sending.to or ()),
-        ("--rate", None if asked.rate == RATE else f"{asked.rate:.15g}")]
+        ("--service", asked.service),
+        ("--topic", asked.topic),
+        ("--since", asked.since),
+        ("--until", asked.until),
+        ("--manifests", asked.manifests),
+        *(("--key", shown(parse(key))) for key in asked.keys),
+        *(("--id", id_) for id_ in asked.event_ids),
+        *(("--for", name) for name in sending.to or ()),
+        ("--rate", None if asked.rate == RATE else f"{asked.rate:.15g}"),
+    ]
     words = [word for option, value in given if value is not None for word in (option, value)]
     if not all(map(str.isprintable, words)):  # a terminal would act on them when the command is pasted
         raise ConfigError("a value has a control character; remove it, or choose the event by its key or time")
@@ -149,8 +167,14 @@ def _chosen(visit: Visit, asked: inputs.Resend, sending: Sending, seen: _Seen) -
             raise TooLarge(f"more than {SEARCHED_MAX:,} kept events would have to be searched", command)
 
     wanted = resend_request.Wanted(
-        asked.service, topic=asked.topic, since=at(asked.since), until=at(asked.until or "0s"), keys=asked.keys,
-        ids=asked.event_ids, manifests=asked.manifests)
+        asked.service,
+        topic=asked.topic,
+        since=at(asked.since),
+        until=at(asked.until or "0s"),
+        keys=asked.keys,
+        ids=asked.event_ids,
+        manifests=asked.manifests,
+    )
     try:
         [(_, chosen)] = _within(database.limit_s, database, searched, partial(resend_request.find, visit.console, wanted))
     except TooSlow as error:
@@ -164,8 +188,10 @@ def _check_size(report: dict[str, Any], sending: Sending, command: str) -> None:
     if count > SENT_MAX:
         raise TooLarge(f"these are {count:,} events and manifests, and the dashboard sends at most {SENT_MAX:,}", command)
     if count / sending.rate > SENDING_S:
-        raise TooLarge(f"at this rate it takes {math.ceil(count / sending.rate)} s, and the dashboard sends for at most "
-                       f"{SENDING_S:g} s", command)
+        raise TooLarge(
+            f"at this rate it takes {math.ceil(count / sending.rate)} s, and the dashboard sends for at most {SENDING_S:g} s",
+            command,
+        )
 
 
 def _within(limit_s: float, database: Database, step: Callable[[int], None], work: Callable[[Callable[[int], None]], T]) -> T:
@@ -190,6 +216,9 @@ def _now(admin: AdminSteps) -> Steps[_Seen]:
 
 
 def _resent_since(admin: AdminSteps, source: str, seen: _Seen) -> Steps[bool]:
-    found = yield admin.sql("select 1 from {s}.audit where id > :seen and verb = 'outbox resend' and target = :source limit 1",
-                            seen=seen.audit, source=source)
+    found = yield admin.sql(
+        "select 1 from {s}.audit where id > :seen and verb = 'outbox resend' and target = :source limit 1",
+        seen=seen.audit,
+        source=source,
+    )
     return bool(found.rows)

@@ -94,9 +94,12 @@ ROUTES = [
     Route("GET", "/api/openapi.json", document, "json"),
 ]
 _ERRORS = {
-    "400": "A value is wrong.", "401": "The token is missing or wrong.",
-    "403": "A viewer has asked for a change, or another site has.", "404": "It does not exist.",
-    "409": "It would break a guarantee, or is too large for a request.", "503": "A database or broker does not answer in time.",
+    "400": "A value is wrong.",
+    "401": "The token is missing or wrong.",
+    "403": "A viewer has asked for a change, or another site has.",
+    "404": "It does not exist.",
+    "409": "It would break a guarantee, or is too large for a request.",
+    "503": "A database or broker does not answer in time.",
 }
 
 
@@ -104,15 +107,22 @@ _ERRORS = {
 def openapi() -> dict[str, Any]:
     routes = [route for route in ROUTES if route.format != "html"]
     (error, *schemas), components = msgspec.json.schema_components(
-        [answers.Error, *(route.answer for route in routes)], ref_template="#/components/schemas/{name}")
+        [answers.Error, *(route.answer for route in routes)], ref_template="#/components/schemas/{name}"
+    )
     paths: dict[str, dict[str, Any]] = {}
     for route, schema in zip(routes, schemas, strict=True):
         paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, schema)
     return {
-        "openapi": "3.1.0", "info": {"title": "bothends", "version": __version__}, "security": [{"token": []}],
-        "paths": paths, "components": {
-            "schemas": components, "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
-            "responses": {code: {"description": text, "content": _json(error)} for code, text in _ERRORS.items()}}}
+        "openapi": "3.1.0",
+        "info": {"title": "bothends", "version": __version__},
+        "security": [{"token": []}],
+        "paths": paths,
+        "components": {
+            "schemas": components,
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
+            "responses": {code: {"description": text, "content": _json(error)} for code, text in _ERRORS.items()},
+        },
+    }
 
 
 def _operation(route: Route, answer: dict[str, Any]) -> dict[str, Any]:
@@ -121,16 +131,30 @@ def _operation(route: Route, answer: dict[str, Any]) -> dict[str, Any]:
     in_path = [name for name in takes["properties"] if f"{{{name}}}" in route.path]
     text = {"text/csv" if route.format == "csv" else "text/plain": {"schema": {"type": "string"}}}
     found: dict[str, Any] = {
-        "operationId": route.work.__name__, "summary": summary, "description": description,
+        "operationId": route.work.__name__,
+        "summary": summary,
+        "description": description,
         "parameters": [
             {"name": name, "in": "path" if name in in_path else "query", "required": name in takes["required"], "schema": one}
-            for name, one in takes["properties"].items() if route.method == "GET" or name in in_path],
-        "responses": {"200": {"description": "Done.", "content": _json(answer) if route.format == "json" else text},
-                      **{code: {"$ref": f"#/components/responses/{code}"} for code in _ERRORS}}}
+            for name, one in takes["properties"].items()
+            if route.method == "GET" or name in in_path
+        ],
+        "responses": {
+            "200": {"description": "Done.", "content": _json(answer) if route.format == "json" else text},
+            **{code: {"$ref": f"#/components/responses/{code}"} for code in _ERRORS},
+        },
+    }
     if route.method == "POST":
-        found["requestBody"] = {"required": True, "content": _json(takes | {
-            "properties": {name: schema for name, schema in takes["properties"].items() if name not in in_path},
-            "required": [name for name in takes["required"] if name not in in_path]})}
+        found["requestBody"] = {
+            "required": True,
+            "content": _json(
+                takes
+                | {
+                    "properties": {name: schema for name, schema in takes["properties"].items() if name not in in_path},
+                    "required": [name for name in takes["required"] if name not in in_path],
+                }
+            ),
+        }
     return found
 
 

@@ -34,9 +34,19 @@ def serve(app: App, host: str, port: int, ready: Callable[[str, str], None]) -> 
     tokens, token = tokens_of(app.settings[app.services[0].name].web_tokens), secrets.token_urlsafe(24)
     access = Access(tokens) if tokens else Access({token: User(os_user(), "operator")}, by_link=True)
     with _listen(host, port, anywhere=bool(tokens)) as listener, closing(Backend(lambda: app)) as backend:
-        server = uvicorn.Server(uvicorn.Config(
-            Dashboard(backend, access), log_config=None, log_level="warning", access_log=False, proxy_headers=False,
-            server_header=False, lifespan="off", ws="none", timeout_graceful_shutdown=5))
+        server = uvicorn.Server(
+            uvicorn.Config(
+                Dashboard(backend, access),
+                log_config=None,
+                log_level="warning",
+                access_log=False,
+                proxy_headers=False,
+                server_header=False,
+                lifespan="off",
+                ws="none",
+                timeout_graceful_shutdown=5,
+            )
+        )
         for number in (signal.SIGINT, signal.SIGTERM):  # uvicorn raises the signal again when it has stopped
             signal.signal(number, lambda *_: setattr(server, "should_exit", True))
         url = f"http://{f'[{host}]' if ':' in host else host}:{listener.getsockname()[1]}/"
@@ -48,8 +58,10 @@ def _listen(host: str, port: int, *, anywhere: bool) -> socket.socket:
     try:
         family, *_, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
         if not anywhere and not ipaddress.ip_address(address[0]).is_loopback:
-            raise ConfigError(f"other machines can reach {host}, and no login is configured; set "
-                              f"BOTHENDS_WEB_TOKENS=NAME:operator:SECRET, or leave out --host")
+            raise ConfigError(
+                f"other machines can reach {host}, and no login is configured; set "
+                f"BOTHENDS_WEB_TOKENS=NAME:operator:SECRET, or leave out --host"
+            )
         listener = socket.create_server(address, family=family)
     except (OSError, UnicodeError) as error:
         raise ConfigError(f"cannot listen on {host}, port {port}: {error}; give another --host or --port") from error

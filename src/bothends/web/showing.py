@@ -41,8 +41,11 @@ class File(NamedTuple):
 
 @cache
 def static_files() -> dict[str, File]:
-    return {path.name: File(content := path.read_bytes(), kind, zlib.crc32(content))
-            for path in (files("bothends.web") / "static").iterdir() if (kind := _TYPES.get(path.name.rpartition(".")[2]))}
+    return {
+        path.name: File(content := path.read_bytes(), kind, zlib.crc32(content))
+        for path in (files("bothends.web") / "static").iterdir()
+        if (kind := _TYPES.get(path.name.rpartition(".")[2]))
+    }
 
 
 def render(template: str, root: str, values: Mapping[str, Any]) -> str:
@@ -50,8 +53,13 @@ def render(template: str, root: str, values: Mapping[str, Any]) -> str:
         given = urlencode({name: value for name, value in query.items() if value is not None}, doseq=True, errors="replace")
         return f"{root}{path}{'?' if given else ''}{given}"
 
-    return _templates().get_template(f"{template}.html").render(
-        values, url=url, now=datetime.now(UTC), static=lambda name: url(f"/static/{name}", v=static_files()[name].version))
+    return (
+        _templates()
+        .get_template(f"{template}.html")
+        .render(
+            values, url=url, now=datetime.now(UTC), static=lambda name: url(f"/static/{name}", v=static_files()[name].version)
+        )
+    )
 
 
 def _source(name: str) -> str:
@@ -61,11 +69,27 @@ def _source(name: str) -> str:
 @cache
 def _templates() -> jinja2.Environment:
     found = jinja2.Environment(
-        loader=jinja2.FunctionLoader(_source), autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True,
-        lstrip_blocks=True, auto_reload=False)
+        loader=jinja2.FunctionLoader(_source),
+        autoescape=True,
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        auto_reload=False,
+    )
     found.filters.update(
-        number=number, amount=amount, duration=duration, age_s=age_s, moment=moment, sentence=sentence, size=size,
-        frames=frames, json_parts=json_parts, curve=curve, by_hour=by_hour, runs=runs)
+        number=number,
+        amount=amount,
+        duration=duration,
+        age_s=age_s,
+        moment=moment,
+        sentence=sentence,
+        size=size,
+        frames=frames,
+        json_parts=json_parts,
+        curve=curve,
+        by_hour=by_hour,
+        runs=runs,
+    )
     found.tests["behind"] = behind
     found.globals.update(timedelta=timedelta, declared=DECLARED)
     return found
@@ -114,8 +138,11 @@ def sentence(text: str) -> list[str]:
 
 def frames(traceback: str) -> list[dict[str, str]]:
     """Returns the frames of the user's own code, the innermost first."""
-    return [{"file": "/".join(file.split("/")[-2:]), "line": line, "function": function, "code": code}
-            for file, line, function, code in reversed(_FRAME.findall(traceback)) if not _LIBRARY.search(file)][:10]
+    return [
+        {"file": "/".join(file.split("/")[-2:]), "line": line, "function": function, "code": code}
+        for file, line, function, code in reversed(_FRAME.findall(traceback))
+        if not _LIBRARY.search(file)
+    ][:10]
 
 
 def json_parts(text: str) -> list[tuple[str | None, str]]:
@@ -143,9 +170,20 @@ def by_hour(hours: Sequence[Mapping[str, int]]) -> list[int]:
 
 def runs(audit: Sequence[Mapping[str, Any]]) -> list[list[Mapping[str, Any]]]:
     """Groups audit rows of the same act on one dead letter after another, so that a job does not bury all other rows."""
-    return [list(rows) for _, rows in groupby(audit, lambda row: (
-        row["service"], row["by"], row["verb"], row["reason"], row["at"][:13],
-        row["target"].startswith("dead letter ") or row))]
+    return [
+        list(rows)
+        for _, rows in groupby(
+            audit,
+            lambda row: (
+                row["service"],
+                row["by"],
+                row["verb"],
+                row["reason"],
+                row["at"][:13],
+                row["target"].startswith("dead letter ") or row,
+            ),
+        )
+    ]
 
 
 def as_csv(letters: Sequence[Mapping[str, Any]]) -> bytes:
@@ -154,5 +192,6 @@ def as_csv(letters: Sequence[Mapping[str, Any]]) -> bytes:
     out = io.StringIO()
     cells = (["" if row[name] is None else str(row[name]) for name in _CSV] for row in letters)
     csv.writer(out, quoting=csv.QUOTE_ALL).writerows(
-        [_CSV, *([re.sub(r"(^|[;\t\r\n])(?=[ \"]*[-=+@])", r"\1'", cell) for cell in row] for row in cells)])
+        [_CSV, *([re.sub(r"(^|[;\t\r\n])(?=[ \"]*[-=+@])", r"\1'", cell) for cell in row] for row in cells)]
+    )
     return out.getvalue().encode(errors="backslashreplace")

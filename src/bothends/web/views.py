@@ -47,13 +47,18 @@ def causes(visit: Visit, asked: inputs.Listing) -> Data:
         admin, prefixes = database.store.admin, visit.console.prefixes(database)
         found += _causes(visit, database, dead.Filter(consumer=name, prefixes=() if name else prefixes), asked.limit)
         jobs += [{"service": database.name, **row} for row in database.ask(redrive_jobs.jobs(admin, 10, prefixes))]
-    return {"causes": sorted(found, key=lambda row: -row["count"]), "away": visit.away(),
-            "jobs": sorted(jobs, key=lambda row: row["at"], reverse=True)}
+    return {
+        "causes": sorted(found, key=lambda row: -row["count"]),
+        "away": visit.away(),
+        "jobs": sorted(jobs, key=lambda row: row["at"], reverse=True),
+    }
 
 
 def _causes(visit: Visit, database: Database, wanted: dead.Filter, limit: int) -> list[Data]:
-    return [{"service": database.name, "runbook": _runbook(visit, row["consumer"]), **row}
-            for row in database.ask_list(admin_causes.causes(database.store.admin, wanted, limit))]
+    return [
+        {"service": database.name, "runbook": _runbook(visit, row["consumer"]), **row}
+        for row in database.ask_list(admin_causes.causes(database.store.admin, wanted, limit))
+    ]
 
 
 def _runbook(visit: Visit, consumer: str) -> str | None:
@@ -72,8 +77,11 @@ def letters(visit: Visit, asked: inputs.CausePage) -> Data:
     database, name, cause = _cause(visit, asked)
     wanted = dead.Filter(consumer=name, fingerprint=asked.fingerprint)
     found = database.ask(dead.letters(database.store.admin, wanted, limit=asked.limit + 1, after=asked.after)) if cause else []
-    return {"cause": cause, "dead_letters": [one.as_json() for one in found[:asked.limit]],
-            "next": found[-2].cursor if len(found) > asked.limit else None}
+    return {
+        "cause": cause,
+        "dead_letters": [one.as_json() for one in found[: asked.limit]],
+        "next": found[-2].cursor if len(found) > asked.limit else None,
+    }
 
 
 def export(visit: Visit, asked: inputs.Cause) -> Data:
@@ -94,8 +102,14 @@ def redrive_plan(visit: Visit, asked: inputs.Selection) -> Data:
     first = database.ask(dead.letters(admin, wanted, limit=inputs.IDS_MAX)) if cause else []
     parts = database.ask(sorting(admin, visit.console.broker_of, first, _READ_MAX))
     count = len(first) if cause is None or asked.ids or len(first) < inputs.IDS_MAX else cause["count"]
-    return {"cause": cause, "seen": seen, "count": min(count, redrive_jobs.JOB_MAX), "ready": [one.id for one in parts.ready],
-            "overtaken": len(parts.overtaken), "unsure": parts.unsure}
+    return {
+        "cause": cause,
+        "seen": seen,
+        "count": min(count, redrive_jobs.JOB_MAX),
+        "ready": [one.id for one in parts.ready],
+        "overtaken": len(parts.overtaken),
+        "unsure": parts.unsure,
+    }
 
 
 def job(visit: Visit, asked: inputs.Numbered) -> Data:
@@ -120,10 +134,17 @@ def letter(visit: Visit, asked: inputs.Numbered) -> Data:
     notes: list[str] = []
     return found | {
         "next_of_cause": next(iter(others), None),
-        "service": asked.service, "runbook": _runbook(visit, found["consumer"]), "version": letter_version(found),
-        "body": body_of(body and redactor.body(body)), "editable": editable(redactor, body),
-        "headers": _headers(found["headers"]), "overtaken": bool(parts.overtaken), "unsure": bool(parts.unsure),
-        "life": _life(visit, found["message_id"], notes) if found["message_id"] else [], "notes": notes}
+        "service": asked.service,
+        "runbook": _runbook(visit, found["consumer"]),
+        "version": letter_version(found),
+        "body": body_of(body and redactor.body(body)),
+        "editable": editable(redactor, body),
+        "headers": _headers(found["headers"]),
+        "overtaken": bool(parts.overtaken),
+        "unsure": bool(parts.unsure),
+        "life": _life(visit, found["message_id"], notes) if found["message_id"] else [],
+        "notes": notes,
+    }
 
 
 def letter_version(letter: Data) -> str:
@@ -131,8 +152,9 @@ def letter_version(letter: Data) -> str:
 
 
 def _headers(headers: list[list[str]]) -> list[list[str]]:
-    return [[text if len(text) <= _HEADER_MAX else f"{text[:_HEADER_MAX]}…" for text in pair]
-            for pair in headers[:_HEADERS_MAX]]
+    return [
+        [text if len(text) <= _HEADER_MAX else f"{text[:_HEADER_MAX]}…" for text in pair] for pair in headers[:_HEADERS_MAX]
+    ]
 
 
 def _life(visit: Visit, event_id: str, notes: list[str]) -> list[Data]:
@@ -143,8 +165,9 @@ def _life(visit: Visit, event_id: str, notes: list[str]) -> list[Data]:
         except TooSlow:
             notes.append(f"the database of {database.name} was too slow; `bothends trace` waits longer")
             continue
-        found += [{"service": database.name, **row} for row in rows
-                  if "consumer" not in row or visit.owns(database, row["consumer"])]
+        found += [
+            {"service": database.name, **row} for row in rows if "consumer" not in row or visit.owns(database, row["consumer"])
+        ]
     return trace.in_order(found + trace.caused_earlier(visit.databases(), event_id, found))
 
 
@@ -152,13 +175,30 @@ def message(visit: Visit, asked: inputs.Search) -> Data:
     """The life of the event with this id, from the outbox to the events that it caused; or else the events of this key."""
     text, notes = asked.q.strip(), list[str]()
     life = _life(visit, text, notes)
-    events = [] if life else trace.of_key(
-        visit.console, None, parse(text), _READ_MAX, advance=lambda: None, note=notes.append, whole_tables=False)
+    events = (
+        []
+        if life
+        else trace.of_key(
+            visit.console, None, parse(text), _READ_MAX, advance=lambda: None, note=notes.append, whole_tables=False
+        )
+    )
     sources = {one.source for one in visit.console.app.services}
-    stored = next((found for row in life if "consumer" in row or row["source"] in sources
-                   if (found := _stored(visit, row, text)) is not None), None)
-    return {"life": life, "body": stored and body_of(stored["body"]), "headers": _headers(stored["headers"]) if stored else [],
-            "events": [one._asdict() for one in events[-100:]], "notes": notes}
+    stored = next(
+        (
+            found
+            for row in life
+            if "consumer" in row or row["source"] in sources
+            if (found := _stored(visit, row, text)) is not None
+        ),
+        None,
+    )
+    return {
+        "life": life,
+        "body": stored and body_of(stored["body"]),
+        "headers": _headers(stored["headers"]) if stored else [],
+        "events": [one._asdict() for one in events[-100:]],
+        "notes": notes,
+    }
 
 
 def _stored(visit: Visit, row: Data, event_id: str) -> Data | None:
@@ -172,7 +212,7 @@ def keys(visit: Visit, asked: inputs.Listing) -> Data:
     waiting = [row["consumer"] for row in visit.status()["consumers"] if row["parked_keys"]]
     for database, name in map(visit.consumer, [asked.consumer] if asked.consumer else waiting):
         found += database.ask_list(admin_keys.keys(database.store.admin, name, limit=asked.limit))
-    return {"keys": sorted(found, key=lambda row: -row["age_s"])[:asked.limit], "away": visit.away()}
+    return {"keys": sorted(found, key=lambda row: -row["age_s"])[: asked.limit], "away": visit.away()}
 
 
 def key(visit: Visit, asked: inputs.OneKey) -> Data:
@@ -211,8 +251,12 @@ def consumer(visit: Visit, asked: inputs.OneConsumer) -> Data:
     positions = not row["topics"] or visit.console.has_positions(service)
     lags = None if broker is None or not positions else [one._asdict() for one in broker.lag(row["group"], row["topics"])]
     database = visit.console.database(service)
-    return {**row, "partitions": lags, "has_positions": positions,
-            "workers": database.ask_list(workers(database.store.admin, name))}
+    return {
+        **row,
+        "partitions": lags,
+        "has_positions": positions,
+        "workers": database.ask_list(workers(database.store.admin, name)),
+    }
 
 
 def outbox(visit: Visit, _: inputs.Input) -> Data:
@@ -233,8 +277,12 @@ def missing(visit: Visit, asked: inputs.Listing) -> Data:
     """
     name, away = asked.consumer and visit.consumer(asked.consumer)[1], visit.away()
     rows = [row for row in visit.status()["consumers"] if name in (None, row["consumer"]) and row["topics"]]
-    return {"consumers": [_missing_at(visit, row, asked.limit) for row in rows], "keeping": _keeping(visit), "away": away,
-            **{field: None if away else missing_of(rows, field) for field in ("missing", "manifests_missing")}}
+    return {
+        "consumers": [_missing_at(visit, row, asked.limit) for row in rows],
+        "keeping": _keeping(visit),
+        "away": away,
+        **{field: None if away else missing_of(rows, field) for field in ("missing", "manifests_missing")},
+    }
 
 
 def _missing_at(visit: Visit, row: Data, limit: int) -> Data:
@@ -242,11 +290,17 @@ def _missing_at(visit: Visit, row: Data, limit: int) -> Data:
     if count := missing_of([row]):
         database, name = visit.consumer(row["consumer"])
         events = database.ask(admin_missing.events(database.store.admin, name, limit))
-    verified = [one | {"fix": one["repair"] and resending.repair(visit.console.app, one["source"], one["repair"])}
-                for one in row["verified"]]
+    verified = [
+        one | {"fix": one["repair"] and resending.repair(visit.console.app, one["source"], one["repair"])}
+        for one in row["verified"]
+    ]
     return {name: row[name] for name in ("consumer", "owner", "runbook", "has_effects", "not_verified")} | {
-        "missing": count, "events": events, "verified": verified, "version": missing_version(verified),
-        "findings": [{"what": what, "fix": fix, "kind": kind} for what, fix, kind, _ in admin_missing.problems(row)]}
+        "missing": count,
+        "events": events,
+        "verified": verified,
+        "version": missing_version(verified),
+        "findings": [{"what": what, "fix": fix, "kind": kind} for what, fix, kind, _ in admin_missing.problems(row)],
+    }
 
 
 def missing_version(verified: list[Data]) -> str:
@@ -281,7 +335,7 @@ def audit(visit: Visit, asked: inputs.AuditPage) -> Data:
     found, more = list[Data](), dict[str, int]()
     for database in [visit.database(asked.service)] if asked.service else visit.databases():
         rows = database.ask(audit_rows(database.store.admin, asked.limit + 1, before=asked.before))
-        found += [{"service": database.name, **row} for row in rows[:asked.limit]]
+        found += [{"service": database.name, **row} for row in rows[: asked.limit]]
         more |= {database.name: rows[-2]["id"]} if len(rows) > asked.limit else {}
     for row in found:
         with suppress(ValueError):  # a long one was cut when it was written, and stays text
@@ -292,9 +346,13 @@ def audit(visit: Visit, asked: inputs.AuditPage) -> Data:
 def settings(visit: Visit, _: inputs.Input) -> Data:
     """The settings of this process, and where each came from. Secrets are masked."""
     app = visit.console.app
-    return {"unknown_variables": unknown_variables(app.services), "services": {
-        service: {name: {"value": value, "from": origin} for name, value, origin in shown(values)}
-        for service, values in app.settings.items()}}
+    return {
+        "unknown_variables": unknown_variables(app.services),
+        "services": {
+            service: {name: {"value": value, "from": origin} for name, value, origin in shown(values)}
+            for service, values in app.settings.items()
+        },
+    }
 
 
 def metrics(visit: Visit, _: inputs.Input) -> Data:

@@ -37,7 +37,11 @@ from bothends.telemetry import logs
 __all__ = ["CarryOver"]
 
 _ATTEMPTS, _NOT_BEFORE, _ERROR, _ORIGIN = _HEADERS = (
-    "bothends-attempts", "bothends-not-before", "bothends-error", "bothends-origin")
+    "bothends-attempts",
+    "bothends-not-before",
+    "bothends-error",
+    "bothends-origin",
+)
 _NUMBER = re.compile(rb"[0-9]{1,12}(\.[0-9]{1,6})?")
 _POSITION = re.compile(rb"(.+):([0-9]{1,9}):([0-9]{1,18}):(-1|[0-9]{1,18})")
 """Topic, partition, offset and timestamp."""
@@ -52,7 +56,13 @@ class CarryOver:
     """Takes over the consumer that the database knows as ``row``. ``group`` is its full name in the code."""
 
     def __init__(
-        self, consumer: Consumer, group: str, row: Recorded, store: Store, connection: Connection, broker: Broker,
+        self,
+        consumer: Consumer,
+        group: str,
+        row: Recorded,
+        store: Store,
+        connection: Connection,
+        broker: Broker,
     ) -> None:
         self._consumer, self._group, self._row = consumer, group, row
         self._inbox, self._admin, self._connection, self._broker = store.inbox, store.admin, connection, broker
@@ -75,6 +85,7 @@ class CarryOver:
 
     def _change(self, change: Callable[[Carried], Steps[Carried]]) -> Carried:
         """Runs ``change`` in a transaction, unless another worker has finished. Stores and returns the note that it returns."""
+
         def steps() -> Steps[Carried]:
             admitted = yield from self._inbox.admit(self._row.id, (), lock_timeout_ms=None, lease_s=_SILENT_S)
             note = yield from carried(self._admin, self._row, lock=True)
@@ -111,20 +122,29 @@ class CarryOver:
             return False
         latest = yield self._admin.sql(
             "select source from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit 1",
-            consumer=self._row.id)
+            consumer=self._row.id,
+        )
         return all(source in (format.source, *(f"topic:{topic}" for topic in note.topics)) for [source] in latest.rows)
 
     def _shorten_keys(self) -> Steps[None]:
         """Gives long keys the form under which later messages wait behind them."""
         for table in ("blocked_keys", "parked", "dead_letters"):
             rows = f"{{s}}.{table}", "where consumer = :consumer and keyed"
-            while (found := (yield self._admin.sql(
-                f"select distinct key from {rows[0]} {rows[1]} and length(key) > {KEY_MAX} limit 1000", consumer=self._row.id,
-            ))).rows:
+            while (
+                found := (
+                    yield self._admin.sql(
+                        f"select distinct key from {rows[0]} {rows[1]} and length(key) > {KEY_MAX} limit 1000",
+                        consumer=self._row.id,
+                    )
+                )
+            ).rows:
                 for [key] in found.rows:
                     yield self._admin.change(
                         f"update {rows[0]} set key = :short {rows[1]} and key = :key",
-                        consumer=self._row.id, key=bytes(key), short=queue_key(bytes(key)))
+                        consumer=self._row.id,
+                        key=bytes(key),
+                        short=queue_key(bytes(key)),
+                    )
 
     def _see_topics(self, note: Carried) -> Carried:
         """Notes the ids of the topics. A worker that was given the wrong broker must not settle them."""
@@ -132,8 +152,9 @@ class CarryOver:
         if broker in note.elsewhere:
             return note
         if not (ids := self._broker.topic_ids(note.topics)):
-            return self._change(self._setting(
-                lambda note: replace(note, elsewhere=(*note.elsewhere, broker)[-_ELSEWHERE_MAX:])))
+            return self._change(
+                self._setting(lambda note: replace(note, elsewhere=(*note.elsewhere, broker)[-_ELSEWHERE_MAX:]))
+            )
         lags = self._broker.lag(note.group, [topic for topic in self._consumer.topics if topic in ids])
         if self._row.handled and lags and all(lag.position < 0 for lag in lags):
             raise PositionLost(lags[0].topic, lags[0].partition, position=-1, low=lags[0].low, high=lags[0].high)
@@ -188,14 +209,19 @@ class CarryOver:
     def _park(self, page: Sequence[tuple[Delivery, Delivery]], note: Carried) -> Steps[Carried]:
         topic, partition, last = page[-1][0].record.origin
         begin = note.positions.get(place := f"{topic}:{partition}", 0)
-        page = [(copy, first) for copy, first in page
-                if copy.record.origin.offset >= begin and first.decoded is not DecodeResult.IGNORE]
+        page = [
+            (copy, first)
+            for copy, first in page
+            if copy.record.origin.offset >= begin and first.decoded is not DecodeResult.IGNORE
+        ]
         if self._consumer.inbox:
             page = yield from self._unknown(page)
         # A run of the copy may have called another system. Those calls are found under the copy's name.
         begun = yield self._admin.sql(
             "select source, message_id from {s}.effects where consumer = :consumer and (message_id, source) in {names}",
-            consumer=self._row.id, **self._admin.names([copy.name for copy, _ in page]))
+            consumer=self._row.id,
+            **self._admin.names([copy.name for copy, _ in page]),
+        )
         called = {(source, id) for source, id in begun.rows}
         page = [(copy, copy if copy.name in called and copy.name != first.name else first) for copy, first in page]
         if self._consumer.inbox:
@@ -207,7 +233,8 @@ class CarryOver:
             delays[message.queue] = max(delay_s, delays.get(message.queue, 0.0))
         yield from self._inbox.blocked(self._row.id, sorted(delays))  # so that none is freed meanwhile
         yield from self._inbox.park(
-            self._row.id, messages, [BlockedKey(key, KeyState.RETRYING.value, delay_s) for key, delay_s in delays.items()])
+            self._row.id, messages, [BlockedKey(key, KeyState.RETRYING.value, delay_s) for key, delay_s in delays.items()]
+        )
         return replace(note, positions=note.positions | {place: max(begin, last + 1)})
 
     def _unknown(self, page: Sequence[tuple[Delivery, Delivery]]) -> Steps[list[tuple[Delivery, Delivery]]]:
@@ -220,9 +247,17 @@ class CarryOver:
                 fresh.discard(first.name)
                 unknown.append((copy, first))
             elif first.name in known and known[first.name].hash != first.hash:
-                yield from self._inbox.dead_letter(self._row.id, self._consumer.owner or "", [first.to_stored(
-                    reason="conflict", error="the inbox has this id with another content",
-                    fingerprint=fingerprint_of_reason("conflict", first.message.type))])
+                yield from self._inbox.dead_letter(
+                    self._row.id,
+                    self._consumer.owner or "",
+                    [
+                        first.to_stored(
+                            reason="conflict",
+                            error="the inbox has this id with another content",
+                            fingerprint=fingerprint_of_reason("conflict", first.message.type),
+                        )
+                    ],
+                )
         return unknown
 
 

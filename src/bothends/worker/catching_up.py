@@ -93,7 +93,12 @@ class ByQuiet:
     traffic leaves no such moment, so it is told whether the newest manifest's events have lately all been there."""
 
     def __init__(
-        self, queues: Queues, group: str, topics: Sequence[str], keeps_up: Callable[[bool], bool], patience_s: float,
+        self,
+        queues: Queues,
+        group: str,
+        topics: Sequence[str],
+        keeps_up: Callable[[bool], bool],
+        patience_s: float,
     ) -> None:
         self._queues, self._group, self._topics, self._keeps_up, self._patience_s = queues, group, topics, keeps_up, patience_s
         self._quiet_s, self._asked_at, self._level_at, self._newest = 0.0, -patience_s, -math.inf, 0

@@ -36,7 +36,12 @@ class Comparison:
 
     def __init__(self, consumer: Consumer, number: int, name: str, store: Store, catching_up: CatchingUp) -> None:
         self._consumer, self._number, self._name, self._admin, self._catching_up = (
-            consumer, number, name, store.admin, catching_up)
+            consumer,
+            number,
+            name,
+            store.admin,
+            catching_up,
+        )
         self._types: set[str] = set()
         """The types that this worker handles, or that one of another release has handled lately."""
         self._sources: dict[int, Source] = {}
@@ -62,9 +67,17 @@ class Comparison:
         absent = looked_at = 0
         known = False
         while absent < _ABSENT_MAX and looked_at < _MANIFESTS_MAX:
-            found = run(verifying.open_manifests(
-                self._admin, self._number, missing=missing, after=after, most=_AT_ONCE,
-                but=self._of_others if known and not missing else ()), connection)
+            found = run(
+                verifying.open_manifests(
+                    self._admin,
+                    self._number,
+                    missing=missing,
+                    after=after,
+                    most=_AT_ONCE,
+                    but=self._of_others if known and not missing else (),
+                ),
+                connection,
+            )
             if not found:
                 return 0, absent, False
             if not known or any(one.origin not in self._sources for one in found):
@@ -81,8 +94,11 @@ class Comparison:
         admin, number = self._admin, self._number
         self._sources = {one.id: one for one in (yield from verifying.sources(admin, number))}
         now_s = yield from kept.now_s(admin)
-        self._of_others = [one.id for one in self._sources.values()
-                           if one.topic not in self._consumer.topics and now_s - one.checked_at < _RELEASE_S]
+        self._of_others = [
+            one.id
+            for one in self._sources.values()
+            if one.topic not in self._consumer.topics and now_s - one.checked_at < _RELEASE_S
+        ]
         received, handlers = (yield from seen(admin, "received", number)), (yield from seen(admin, "handler", number))
         lately = [*received.items(), *((name.rpartition(" ")[0], age_s) for name, age_s in handlers.items())]
         self._types = {*self._consumer.handlers, *(type_ for type_, age_s in lately if age_s < _RELEASE_S)}
@@ -92,8 +108,13 @@ class Comparison:
         unverified = 0
         left: list[Page] = []
         if source is not None and (one.missing or source.topic in self._consumer.topics):
-            wanted = [id for _, by_type in one.pages for type_, ids in by_type.items()
-                      if one.missing or type_ in self._types for id in ids]
+            wanted = [
+                id
+                for _, by_type in one.pages
+                for type_, ids in by_type.items()
+                if one.missing or type_ in self._types
+                for id in ids
+            ]
             absent = run(verifying.absent(self._admin, self._number, source.source, wanted), connection) if wanted else set()
             left = _only(one.pages, lambda at, type_, id: id in absent) if absent else []
             if len(absent) < len(set(wanted)) and not one.missing:
@@ -107,8 +128,15 @@ class Comparison:
             settle = partial(verifying.settle, self._admin, one, left, missing=final or one.missing, unverified=unverified)
             in_transaction(connection, settle)
         if final and left and source is not None:
-            _log.error("events_missing", consumer=self._name, topic=source.topic, source=source.source, count=count_of(left),
-                       effect="the broker has confirmed them, and they have not arrived", do="bothends missing list")
+            _log.error(
+                "events_missing",
+                consumer=self._name,
+                topic=source.topic,
+                source=source.source,
+                count=count_of(left),
+                effect="the broker has confirmed them, and they have not arrived",
+                do="bothends missing list",
+            )
         return 0 if final else count_of(left)
 
     def _without_excuse(self, pages: list[Page], source: Source, spots: BlindSpots) -> tuple[list[Page], int]:
@@ -121,6 +149,7 @@ class Comparison:
 
 
 def _only(pages: list[Page], keep: Callable[[float, str, str], bool]) -> list[Page]:
-    chosen = [(at, {type_: [id for id in ids if keep(at, type_, id)] for type_, ids in by_type.items()})
-              for at, by_type in pages]
+    chosen = [
+        (at, {type_: [id for id in ids if keep(at, type_, id)] for type_, ids in by_type.items()}) for at, by_type in pages
+    ]
     return [(at, {type_: ids for type_, ids in by_type.items() if ids}) for at, by_type in chosen if any(by_type.values())]

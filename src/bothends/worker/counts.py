@@ -41,8 +41,11 @@ class OutcomeCounts:
 
     def add_types(self, deliveries: Sequence[Delivery]) -> None:
         """Notes which types of events have come. Any producer may have written them, so they are cut and made printable."""
-        found = {one.message.type: one.handler for one in deliveries if one.message is not None and (
-            one.handler is not None or one.decoded is DecodeResult.IGNORE)}
+        found = {
+            one.message.type: one.handler
+            for one in deliveries
+            if one.message is not None and (one.handler is not None or one.decoded is DecodeResult.IGNORE)
+        }
         for name, handler in found.items():
             types = self._types["ignored" if handler is None else "received"]
             if len(types) < SEEN_MAX:

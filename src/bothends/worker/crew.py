@@ -54,8 +54,12 @@ class Crew:
             late = in_flight.time_out(time.monotonic())
         for one in late:
             self._abandoned[self.threads[one.work.thread]] = time.monotonic() + _ENDS_WITHIN_S
-            _log.error("handler_abandoned", **log_fields(shared.group, one.culprits),
-                       timeout_s=shared.config.consumer.timeout_s, abandoned=len(self._abandoned))
+            _log.error(
+                "handler_abandoned",
+                **log_fields(shared.group, one.culprits),
+                timeout_s=shared.config.consumer.timeout_s,
+                abandoned=len(self._abandoned),
+            )
         if self._abandoned:
             self._count_stuck()
         self.replace(late)
@@ -82,7 +86,12 @@ class Crew:
             with self._shared.monitor as in_flight:
                 in_flight.jam(None if self.problem is None else Stall(now_s, self.problem))
             if too_many:
-                _log.critical("too_many_handlers_stuck", consumer=self._shared.group, abandoned=abandoned,
-                              effect="this consumer takes no messages until they end, or the process restarts", do=_REMEDY)
+                _log.critical(
+                    "too_many_handlers_stuck",
+                    consumer=self._shared.group,
+                    abandoned=abandoned,
+                    effect="this consumer takes no messages until they end, or the process restarts",
+                    do=_REMEDY,
+                )
             else:
                 _log.info("stuck_handlers_ended", consumer=self._shared.group)

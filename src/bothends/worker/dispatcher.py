@@ -66,7 +66,7 @@ class Dispatcher:
         found = list(islice(self._ready(), most * free))
         if free > 1 and not soon_done(len(found)):
             keys = list(dict.fromkeys(item.key or item for item in found))
-            share = set(keys[:-(-len(keys) // free)])
+            share = set(keys[: -(-len(keys) // free)])
             found = [item for item in found if (item.key or item) in share]
         return found[:most]
 

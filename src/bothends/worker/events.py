@@ -44,8 +44,14 @@ def failed_of(consumer: str, delivery: Delivery) -> Failed | None:
     if failure is None or delivery.outcome is None:
         return None
     return Failed(
-        consumer, delivery.outcome.value, delivery.message.type if delivery.message is not None else "",
-        delivery.name[1], failure.attempts, failure.reason, failure.error, failure.fingerprint,
+        consumer,
+        delivery.outcome.value,
+        delivery.message.type if delivery.message is not None else "",
+        delivery.name[1],
+        failure.attempts,
+        failure.reason,
+        failure.error,
+        failure.fingerprint,
     )
 
 
@@ -53,7 +59,12 @@ def failed_together(consumer: str, deliveries: Sequence[Delivery], error: BaseEx
     """Describes a batch handler's call that failed with several messages."""
     message = deliveries[0].message
     return Failed(
-        consumer, "apart", message.type if message is not None else "", deliveries[0].name[1], 0, "handler_error",
+        consumer,
+        "apart",
+        message.type if message is not None else "",
+        deliveries[0].name[1],
+        0,
+        "handler_error",
         f"with {len(deliveries)} messages: {describe_error(error, partial(hide_all, deliveries))}",
         fingerprint(error, "handler_error"),
     )

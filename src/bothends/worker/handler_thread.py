@@ -215,8 +215,10 @@ class HandlerThread:
                 in_flight.counts.add(counts)
                 in_flight.counts.add_types(deliveries)
             if done:
-                in_flight.counts.add_duplicates(done, [
-                    one.outcome is Outcome.DUPLICATE and one.resent is None for one in deliveries if one.outcome is not None])
+                in_flight.counts.add_duplicates(
+                    done,
+                    [one.outcome is Outcome.DUPLICATE and one.resent is None for one in deliveries if one.outcome is not None],
+                )
             in_flight.settle(work, done, now_s, cpu_s - self._cpu_s)
         if work.lease is None:
             self._replaying = "duplicate" in counts and not any(delivery.begun for delivery in deliveries)

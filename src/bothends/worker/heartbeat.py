@@ -81,7 +81,8 @@ class Heartbeat:
     def _connect(self, may_wait: Callable[[float], bool]) -> Connection:
         store = self._config.store
         connection = store.connect(
-            name=f"bothends {self._config.consumer.name} maintenance", factory=store.guard_class(is_async=False))
+            name=f"bothends {self._config.consumer.name} maintenance", factory=store.guard_class(is_async=False)
+        )
         guard_of(connection.driver).may_wait = may_wait
         return connection
 

@@ -403,7 +403,8 @@ class InFlight:
             sessions=tuple(thread.session for thread in self._threads if thread.session is not None),
             leases=tuple(self._leases.values()),
             effects=tuple(effect for work in works for effect in work.effects),
-            stalls=tuple(filter(None, (self._jam, *(work.stall for work in works)))))
+            stalls=tuple(filter(None, (self._jam, *(work.stall for work in works)))),
+        )
 
 
 def _markers_of(works: Iterable[Work]) -> list[int]:

@@ -135,8 +135,17 @@ class Maintenance:
         self._heartbeat.connection()  # this takes a while, in which partitions may be assigned
         for duty in (
             self._report_trouble,  # first, so that it can tell of a later duty that fails each time
-            self._find_suspects, self._lapse, self._report, self._note_topics, self._compare_applications, self._report_stalls,
-            self._lease, self._measure, self._try_newer, self._redrive, self._void,
+            self._find_suspects,
+            self._lapse,
+            self._report,
+            self._note_topics,
+            self._compare_applications,
+            self._report_stalls,
+            self._lease,
+            self._measure,
+            self._try_newer,
+            self._redrive,
+            self._void,
         ):
             self._heartbeat.beat()
             self._renew()
@@ -222,8 +231,12 @@ class Maintenance:
         connection.commit()
         self._noted = topic_ids
         for topic in anew:
-            _log.error("topic_made_anew", consumer=self._shared.group, topic=topic,
-                       effect="unhandled events of the old topic are lost; the new topic is read from its start")
+            _log.error(
+                "topic_made_anew",
+                consumer=self._shared.group,
+                topic=topic,
+                effect="unhandled events of the old topic are lost; the new topic is read from its start",
+            )
 
     def _compare_applications(self) -> None:
         """Warns if another application has workers of this consumer: a copied service that kept its name takes events away."""
@@ -235,8 +248,12 @@ class Maintenance:
             self._compare_at = now + _COMPARE_S
         if len(found) > 1 and found != self._applications:
             _log.warning(
-                "consumer_shared", consumer=self._shared.group, applications=found,
-                effect="each event reaches only one of them", do=SHARED_CONSUMER_REMEDY)
+                "consumer_shared",
+                consumer=self._shared.group,
+                applications=found,
+                effect="each event reaches only one of them",
+                do=SHARED_CONSUMER_REMEDY,
+            )
         self._applications = found
 
     def _report(self, *, force: bool = False) -> None:
@@ -247,8 +264,7 @@ class Maintenance:
         if counts:
             self.troubles.moved()
         try:
-            said = self._ask(self._inbox.consumed(
-                self._number, counts["processed"], joined=self._membership is not None))
+            said = self._ask(self._inbox.consumed(self._number, counts["processed"], joined=self._membership is not None))
         except BaseException:
             with self._monitor as in_flight:
                 in_flight.counts.add(counts)
@@ -272,9 +288,15 @@ class Maintenance:
             self._ask(note_no_inbox(self._config.store.admin, self._number, self._config.consumer.topics))
         counts, self._unstored, self._stored_at = self._unstored, Counter(), self._reported_at
         handled = sum(counts[outcome.value] for outcome in (Outcome.PROCESSED, Outcome.PARKED, Outcome.DEAD))
-        self._ask(self._inbox.add_hourly_counts(
-            self._number, int(self._shared.clock.now_s() // 3600), handled=handled, copies=counts["copies"],
-            redelivered=counts["redelivered"]))
+        self._ask(
+            self._inbox.add_hourly_counts(
+                self._number,
+                int(self._shared.clock.now_s() // 3600),
+                handled=handled,
+                copies=counts["copies"],
+                redelivered=counts["redelivered"],
+            )
+        )
 
     def _lease(self) -> None:
         """Plans a job's next run, and leases keys whose retry is due."""
@@ -305,8 +327,7 @@ class Maintenance:
             self._full = full
             with self._monitor as in_flight:
                 in_flight.pause("full", full)
-            told: dict[str, Any] = {
-                "consumer": self._shared.group, "parked": parked.messages, "parked_bytes": parked.bytes}
+            told: dict[str, Any] = {"consumer": self._shared.group, "parked": parked.messages, "parked_bytes": parked.bytes}
             if full:
                 _log.warning("too_much_parked", **told, effect="its partitions are paused until there is room")
             else:

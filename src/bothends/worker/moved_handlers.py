@@ -27,8 +27,13 @@ def handler_names(consumer: Consumer) -> list[str]:
 
 
 def check_moves(
-    admin: AdminSteps, consumer: Consumer, prefix: str, own: Recorded | None, recorded: Sequence[Recorded],
-    services: Collection[str] | None, lag: Callable[[Sequence[str]], Sequence[Lag]] | None,
+    admin: AdminSteps,
+    consumer: Consumer,
+    prefix: str,
+    own: Recorded | None,
+    recorded: Sequence[Recorded],
+    services: Collection[str] | None,
+    lag: Callable[[Sequence[str]], Sequence[Lag]] | None,
 ) -> Steps[None]:
     """Raises ConfigError if the consumer would begin to read a topic with messages that its handlers have had in another
     consumer. ``own`` is its row, and ``lag`` gives its positions in topics; None stands for a broker with queues."""
@@ -51,7 +56,12 @@ def check_moves(
 
 
 def _had_it(
-    admin: AdminSteps, consumer: Consumer, prefix: str, handler: Handler, other: Recorded, topic: str,
+    admin: AdminSteps,
+    consumer: Consumer,
+    prefix: str,
+    handler: Handler,
+    other: Recorded,
+    topic: str,
 ) -> Steps[float | None]:
     """Returns the seconds since ``other`` had a message for this handler (inf: unknown), or None if it never had one.
 
@@ -61,8 +71,11 @@ def _had_it(
     age_s = (yield from seen(admin, "received", other.id)).get(type_)
     if handler.event.command:  # by default its topic has its name; a worker that is killed may not have reported the type
         return math.inf if age_s is None and type_ == topic else age_s
-    today = [one for one in consumer.service.consumers.values()
-             if not other.names.isdisjoint((prefix + one.name, *one.former_names(prefix)))]
+    today = [
+        one
+        for one in consumer.service.consumers.values()
+        if not other.names.isdisjoint((prefix + one.name, *one.former_names(prefix)))
+    ]
     if age_s is None or other.service != consumer.service.name or any(type_ in one.handlers for one in today):
         return None
     names = yield from _functions(admin, other, type_)
@@ -75,9 +88,14 @@ def _placed(admin: AdminSteps, own: Recorded, handler: Handler, topic: str) -> S
     the topic (inf: never). What another consumer had before that is no reason to refuse."""
     resets = yield admin.sql(
         "select {age:at}, detail from {s}.audit where verb = 'consumers reset' and target = :name order by id desc limit :most",
-        name=own.name, most=_RESETS_MAX)
-    ages_s = [float(age_s) for age_s, detail in resets.rows
-              if any(move["topic"] == topic for move in json.loads(detail).get("moves", ()))]
+        name=own.name,
+        most=_RESETS_MAX,
+    )
+    ages_s = [
+        float(age_s)
+        for age_s, detail in resets.rows
+        if any(move["topic"] == topic for move in json.loads(detail).get("moves", ()))
+    ]
     return min([math.inf, *ages_s, *(yield from _functions(admin, own, handler.event.type)).values()])
 
 
@@ -106,12 +124,16 @@ def _history(admin: AdminSteps, row: Recorded) -> Steps[tuple[str, list[str]]]:
 
 
 def _moved(name: str, type_: str, other: str, topic: str, *, has_run: bool) -> ConfigError:
-    place = (f"stop the workers of {name} too, and run `bothends consumers reset {name} --topic {topic} --to TIME`" if has_run
-             else f"declare {name} with start=datetime(...)")
+    place = (
+        f"stop the workers of {name} too, and run `bothends consumers reset {name} --topic {topic} --to TIME`"
+        if has_run
+        else f"declare {name} with start=datetime(...)"
+    )
     return ConfigError(
         f"consumer {name} would handle every old {type_!r} again, since only the inbox of {other} knows them; leave the "
         f"handler in {other}. To move it, let {other} finish its backlog, parked messages and dead letters, stop its workers, "
-        f"then {place} with the time of that stop. If old messages are meant to be handled again, give an earlier time")
+        f"then {place} with the time of that stop. If old messages are meant to be handled again, give an earlier time"
+    )
 
 
 def _moved_on_queues(name: str, type_: str, other: str) -> ConfigError:
@@ -119,4 +141,5 @@ def _moved_on_queues(name: str, type_: str, other: str) -> ConfigError:
         f"consumer {name} would miss each {type_!r} that is only in the queue of {other}, and repeat those that were in both; "
         f"leave the handler in {other}. To move it, stop the relays, let {other} finish its backlog, parked messages and dead "
         f"letters, stop its workers, and empty the queue of {name} at the broker. Then run `bothends consumers forget "
-        f"{other}`, or if that consumer stays, give the function a new name")
+        f"{other}`, or if that consumer stays, give the function a new name"
+    )

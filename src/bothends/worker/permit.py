@@ -53,7 +53,8 @@ class ThreadPermit(Permit):
     def _may_wait(self, silent_s: float) -> bool:
         with self._monitor as in_flight:
             return not self.work.taken and silent_s < (
-                _HALTED_WAIT_S if in_flight.phase is Phase.HALTED else self._config.silent_s)
+                _HALTED_WAIT_S if in_flight.phase is Phase.HALTED else self._config.silent_s
+            )
 
     # The work
 

@@ -50,7 +50,7 @@ class Redriver:
         admin = self._store.admin
         mine: dict[int, Iterator[Any]] = {}
         while not self._stopping.is_set():
-            for number in run(due(admin), connection)[:_JOBS_MAX - len(mine)]:
+            for number in run(due(admin), connection)[: _JOBS_MAX - len(mine)]:
                 if in_transaction(connection, partial(take_over, admin, number)):
                     mine.setdefault(number, follow(connection, admin, number, patience_s=_PATIENCE_S))
             mine = {number: batches for number, batches in mine.items() if next(batches, None)}

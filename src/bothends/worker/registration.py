@@ -63,13 +63,23 @@ def check(consumer: Consumer, broker: Broker, registry: Registry | None, *, has_
     check_factory(consumer)
     consumer.check_versions()
     if asks_to_block(consumer.retry):
-        _log.warning("retry_mode_ignored", consumer=consumer.name, mode="block",
-                     effect="a failed message holds only its own key, not its partition",
-                     do="give messages that must stay in order the same key, and remove mode=")
+        _log.warning(
+            "retry_mode_ignored",
+            consumer=consumer.name,
+            mode="block",
+            effect="a failed message holds only its own key, not its partition",
+            do="give messages that must stay in order the same key, and remove mode=",
+        )
 
 
 def register(
-    consumer: Consumer, store: Store, broker: Broker, *, prefix: str, adopt: bool, services: Sequence[str] | None,
+    consumer: Consumer,
+    store: Store,
+    broker: Broker,
+    *,
+    prefix: str,
+    adopt: bool,
+    services: Sequence[str] | None,
     go_on: Callable[[], bool],
 ) -> Registration | None:
     """Finds or makes the consumer's row. Returns None if ``go_on()`` is false while the consumer is taken over from an earlier
@@ -95,10 +105,20 @@ def register(
             carried = carry_over.note
         connection.begin()
         run(store.markers.lock_consumer(consumer.name), connection)
-        row = run(inbox.register(
-            name=name, service=consumer.service.name, owner=consumer.owner or "", start_at=start, topics=consumer.topics,
-            former=consumer.former_names(prefix, own=True), database=database.id, adopt=adopt, find=find,
-        ), connection)
+        row = run(
+            inbox.register(
+                name=name,
+                service=consumer.service.name,
+                owner=consumer.owner or "",
+                start_at=start,
+                topics=consumer.topics,
+                former=consumer.former_names(prefix, own=True),
+                database=database.id,
+                adopt=adopt,
+                find=find,
+            ),
+            connection,
+        )
         if consumer.topics:
             run(inbox.saw(row.id, "handler", handler_names(consumer)), connection)
         # A release that knew no manifests may have run it without an inbox.

@@ -13,7 +13,11 @@ __all__ = ["row_of"]
 
 
 def row_of(
-    consumer: Consumer, prefix: str, database: str, recorded: Sequence[Recorded], services: Collection[str] | None = None,
+    consumer: Consumer,
+    prefix: str,
+    database: str,
+    recorded: Sequence[Recorded],
+    services: Collection[str] | None = None,
 ) -> Recorded | None:
     """Returns the row that the consumer continues, found by its name or a former one; None if the consumer is new. In a
     copy of the database the prefix may differ: the copy then has a consumer group of its own, and an inbox that knows
@@ -29,7 +33,8 @@ def row_of(
         if taken := sorted(found.names.intersection(others)):
             raise ConfigError(
                 f"consumer {name} would share the inbox of {taken[0]}, which was called {name} before, or has that name in its "
-                f"aliases: give {consumer.short_name!r} a name of its own, and let only one consumer have an alias")
+                f"aliases: give {consumer.short_name!r} a name of its own, and let only one consumer have an alias"
+            )
         return found
     declared = {name, *others}
     gone = [one for one in recorded if one.service == consumer.service.name and one.names.isdisjoint(declared)]
@@ -52,7 +57,8 @@ def _service_renamed(consumer: Consumer, name: str, known: str) -> ConfigError:
     return ConfigError(
         f"consumer {name} has never run on this database, but {known} has handled the same topics here. If the service was "
         f"renamed, declare consumer({consumer.short_name!r}, ..., aliases=[{known!r}]), or every old event would take effect "
-        f'again. If these are two services, give the new consumer another name, or start="latest"')
+        f'again. If these are two services, give the new consumer another name, or start="latest"'
+    )
 
 
 def _renamed(consumer: Consumer, name: str, known: str) -> ConfigError:
@@ -61,7 +67,8 @@ def _renamed(consumer: Consumer, name: str, known: str) -> ConfigError:
         f"declares it. If {name} is its new name, declare consumer({consumer.short_name!r}, ..., aliases=[{known!r}]): then "
         f"it goes on where {known} stopped. If it is another consumer, run `bothends consumers forget {known}` first; if "
         f"{known} is still at work, name the module that declares it in include=. Otherwise events that were handled could be "
-        f"handled again")
+        f"handled again"
+    )
 
 
 def _another_prefix(consumer: Consumer, prefix: str, known: str) -> ConfigError:
@@ -71,4 +78,5 @@ def _another_prefix(consumer: Consumer, prefix: str, known: str) -> ConfigError:
         f"from {before!r} to {prefix!r}, and with an empty inbox all that its topics hold would take effect again; set "
         f"group_prefix (BOTHENDS_GROUP_PREFIX) back to {before!r}, or give consumer({consumer.short_name!r}, ...) "
         f"aliases=[{known!r}]: then it takes over position and inbox. In a snapshot of another environment's server run "
-        f"`bothends consumers detach` instead")
+        f"`bothends consumers detach` instead"
+    )

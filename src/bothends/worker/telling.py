@@ -25,7 +25,11 @@ _log = logs.get("worker")
 
 
 def tell(
-    shared: SharedState, transaction: HandlerTransaction, deliveries: Sequence[Delivery], counts: Counter[str], seconds: float,
+    shared: SharedState,
+    transaction: HandlerTransaction,
+    deliveries: Sequence[Delivery],
+    counts: Counter[str],
+    seconds: float,
 ) -> None:
     """``counts`` has the number of ``deliveries`` by outcome."""
     group = shared.group
@@ -49,7 +53,10 @@ def _tell_slow(shared: SharedState, seconds: float, delivery: Delivery) -> None:
     name = name_of(delivery.handler.function)
     if shared.config.pace.warns(name):
         _log.warning(
-            "handler_holds_sqlite", **log_fields(shared.group, [delivery]), handler=name, seconds=round(seconds, 3),
+            "handler_holds_sqlite",
+            **log_fields(shared.group, [delivery]),
+            handler=name,
+            seconds=round(seconds, 3),
             effect="meanwhile nothing else can write to the file",
             do="use effects=True and do what is slow before ctx.begin(), or use PostgreSQL",
         )

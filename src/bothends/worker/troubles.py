@@ -37,9 +37,16 @@ def note_start(store: Store, consumer: int, name: str, database: DatabaseId) -> 
     whose = f"{database.id} "
     before = next(iter((yield from seen(store.admin, "address", consumer))), "")
     if before.startswith(whose) and before != whose + database.name:
-        yield from warnings.note(store.admin, name, Trouble(
-            "group_used_from_another_address", f"its database was at {before.removeprefix(whose)}, and is at {database.name}",
-            "if these are two servers, one a snapshot of the other, run `bothends consumers detach` on the copy"), _MOVED_S)
+        yield from warnings.note(
+            store.admin,
+            name,
+            Trouble(
+                "group_used_from_another_address",
+                f"its database was at {before.removeprefix(whose)}, and is at {database.name}",
+                "if these are two servers, one a snapshot of the other, run `bothends consumers detach` on the copy",
+            ),
+            _MOVED_S,
+        )
     yield from store.inbox.saw(consumer, "address", [whose + database.name])
 
 
@@ -107,22 +114,28 @@ class TroubleReport:
             if self.reads_queues:  # in a log, the age of the next record tells idle from stuck
                 yield self._texts.change(
                     "delete from {s}.meta where name in (select name from {s}.meta where name like :rows {skip})",
-                    rows=seen_row("start", config.number, "%"))
+                    rows=seen_row("start", config.number, "%"),
+                )
             self._stops_cleared = True
 
     def _present(self) -> Trouble | None:
         config = self._shared.config
         if (outage := outages.lasting({self._shared.group, config.group}, _OUTAGE_S) or self._refusal()) is not None:
             url, error = outage
-            return Trouble("worker_cut_off", f"a worker cannot use {mask(url)}: {troubles.told(error)}",
-                           "see `outage_lasts` in its log, and check the URL, the rights and the network of that process")
+            return Trouble(
+                "worker_cut_off",
+                f"a worker cannot use {mask(url)}: {troubles.told(error)}",
+                "see `outage_lasts` in its log, and check the URL, the rights and the network of that process",
+            )
         still_s = time.monotonic() - self._moved_at
         if still_s <= STALLED_S + config.consumer.timeout_s:
             return self._old
         return Trouble(
-            "stalled", f"a worker is alive, but for {still_s:.0f} s it has neither finished a message nor found nothing to do",
+            "stalled",
+            f"a worker is alive, but for {still_s:.0f} s it has neither finished a message nor found nothing to do",
             "see in the database whether it waits for a lock, in its log whether it reaches the broker, and in "
-            "`bothends status` whether a crash suspect runs exclusively")
+            "`bothends status` whether a crash suspect runs exclusively",
+        )
 
     def _refusal(self) -> tuple[str, object] | None:
         """Returns the lasting failure of a duty of the maintenance thread, without which neither retries nor jobs run. A

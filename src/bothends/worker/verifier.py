@@ -78,8 +78,13 @@ class Verifier:
         """Warns only once manifests are known to exist: other applications need no right to ask for them."""
         if self._subscribed and time.monotonic() - self._told_at >= outages.AGAIN_S:
             self._told_at = time.monotonic()
-            _log.warning("not_verified", consumer=self._worker.group, error=error, effect="the comparison is tried again",
-                         exc_info=None if isinstance(error, BothendsError) else error)
+            _log.warning(
+                "not_verified",
+                consumer=self._worker.group,
+                error=error,
+                effect="the comparison is tried again",
+                exc_info=None if isinstance(error, BothendsError) else error,
+            )
         else:
             _log.debug("manifests_not_read", consumer=self._worker.group, error=error)
 
@@ -141,9 +146,15 @@ class Verifier:
         before, self._idle_turns = self._idle_turns, self._worker.idle_turns
         if (before == self._idle_turns and not level) or outages.lasting([self._worker.group, group], 0.0):
             return False
-        slow = connection.execute(self._store.admin.sql(
-            "select 1 from {s}.runs where consumer = :consumer and not voided and opened < {ago:slow_s} and "
-            "opened > {ago:limit_s} limit 1", consumer=number, slow_s=_SLOW_S, limit_s=self._consumer.timeout_s + _SLOW_S))
+        slow = connection.execute(
+            self._store.admin.sql(
+                "select 1 from {s}.runs where consumer = :consumer and not voided and opened < {ago:slow_s} and "
+                "opened > {ago:limit_s} limit 1",
+                consumer=number,
+                slow_s=_SLOW_S,
+                limit_s=self._consumer.timeout_s + _SLOW_S,
+            )
+        )
         return not slow.rows
 
     def _poll(self, subscription: Subscription, *, full: bool) -> list[Record]:
@@ -163,7 +174,13 @@ class Verifier:
                     raise ValueError("it is about another topic")
                 received.append((manifest, pages))
             except ValueError as error:
-                _log.warning("manifest_unreadable", consumer=self._worker.group, topic=record.origin.topic,
-                             offset=record.origin.offset, error=error, effect="it is skipped")
+                _log.warning(
+                    "manifest_unreadable",
+                    consumer=self._worker.group,
+                    topic=record.origin.topic,
+                    offset=record.origin.offset,
+                    error=error,
+                    effect="it is skipped",
+                )
         yield from self._store.admin.lock(f"manifests {number}")
         yield from verifying.receive(self._store.admin, number, received, young_s=young_s)

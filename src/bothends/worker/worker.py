@@ -79,11 +79,25 @@ class Worker:
     """
 
     def __init__(
-        self, consumer: Consumer, store: Store, broker: Broker, *, prefix: str = "", member: str | None = None,
-        lease_s: float = 4.0, loop: asyncio.AbstractEventLoop | None = None, resources: object = None,
-        observe: Callable[[object], None] | None = None, isolation: Isolation = PROCESS,
-        exit: Callable[[int], object] | None = None, by_message: bool = False, adopt: bool = False, room: Room = ROOM,
-        transaction_s: float = 0.05, registry_url: str | None = None, services: Sequence[str] | None = None,
+        self,
+        consumer: Consumer,
+        store: Store,
+        broker: Broker,
+        *,
+        prefix: str = "",
+        member: str | None = None,
+        lease_s: float = 4.0,
+        loop: asyncio.AbstractEventLoop | None = None,
+        resources: object = None,
+        observe: Callable[[object], None] | None = None,
+        isolation: Isolation = PROCESS,
+        exit: Callable[[int], object] | None = None,
+        by_message: bool = False,
+        adopt: bool = False,
+        room: Room = ROOM,
+        transaction_s: float = 0.05,
+        registry_url: str | None = None,
+        services: Sequence[str] | None = None,
         timed: Callable[[str, float, bool], None] | None = None,
     ) -> None:
         self.turns = 0
@@ -104,8 +118,11 @@ class Worker:
         self._loop, self._resources, self._isolation, self._observe = loop, resources, isolation, observe or (lambda _: None)
         self._room = room
         self._thread_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
-        self.monitor = Monitor(InFlight(
-            self._thread_count, consumer.batch_max, acknowledged_first=consumer.at_most_once, coroutines=consumer.is_async))
+        self.monitor = Monitor(
+            InFlight(
+                self._thread_count, consumer.batch_max, acknowledged_first=consumer.at_most_once, coroutines=consumer.is_async
+            )
+        )
         self._registration: Registration  # set in ``_start``, like the next three
         self._shared: SharedState
         self._maintenance: Maintenance
@@ -129,9 +146,20 @@ class Worker:
 
     def _run(self, stop: threading.Event, ready: threading.Event, stop_timeout_s: float) -> None:
         check(self.consumer, self.broker, self._registry, has_loop=self._loop is not None)
-        registration = self._when_there(partial(
-            register, self.consumer, self.store, self.broker, prefix=self._prefix, adopt=self._adopt, services=self._services,
-            go_on=partial(self._goes_on, stop)), stop, self.store.url)
+        registration = self._when_there(
+            partial(
+                register,
+                self.consumer,
+                self.store,
+                self.broker,
+                prefix=self._prefix,
+                adopt=self._adopt,
+                services=self._services,
+                go_on=partial(self._goes_on, stop),
+            ),
+            stop,
+            self.store.url,
+        )
         if registration is None:
             return
         self._start(registration)
@@ -175,7 +203,8 @@ class Worker:
                 return done
             except Exception as error:
                 broker_away = isinstance(error, PublishError) and (
-                    error.blame is Blame.BROKER or error.reason in _PARTITION_AWAY)
+                    error.blame is Blame.BROKER or error.reason in _PARTITION_AWAY
+                )
                 if not broker_away and not isinstance(error, StoreUnavailable) and fault_of(error) is None:
                     raise
                 if misfit := schema.misfit(self.store, error):
@@ -188,15 +217,28 @@ class Worker:
         row, carried, clock = registration.row, registration.carried, DatabaseClock(self._lease_s / 2)
         clock.set(registration.now_s)
         config = ConsumerConfig(
-            as_carried(self.consumer, carried), row.id, row.group, self.store, this_process(), self._lease_s, clock.now,
-            random.random, watch=clock.watch, by_message=self._by_message, carried=carried, prefix=self._prefix,
-            pace=Pace(self._transaction_s, timed=self._timed), registry=self._registry, pipeline=self.store.dialect.pipelines,
+            as_carried(self.consumer, carried),
+            row.id,
+            row.group,
+            self.store,
+            this_process(),
+            self._lease_s,
+            clock.now,
+            random.random,
+            watch=clock.watch,
+            by_message=self._by_message,
+            carried=carried,
+            prefix=self._prefix,
+            pace=Pace(self._transaction_s, timed=self._timed),
+            registry=self._registry,
+            pipeline=self.store.dialect.pipelines,
             on_queues=not self.broker.features.positions,
         )
         check_middleware(config)
         self._registration = registration
         self._shared = SharedState(
-            config, self.group, self.monitor, clock, self._isolation, self._loop, self._resources, self._observe)
+            config, self.group, self.monitor, clock, self._isolation, self._loop, self._resources, self._observe
+        )
         self._crew = Crew(self._shared, self._thread_count, self._exit)
         self._maintenance = Maintenance(self._shared, self._room)
         with self.monitor as in_flight:
@@ -215,12 +257,24 @@ class Worker:
         self._maintenance.troubles.reads_queues = not self.broker.features.positions or any(map(queue_of, consumer.topics))
         if (queues := queues_for(self.broker, consumer.topics[0])) is not None:
             self._subscription = queues.subscribe(
-                group, consumer.topics, ordered=consumer.ordered, database=database, assigned=self._assigned,
-                revoked=self._revoked)
+                group,
+                consumer.topics,
+                ordered=consumer.ordered,
+                database=database,
+                assigned=self._assigned,
+                revoked=self._revoked,
+            )
         else:
             self._subscription = self.broker.subscribe(
-                group, consumer.topics, start=self._start_at, member=self._member, assigned=self._assigned,
-                revoked=self._revoked, at_most_once=consumer.at_most_once, database=database)
+                group,
+                consumer.topics,
+                start=self._start_at,
+                member=self._member,
+                assigned=self._assigned,
+                revoked=self._revoked,
+                at_most_once=consumer.at_most_once,
+                database=database,
+            )
         self._tell_membership()
 
     def _tell_membership(self) -> None:

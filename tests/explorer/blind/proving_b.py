@@ -160,8 +160,12 @@ async def handle_overlapping(service, table, deliveries):
     from bothends import running
 
     os.environ.update(
-        BOTHENDS_DATABASE_URL=os.environ["DATABASE_URL"], BOTHENDS_BROKER_URL="embedded:///events.db",
-        BOTHENDS_CREATE_TOPICS="true", BOTHENDS_RELAY_SOURCE="poll", BOTHENDS_LOG_LEVEL="error")
+        BOTHENDS_DATABASE_URL=os.environ["DATABASE_URL"],
+        BOTHENDS_BROKER_URL="embedded:///events.db",
+        BOTHENDS_CREATE_TOPICS="true",
+        BOTHENDS_RELAY_SOURCE="poll",
+        BOTHENDS_LOG_LEVEL="error",
+    )
 
     def overlap():
         sent = []

@@ -42,7 +42,8 @@ def varies_harmlessly(wrong: bool) -> Service:
     @book.handle(Paid)
     def note(paid: Paid, ctx: DB) -> None:
         say(
-            ctx.connection, "insert into booked (id, order_no, at) values (?, ?, ?)",
+            ctx.connection,
+            "insert into booked (id, order_no, at) values (?, ?, ?)",
             [f"{uuid.uuid4()}-{random.random()}", paid.order, datetime.now().date().isoformat()],
         )
 
@@ -52,9 +53,19 @@ def varies_harmlessly(wrong: bool) -> Service:
 PLANTS = (
     Plant("an id made anew", _booking("new-id", lambda: str(uuid.uuid4())), start, (ONE,), (Cause.NEW_IDENTITY,)),
     Plant("a time as identity", _booking("new-time", lambda: f"{time.time():.0f}"), start, (ONE,), (Cause.NEW_IDENTITY,)),
-    Plant("a clock time as identity", _booking("new-datetime", lambda: datetime.now().strftime("%Y%m%d%H%M%S")), start,
-          (ONE,), (Cause.NEW_IDENTITY,)),
-    Plant("a random number as identity", _booking("new-random", lambda: str(random.randint(0, 10**9))), start, (ONE,),
-          (Cause.NEW_IDENTITY,)),
+    Plant(
+        "a clock time as identity",
+        _booking("new-datetime", lambda: datetime.now().strftime("%Y%m%d%H%M%S")),
+        start,
+        (ONE,),
+        (Cause.NEW_IDENTITY,),
+    ),
+    Plant(
+        "a random number as identity",
+        _booking("new-random", lambda: str(random.randint(0, 10**9))),
+        start,
+        (ONE,),
+        (Cause.NEW_IDENTITY,),
+    ),
     Plant("values that vary", varies_harmlessly, start, (ONE, TWO), (Cause.NEW_IDENTITY, Cause.NO_MARK)),
 )

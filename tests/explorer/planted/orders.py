@@ -27,8 +27,10 @@ def cancels_late(wrong: bool) -> Service:
     def take(paid: Paid, ctx: DB) -> None:
         db = ctx.connection
         say(
-            db, "insert into orders (no, units) values (?, ?) on conflict (no) do update set units = excluded.units",
-            [paid.order, paid.units])
+            db,
+            "insert into orders (no, units) values (?, ?) on conflict (no) do update set units = excluded.units",
+            [paid.order, paid.units],
+        )
         if not say(db, "select cancelled from orders where no = ?", [paid.order]).fetchone()[0]:
             say(db, "update stock set units = units - ?", [paid.units])
 
@@ -54,7 +56,8 @@ def prices_go_back(wrong: bool) -> Service:
     def price(priced: Priced, ctx: DB) -> None:
         newer = "" if wrong else " where excluded.revision > prices.revision"
         say(
-            ctx.connection, "insert into prices values (?, ?, ?) on conflict (product) do update "
+            ctx.connection,
+            "insert into prices values (?, ?, ?) on conflict (product) do update "
             f"set cents = excluded.cents, revision = excluded.revision{newer}",
             [priced.product, priced.cents, priced.revision],
         )
@@ -64,6 +67,11 @@ def prices_go_back(wrong: bool) -> Service:
 
 PLANTS = (
     Plant("a cancellation that comes first", cancels_late, start_orders, (ONE, Cancelled("1001")), (Cause.ORDER,)),
-    Plant("an old version that overwrites a newer one", prices_go_back, start_prices,
-          (Priced("brie", 450, 1), Priced("brie", 480, 2)), (Cause.STALE,)),
+    Plant(
+        "an old version that overwrites a newer one",
+        prices_go_back,
+        start_prices,
+        (Priced("brie", 450, 1), Priced("brie", 480, 2)),
+        (Cause.STALE,),
+    ),
 )

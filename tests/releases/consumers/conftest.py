@@ -26,8 +26,13 @@ def body(order):
 
 
 def cloud_event(id):
-    return [("ce_specversion", b"1.0"), ("ce_id", id.encode()), ("ce_source", b"orders"), ("ce_type", b"order.placed"),
-            ("ce_dataversion", b"2")]
+    return [
+        ("ce_specversion", b"1.0"),
+        ("ce_id", id.encode()),
+        ("ce_source", b"orders"),
+        ("ce_type", b"order.placed"),
+        ("ce_dataversion", b"2"),
+    ]
 
 
 def append(broker, topic, order, headers=(), value=None):
@@ -47,10 +52,12 @@ class Old(Desk):
     def migrated(self, *, position=0, retry_position=0, prefix=""):
         self.group, self.prefix = prefix + self.consumer.name, prefix
         topics = [self.topic, self.retry]
-        self.number = self.run(self.store.inbox.register(
-            name=self.group, service=self.service.name, owner="", start_at="latest", topics=topics)).id
-        self.change("insert into {s}.meta (name, value) values (:name, :value)", name=note_row(self.number),
-                    value=json.dumps(topics))
+        self.number = self.run(
+            self.store.inbox.register(name=self.group, service=self.service.name, owner="", start_at="latest", topics=topics)
+        ).id
+        self.change(
+            "insert into {s}.meta (name, value) values (:name, :value)", name=note_row(self.number), value=json.dumps(topics)
+        )
         for topic, offset in zip(topics, (position, retry_position), strict=True):
             if offset is not None:
                 self.broker.set_position(self.group, RecordPosition(topic, 0, offset))
@@ -73,10 +80,19 @@ class Old(Desk):
 
     def forwarded(self, order, offset, headers=(), *, attempts=1, not_before=0.0, value=None):
         """The copy that a failed run of the topic's record at ``offset`` left in the retry topic."""
-        append(self.broker, self.retry, order, [
-            *headers, ("bothends-origin", f"{self.topic}:0:{offset}:1700000000000".encode()),
-            ("bothends-attempts", str(attempts).encode()), ("bothends-not-before", f"{not_before:.3f}".encode()),
-            ("bothends-error", b"OSError: away")], value)
+        append(
+            self.broker,
+            self.retry,
+            order,
+            [
+                *headers,
+                ("bothends-origin", f"{self.topic}:0:{offset}:1700000000000".encode()),
+                ("bothends-attempts", str(attempts).encode()),
+                ("bothends-not-before", f"{not_before:.3f}".encode()),
+                ("bothends-error", b"OSError: away"),
+            ],
+            value,
+        )
 
     def status(self):
         return next(one for one in self.run(consumer_status(self.store.admin)) if one["group"] == self.group)
@@ -108,8 +124,11 @@ def broker(request, tmp_path) -> Iterator:
     broker.close()
 
 
-both_brokers = pytest.mark.parametrize(("store", "broker"), [
-    ("sqlite", "embedded"), pytest.param("postgresql", "kafka", marks=pytest.mark.needs("postgresql", "kafka"))], indirect=True)
+both_brokers = pytest.mark.parametrize(
+    ("store", "broker"),
+    [("sqlite", "embedded"), pytest.param("postgresql", "kafka", marks=pytest.mark.needs("postgresql", "kafka"))],
+    indirect=True,
+)
 
 
 @pytest.fixture

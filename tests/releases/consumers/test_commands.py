@@ -12,7 +12,7 @@ from bothends.stores.carried_over import note_row
 from bothends.stores.steps import run
 from tests.releases.consumers.conftest import append, body
 
-SHOP = '''
+SHOP = """
 from dataclasses import dataclass
 from bothends import ForeignJson, Service, event
 
@@ -24,7 +24,7 @@ class Placed:
 inventory = Service("inventory")
 stock = inventory.consumer("stock", format=ForeignJson(id=ForeignJson.POSITION, type="order.placed"))
 stock.handle(Placed)(lambda order, ctx: None)
-'''
+"""
 
 
 @pytest.fixture
@@ -32,14 +32,23 @@ def notes(project, shelf):
     """Leaves one handled record and two unread retries. Returns a function that counts the notes."""
     (project / "shop.py").write_text(SHOP)
     store, connection, topics = shelf.store, shelf.connection, ["t", "t.retry"]
-    numbers = [run(store.inbox.register(name=name, service="inventory", owner="", start_at="earliest", topics=topics),
-                   connection).id for name in ("inventory.stock", "inventory.gone")]
+    numbers = [
+        run(store.inbox.register(name=name, service="inventory", owner="", start_at="earliest", topics=topics), connection).id
+        for name in ("inventory.stock", "inventory.gone")
+    ]
     for number in numbers:
-        connection.execute(store.admin.change(
-            "insert into {s}.meta (name, value) values (:name, :value)", name=note_row(number), value=json.dumps(topics)))
-    connection.execute(store.admin.change(
-        "insert into {s}.inbox (consumer, source, id, hash) values (:consumer, 'topic:t', 't:0:0', :hash)",
-        consumer=numbers[0], hash=content_hash(body("a"))))
+        connection.execute(
+            store.admin.change(
+                "insert into {s}.meta (name, value) values (:name, :value)", name=note_row(number), value=json.dumps(topics)
+            )
+        )
+    connection.execute(
+        store.admin.change(
+            "insert into {s}.inbox (consumer, source, id, hash) values (:consumer, 'topic:t', 't:0:0', :hash)",
+            consumer=numbers[0],
+            hash=content_hash(body("a")),
+        )
+    )
     with closing(open_broker(f"embedded:///{project}/events.db")) as broker:
         for topic, count in zip(topics, (1, 3), strict=True):
             broker.create_topic(topic, 1)

@@ -60,9 +60,16 @@ def test_a_read_that_times_out_is_not_the_end_of_the_topic(old, monkeypatch):
     waits = []
     with monkeypatch.context() as patch:
         patch.setattr("bothends.brokers.kafka.time", SimpleNamespace(monotonic=lambda: sum(waits)))
-        patch.setattr(old.broker, "_reader", SimpleNamespace(
-            get_watermark_offsets=lambda *_, **__: (0, 1), assign=lambda _: None, unassign=lambda: None,
-            consume=lambda _, timeout_s: waits.append(timeout_s) or []))
+        patch.setattr(
+            old.broker,
+            "_reader",
+            SimpleNamespace(
+                get_watermark_offsets=lambda *_, **__: (0, 1),
+                assign=lambda _: None,
+                unassign=lambda: None,
+                consume=lambda _, timeout_s: waits.append(timeout_s) or [],
+            ),
+        )
         with pytest.raises(PublishError) as raised:
             list(carry_over(old, old.connection))
     assert raised.value.blame is Blame.BROKER  # the worker waits, and tries again

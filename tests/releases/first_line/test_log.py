@@ -32,8 +32,7 @@ def opened(path="events.db"):
 
 
 def tables(connection):
-    return connection.execute(
-        "select t.name, c.* from sqlite_master t, pragma_table_info(t.name) c order by 1, 2").fetchall()
+    return connection.execute("select t.name, c.* from sqlite_master t, pragma_table_info(t.name) c order by 1, 2").fetchall()
 
 
 def test_it_keeps_its_identity_and_positions_and_gets_the_tables_of_a_new_log(log):

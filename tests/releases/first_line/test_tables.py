@@ -57,14 +57,19 @@ def definitions(store):
         if store.dialect.has_server:
             texts = connection.execute(Sql(_DEFINITIONS, {"space": store.schema, "name": store.schema})).rows
         else:
-            texts = connection.execute(Sql(
-                "select sql from sqlite_master where name glob 'bothends_*' and type <> 'table' "
-                "and name <> 'bothends_consumers_group_name' union all "  # in a new database it is a constraint
-                "select t.name || c.name || c.\"notnull\" || c.pk || "
-                "iif(c.name in ('group_name', 'seen_at', 'record_log'), '', coalesce(dflt_value, '')) "
-                "from sqlite_master t, pragma_table_info(t.name) c where t.name glob 'bothends_*'")).rows
-    return ({name: [part for part in some if _GUARD not in part] for name, some in parts.items()},
-            sorted(re.sub(r"\s*--.*", "", text).replace("anew", "bothends") for (text,) in texts if _GUARD not in text))
+            texts = connection.execute(
+                Sql(
+                    "select sql from sqlite_master where name glob 'bothends_*' and type <> 'table' "
+                    "and name <> 'bothends_consumers_group_name' union all "  # in a new database it is a constraint
+                    'select t.name || c.name || c."notnull" || c.pk || '
+                    "iif(c.name in ('group_name', 'seen_at', 'record_log'), '', coalesce(dflt_value, '')) "
+                    "from sqlite_master t, pragma_table_info(t.name) c where t.name glob 'bothends_*'"
+                )
+            ).rows
+    return (
+        {name: [part for part in some if _GUARD not in part] for name, some in parts.items()},
+        sorted(re.sub(r"\s*--.*", "", text).replace("anew", "bothends") for (text,) in texts if _GUARD not in text),
+    )
 
 
 def new_tables(store):
@@ -175,12 +180,17 @@ def test_a_worker_that_runs_is_waited_for_and_named(store, monkeypatch):
         assert schema.apply(store)[0] == "first_line up"
 
 
-@pytest.mark.parametrize("statement", [
-    "update {s}.held set state = 'place'",
-    "insert into {s}.held (seq, lane, id, source, type, topic, time, version, state) "
-    "values (999, 0, '', '', '', '', '', 1, 'place')",
-    "insert into {s}.consumers (name, service) values ('eu-shop.mails', 'shop') on conflict (name) do update set owner = ''",
-], ids=["holds again", "holds", "registers"])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "update {s}.held set state = 'place'",
+        "insert into {s}.held (seq, lane, id, source, type, topic, time, version, state) "
+        "values (999, 0, '', '', '', '', '', 1, 'place')",
+        "insert into {s}.consumers (name, service) values ('eu-shop.mails', "
+        "'shop') on conflict (name) do update set owner = ''",
+    ],
+    ids=["holds again", "holds", "registers"],
+)
 def test_the_first_release_cannot_go_on_afterwards(store, statement):
     schema.apply(store)
     with pytest.raises((sqlite3.IntegrityError, psycopg.IntegrityError)):
@@ -194,8 +204,11 @@ def test_a_slot_of_messages_that_would_not_outlast_the_migration_stops_it(store)
         until(lambda: ask(store, "show max_slot_wal_keep_size") == [(value,)])
 
     [(before,)] = ask(store, "show max_slot_wal_keep_size")
-    do(store, "alter table {s}.parked alter body set storage external",
-       "update {s}.parked set body = repeat('x', 45000000)::bytea where position = (select min(position) from {s}.parked)")
+    do(
+        store,
+        "alter table {s}.parked alter body set storage external",
+        "update {s}.parked set body = repeat('x', 45000000)::bytea where position = (select min(position) from {s}.parked)",
+    )
     slots = store.relay.log(messages=True).slots
     with closing(store.connect()) as connection:
         slot = run(slots.prepare(), connection)
@@ -221,8 +234,13 @@ def test_applications_add_events_while_the_migration_is_open(store):
 
 
 def test_what_users_have_added_stays(store):
-    do(store, "create view mine as select name from {s}.consumers", "alter table {s}.consumers add column pager text",
-       "update {s}.consumers set pager = name", "create index my_index on {s}.consumers (owner)")
+    do(
+        store,
+        "create view mine as select name from {s}.consumers",
+        "alter table {s}.consumers add column pager text",
+        "update {s}.consumers set pager = name",
+        "create index my_index on {s}.consumers (owner)",
+    )
     names = ask(store, "select * from mine order by 1")
     schema.apply(store)
     assert ask(store, "select * from mine order by 1") == ask(store, "select pager from {s}.consumers order by 1") == names
@@ -274,9 +292,14 @@ def test_roles_keep_their_rights_and_gain_no_others(store):
             assert allowed.fetchall() == [("given_ids",), ("outbox",)]
             for right in ("select", "insert", "update", "delete"):
                 assert connection.execute(f"{tables} and not has_table_privilege(%s, oid, %s)", [relay, right]).fetchall() == []
-            assert connection.execute(
-                "select proname from pg_proc where pronamespace = 'bothends'::regnamespace and "
-                "prorettype <> 'trigger'::regtype and not has_function_privilege(%s, oid, 'execute')", [relay]).fetchall() == []
+            assert (
+                connection.execute(
+                    "select proname from pg_proc where pronamespace = 'bothends'::regnamespace and "
+                    "prorettype <> 'trigger'::regtype and not has_function_privilege(%s, oid, 'execute')",
+                    [relay],
+                ).fetchall()
+                == []
+            )
             with connection.transaction():
                 connection.execute(f'set local role "{app}"')
                 Service("shop").outbox.add(connection, {}, type="t", id="given")

@@ -146,8 +146,10 @@ def test_a_decorator_that_runs_the_coroutine_makes_a_synchronous_middleware():
     async def middleware(placed, ctx, call_next):
         call_next(placed, ctx)
 
-    service = service_with(lambda placed, ctx: ctx.connection.execute("insert into seen values (1)"),
-                           middleware=[decorated(RUNNING["asyncio.run"], middleware)])
+    service = service_with(
+        lambda placed, ctx: ctx.connection.execute("insert into seen values (1)"),
+        middleware=[decorated(RUNNING["asyncio.run"], middleware)],
+    )
     assert settled(service) == ([], [(1,)])
 
 
@@ -186,9 +188,19 @@ async def test_the_refusal_of_a_lifespan_names_it_too(tmp_path):
 # Values
 
 
-@pytest.mark.parametrize(("name", "text", "value"), [
-    ("member", "08", 8), ("partitions", "+4", 4), ("relay_batch_max", "1_000", 1000), ("poll_idle_s", ".5", 0.5),
-    ("lease_s", "5.", 5.0), ("lease_s", " 05 ", 5.0), ("relay_batch_max", "1e3", 1000), ("partitions", "4.0", 4)])
+@pytest.mark.parametrize(
+    ("name", "text", "value"),
+    [
+        ("member", "08", 8),
+        ("partitions", "+4", 4),
+        ("relay_batch_max", "1_000", 1000),
+        ("poll_idle_s", ".5", 0.5),
+        ("lease_s", "5.", 5.0),
+        ("lease_s", " 05 ", 5.0),
+        ("relay_batch_max", "1e3", 1000),
+        ("partitions", "4.0", 4),
+    ],
+)
 def test_a_setting_is_a_number_as_python_or_json_writes_it(name, text, value):
     assert repr(DECLARED[name].parse(text, "a variable")) == repr(value)
 
@@ -205,7 +217,8 @@ def test_key_and_time_of_a_format_may_be_empty():
     no_json = msgspec.structs.replace(RECORD, value=b"text")
     assert ForeignJson(id=ForeignJson.POSITION, type="t", key="", time="").message(no_json).id == "t:0:7"
     written = ForeignJson(id="id", type_field="type", data="data", time="").written(
-        b"{}", id="1", type="t", source="shop", time="2026-01-01T00:00:00Z", version=1)
+        b"{}", id="1", type="t", source="shop", time="2026-01-01T00:00:00Z", version=1
+    )
     assert json.loads(written) == {"id": "1", "type": "t", "data": {}}
 
 

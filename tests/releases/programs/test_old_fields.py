@@ -23,5 +23,7 @@ def test_dead_show_has_acts(bothends, shelf):
 def test_trace_has_place(bothends, shelf):
     shelf.letter("m1")
     assert {(entry["place"], entry["where"]) for entry in bothends.json("trace", "m1")} == {
-        ("dead letter", "dead letter"), ("inbox", "inbox")}
+        ("dead letter", "dead letter"),
+        ("inbox", "inbox"),
+    }
     assert "place=" not in bothends("trace", "m1")

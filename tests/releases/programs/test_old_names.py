@@ -49,8 +49,10 @@ USES = [
     ("Retry(mode='topic') == Retry()", "keeps its order"),
     ("dataclasses.replace(Retry(2), mode='block').attempts == 2", "not its partition"),
     ("Retry().mode == 'park'", "Retry without mode"),
-    ("dataclasses.replace(message, id='2') == Message('2', 'shop', 't', b'k', [('a', b'b')], b'{}', topic='orders')",
-     "msgspec.structs.replace"),
+    (
+        "dataclasses.replace(message, id='2') == Message('2', 'shop', 't', b'k', [('a', b'b')], b'{}', topic='orders')",
+        "msgspec.structs.replace",
+    ),
     ("Message(**dataclasses.asdict(message)) == message", "msgspec.structs"),
     ("Message(*dataclasses.astuple(message)) == message", "msgspec.structs"),
     ("[one.name for one in dataclasses.fields(message)][:3] == ['id', 'source', 'type']", "msgspec.structs"),
@@ -162,8 +164,25 @@ def test_an_unknown_mode_is_refused(mode):
 
 
 def test_a_message_takes_the_arguments_of_deacb9c_in_their_order():
-    names = ["id", "source", "type", "key", "headers", "body", "time", "subject", "content_type", "version",
-             "correlation_id", "causation_id", "traceparent", "extensions", "topic", "partition", "offset"]
+    names = [
+        "id",
+        "source",
+        "type",
+        "key",
+        "headers",
+        "body",
+        "time",
+        "subject",
+        "content_type",
+        "version",
+        "correlation_id",
+        "causation_id",
+        "traceparent",
+        "extensions",
+        "topic",
+        "partition",
+        "offset",
+    ]
     made = Message(*names)
     assert [getattr(made, name) for name in names] == names
 
@@ -214,22 +233,28 @@ print(case.__name__, Report.__name__, problems.__name__, Outgoing.__name__)
 OLD, NEW = "bothends.pytest_plugin", "bothends.explorer.pytest_plugin"
 
 
-@pytest.mark.parametrize(("file", "plugins"), [
-    ("conftest", [OLD]), ("conftest", [OLD, NEW]), ("conftest", [NEW, OLD]), ("conftest", [NEW]), ("test_a", [OLD])])
+@pytest.mark.parametrize(
+    ("file", "plugins"),
+    [("conftest", [OLD]), ("conftest", [OLD, NEW]), ("conftest", [NEW, OLD]), ("conftest", [NEW]), ("test_a", [OLD])],
+)
 def test_the_plugin_has_two_names(pytester, monkeypatch, file, plugins):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    pytester.makepyfile(**{file: f"import pytest\npytest_plugins = {plugins}"}, test_it="""
+    pytester.makepyfile(
+        **{file: f"import pytest\npytest_plugins = {plugins}"},
+        test_it="""
         import pytest
 
         @pytest.mark.explore(depth=1)
         @pytest.mark.parametrize("n", [1, 2])
         def test_it(survives_every_crash, n):
             assert callable(survives_every_crash)
-    """)
+    """,
+    )
     if file == "test_a":
         pytester.makepyfile(test_a=f"import pytest\npytest_plugins = {plugins}\ndef test_a(): pass")
     recorded = pytester.inline_run("--strict-markers", "-W", "always::DeprecationWarning")
     recorded.assertoutcome(passed=3 if file == "test_a" else 2)
     caught = [call.warning_message for call in recorded.getcalls("pytest_warning_recorded")]
     assert [(one.filename, one.lineno, str(one.message)) for one in caught if one.category is DeprecationWarning] == [
-        (str(pytester.path / f"{file}.py"), 2, f"{OLD} is deprecated; use {NEW}")] * (OLD in plugins)
+        (str(pytester.path / f"{file}.py"), 2, f"{OLD} is deprecated; use {NEW}")
+    ] * (OLD in plugins)

@@ -22,8 +22,11 @@ from tests.waiting import HANG_S
 pytestmark = pytest.mark.history
 
 REWORDED = tomllib.loads(Path(__file__).with_name("reworded.toml").read_text("utf-8"))
-OWN_TESTS = ("tests/examples/test_lessons.py", "tests/programs/test_programs.py::test_the_how_to_on_testing",
-             "tests/testing/test_stores_conform.py::TestMemory")
+OWN_TESTS = (
+    "tests/examples/test_lessons.py",
+    "tests/programs/test_programs.py::test_the_how_to_on_testing",
+    "tests/testing/test_stores_conform.py::TestMemory",
+)
 """Tests with which a release runs its lessons, its page that needs other programs around it, and a conformance suite."""
 
 
@@ -34,9 +37,14 @@ def content(page):
 def changed_pages(release):
     tree = release.tree()
     names = (page.relative_to(tree).as_posix() for page in [tree / "README.md", *sorted(tree.glob("docs/**/*.md"))])
-    return [name for name in names
-            if name not in ELSEWHERE and not name.startswith("docs/adr/") and content(tree / name) != content(ROOT / name)
-            and any(language in ("python", "sh") for language, _ in content(tree / name))]
+    return [
+        name
+        for name in names
+        if name not in ELSEWHERE
+        and not name.startswith("docs/adr/")
+        and content(tree / name) != content(ROOT / name)
+        and any(language in ("python", "sh") for language, _ in content(tree / name))
+    ]
 
 
 def reworded(release, name):
@@ -58,11 +66,20 @@ def test_the_page_is_still_true_on_files(release, name, tmp_path):
 
 @pytest.mark.parametrize(("release", "name"), [(r, n) for r, n in PAGES if needs_servers(r.tree() / n)], ids=str)
 def test_the_page_is_still_true_on_servers(
-    release, name, tmp_path, pg_database, kafka_url, amqp_url, redis_url, registry_url, topic_prefix, group_prefix,  # noqa: F811
+    release,
+    name,
+    tmp_path,
+    pg_database,
+    kafka_url,
+    amqp_url,
+    redis_url,
+    registry_url,
+    topic_prefix,
+    group_prefix,  # noqa: F811
 ):
     follow_on_servers(
-        reworded(release, name), tmp_path, pg_database, kafka_url, amqp_url, redis_url, registry_url, topic_prefix,
-        group_prefix)
+        reworded(release, name), tmp_path, pg_database, kafka_url, amqp_url, redis_url, registry_url, topic_prefix, group_prefix
+    )
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
@@ -70,8 +87,29 @@ def test_the_examples_pass_the_tests_of_their_release(release, tmp_path):
     tree = release.tree()
     inherited = {name: value for name, value in os.environ.items() if not name.startswith(("BOTHENDS_", "PYTEST_"))}
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-c", os.devnull, "--rootdir", tree, "--noconftest", "-p", "no:cacheprovider",
-         "--import-mode=importlib", "-o", "asyncio_mode=auto", "--basetemp", tmp_path / "tests", *OWN_TESTS],
-        cwd=tree, env=inherited | {"PYTHONPATH": str(ROOT / "src"), "PYTHONDONTWRITEBYTECODE": "1"}, capture_output=True,
-        text=True, timeout=5 * HANG_S)
+        [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-q",
+            "-c",
+            os.devnull,
+            "--rootdir",
+            tree,
+            "--noconftest",
+            "-p",
+            "no:cacheprovider",
+            "--import-mode=importlib",
+            "-o",
+            "asyncio_mode=auto",
+            "--basetemp",
+            tmp_path / "tests",
+            *OWN_TESTS,
+        ],
+        cwd=tree,
+        env=inherited | {"PYTHONPATH": str(ROOT / "src"), "PYTHONDONTWRITEBYTECODE": "1"},
+        capture_output=True,
+        text=True,
+        timeout=5 * HANG_S,
+    )
     assert done.returncode == 0, done.stdout[-8000:] + done.stderr

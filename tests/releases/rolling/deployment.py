@@ -59,18 +59,27 @@ class Deployment:
         self._live = {"old": [], "new": []}
         self._producers = {}
         self._variables = {
-            "SHOP_NAME": name, "SHOP_OLD_TREE": str(RELEASES[-1].tree()), "BOTHENDS_APP": "shop",
-            "BOTHENDS_DATABASE_URL": database, "BOTHENDS_BROKER_URL": broker, "BOTHENDS_RELAY_SOURCE": source,
-            "BOTHENDS_PARTITIONS": "4", "BOTHENDS_LOG_FORMAT": "json", "BOTHENDS_LOG_COUNTS_S": "0.2",
-            "BOTHENDS_RUNTIME_DIR": stack.enter_context(tempfile.TemporaryDirectory()), "PYTHONDONTWRITEBYTECODE": "",
+            "SHOP_NAME": name,
+            "SHOP_OLD_TREE": str(RELEASES[-1].tree()),
+            "BOTHENDS_APP": "shop",
+            "BOTHENDS_DATABASE_URL": database,
+            "BOTHENDS_BROKER_URL": broker,
+            "BOTHENDS_RELAY_SOURCE": source,
+            "BOTHENDS_PARTITIONS": "4",
+            "BOTHENDS_LOG_FORMAT": "json",
+            "BOTHENDS_LOG_COUNTS_S": "0.2",
+            "BOTHENDS_RUNTIME_DIR": stack.enter_context(tempfile.TemporaryDirectory()),
+            "PYTHONDONTWRITEBYTECODE": "",
         }
         shutil.copy(Path(__file__).with_name("shop.py"), folder)
         (folder / "journal").touch()
         self._db = stack.enter_context(closing(self._connect(database)))
         self._db.execute("create table accounts (account int primary key, orders int)")
         for table in ("orders", *CONSUMERS):
-            self._db.execute(f"create table {table} (seq {'integer' if self._on_sqlite else 'serial'} primary key, "
-                             "account int, number int, code text, value text)")
+            self._db.execute(
+                f"create table {table} (seq {'integer' if self._on_sqlite else 'serial'} primary key, "
+                "account int, number int, code text, value text)"
+            )
         self._broker = stack.enter_context(closing(open_broker(broker))).grouped(open_store(database))
         for topic in self._names:
             stack.callback(self._broker.delete_topic, topic)
@@ -140,9 +149,13 @@ class Deployment:
 
     def columns(self):
         """Returns the table, name and type of every column."""
-        return set(self._db.execute(
-            "select t.name, c.name, c.type from sqlite_schema t, pragma_table_info(t.name) c" if self._on_sqlite else
-            "select table_name, column_name, data_type from information_schema.columns where table_schema = 'bothends'"))
+        return set(
+            self._db.execute(
+                "select t.name, c.name, c.type from sqlite_schema t, pragma_table_info(t.name) c"
+                if self._on_sqlite
+                else "select table_name, column_name, data_type from information_schema.columns where table_schema = 'bothends'"
+            )
+        )
 
     def journal(self, what, code=None):
         lines = (Line(*json.loads(line)) for line in (self._folder / "journal").read_text().split("\n")[:-1])
@@ -158,13 +171,15 @@ class Deployment:
             for table in ("orders", *CONSUMERS):
                 work[table, code] = sum(row.code == code for row in self.rows(table))
             work["published", code if self._source == "poll" else "any"] += sum(
-                line.get("published", 0) for line in self._logged(code) if line["event"] == "counts")
+                line.get("published", 0) for line in self._logged(code) if line["event"] == "counts"
+            )
         return work
 
     # Waiting
 
     def until(self, what, missing=str):
         """Fails at once if a process ends or breaks, or if a message is given up without need."""
+
         def said():
             last = {(code, line["event"]): line for code in self._runs for line in self._logged(code)}
             return "\n".join([missing(), *(f"{code}: {line}" for (code, _), line in last.items())])

@@ -40,8 +40,9 @@ def record(release):
         subprocess.run([sys.executable, "-c", _WRITE], cwd=scratch, env=release.environment(), check=True)
         [file] = Path(scratch).iterdir()
         with closing(sqlite3.connect(file)) as db:
-            stamps = [f"pragma {name} = {db.execute(f'pragma {name}').fetchone()[0]};"
-                      for name in ("application_id", "user_version")]
+            stamps = [
+                f"pragma {name} = {db.execute(f'pragma {name}').fetchone()[0]};" for name in ("application_id", "user_version")
+            ]
             text = "\n".join([*stamps, *db.iterdump(), ""])
     folder.mkdir(parents=True)
     (folder / f"{file.name}.sql").write_text(text)

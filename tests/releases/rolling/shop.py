@@ -75,16 +75,28 @@ def charge(order, ctx):
         return f"receipt of {key}"
 
     receipt = ctx.once("charge", call, result=str, if_unknown=find)
-    sql(ctx.begin(), "insert into charge (account, number, code, value) values (?, ?, ?, ?)",
-        order.account, order.number, CODE, receipt)
+    sql(
+        ctx.begin(),
+        "insert into charge (account, number, code, value) values (?, ?, ?, ?)",
+        order.account,
+        order.number,
+        CODE,
+        receipt,
+    )
     note("emitted", order, str(ctx.emit(Charged(order.account, order.number))))
     fail_sometimes("charge", 0, order, ctx)
 
 
 @shop.consumer("ledger", retry=PATIENT).handle(Charged)
 def book(order, ctx):
-    sql(ctx.connection, "insert into ledger (account, number, code, value) values (?, ?, ?, ?)",
-        order.account, order.number, CODE, ctx.message.id)
+    sql(
+        ctx.connection,
+        "insert into ledger (account, number, code, value) values (?, ?, ?, ?)",
+        order.account,
+        order.number,
+        CODE,
+        ctx.message.id,
+    )
     fail_sometimes("ledger", 1, order, ctx)
 
 
@@ -100,11 +112,21 @@ def produce():
     """Old and new producers order for the same accounts. An account's row lock gives its orders their sequence."""
     with closing(connect()) as db:
         for account in itertools.cycle(range(48)):
-            [(number,)] = sql(db, "insert into accounts values (?, 1) on conflict (account) do update "
-                                  "set orders = accounts.orders + 1 returning orders", account).fetchall()
+            [(number,)] = sql(
+                db,
+                "insert into accounts values (?, 1) on conflict (account) do update "
+                "set orders = accounts.orders + 1 returning orders",
+                account,
+            ).fetchall()
             declined = (account + number) % 11 == 0
-            sql(db, "insert into orders (account, number, code, value) values (?, ?, ?, ?)",
-                account, number, CODE, "declined" if declined else "")
+            sql(
+                db,
+                "insert into orders (account, number, code, value) values (?, ?, ?, ?)",
+                account,
+                number,
+                CODE,
+                "declined" if declined else "",
+            )
             shop.outbox.add(db, Ordered(account, number, declined, {"tax": 0.19, "façon": 1.0}))
             db.commit()
             time.sleep(PAUSE_S)

@@ -12,10 +12,14 @@ from tests.releases.listed import RELEASES
 from tests.releases.rolling.record import RECORDED
 
 
-@pytest.mark.parametrize(("group", "log", "positions"), [
-    ("shop.killed", TopicLog("orders", "log-of-orders", 3), [7, 0, 2**62]),
-    ("shop.stopped", TopicLog("refunds", "log-of-refunds", 2), [12, 5]),
-], ids=["killed", "stopped"])
+@pytest.mark.parametrize(
+    ("group", "log", "positions"),
+    [
+        ("shop.killed", TopicLog("orders", "log-of-orders", 3), [7, 0, 2**62]),
+        ("shop.stopped", TopicLog("refunds", "log-of-refunds", 2), [12, 5]),
+    ],
+    ids=["killed", "stopped"],
+)
 @pytest.mark.parametrize("release", [release for release in RELEASES if release.groups_file], ids=str)
 def test_a_member_goes_on_where_that_of_the_release_ended(tmp_path, release, group, log, positions):
     [dump] = (RECORDED / release.commit).iterdir()

@@ -18,12 +18,15 @@ def _patient(monkeypatch):
     monkeypatch.setattr("bothends.brokers.log.groups.LEASE_S", 0)
 
 
-@pytest.mark.parametrize(("database", "broker", "source", "runs"), [
-    pytest.param(None, None, "poll", 2, id="sqlite-embedded"),
-    pytest.param("pg_database", "kafka_url", "poll", 2, id="postgresql-kafka", marks=needs("postgresql", "kafka")),
-    pytest.param(None, "redis_url", "poll", 1, id="sqlite-redis", marks=needs("redis")),
-    pytest.param("pg_database", "amqp_url", "wal", 1, id="postgresql-rabbitmq", marks=needs("postgresql", "amqp")),
-])
+@pytest.mark.parametrize(
+    ("database", "broker", "source", "runs"),
+    [
+        pytest.param(None, None, "poll", 2, id="sqlite-embedded"),
+        pytest.param("pg_database", "kafka_url", "poll", 2, id="postgresql-kafka", marks=needs("postgresql", "kafka")),
+        pytest.param(None, "redis_url", "poll", 1, id="sqlite-redis", marks=needs("redis")),
+        pytest.param("pg_database", "amqp_url", "wal", 1, id="postgresql-rabbitmq", marks=needs("postgresql", "amqp")),
+    ],
+)
 def test_nothing_is_lost_or_doubled(request, tmp_path, topic_prefix, database, broker, source, runs):
     database = request.getfixturevalue(database) if database else f"sqlite:///{tmp_path}/shop.db"
     broker = request.getfixturevalue(broker) if broker else f"embedded:///{tmp_path}/events.db"
@@ -67,16 +70,23 @@ def orders_of(lines):
 def park_keys(shop, code):
     """Waits until each consumer has a message that this code has begun and will not finish, one with its outside call made."""
     shop.jam(code)
-    shop.until(lambda: shop.journal("ledger jammed", code)
-               and orders_of(shop.journal("charge jammed", code)) & orders_of(shop.journal("called", code)))
+    shop.until(
+        lambda: (
+            shop.journal("ledger jammed", code)
+            and orders_of(shop.journal("charge jammed", code)) & orders_of(shop.journal("called", code))
+        )
+    )
     shop.until(lambda: shop.ours("1", "parked"))
 
 
 def take_over(shop, killed, *, by):
     """Leaves one code alone with the other's parked keys, stored results and inbox rows."""
     shop.kill(killed)
-    shop.until(lambda: all(
-        orders_of(shop.journal(f"{consumer} jammed", killed)) <= orders_of(shop.rows(consumer)) for consumer in CONSUMERS))
+    shop.until(
+        lambda: all(
+            orders_of(shop.journal(f"{consumer} jammed", killed)) <= orders_of(shop.rows(consumer)) for consumer in CONSUMERS
+        )
+    )
     shop.unjam(killed)
     finished = orders_of(row for row in shop.rows("charge") if row.code == by)
     assert finished & orders_of(shop.journal("called", killed)) & orders_of(shop.journal("emitted", killed))
@@ -87,8 +97,9 @@ def take_over(shop, killed, *, by):
 def unfinished(shop):
     orders = shop.rows("orders")
     declined = [row for row in orders if row.value]
-    return (orders_of(orders) - orders_of(declined) - orders_of(shop.rows("ledger"))
-            or len(shop.ours("1", "dead_letters")) < len(declined))
+    return orders_of(orders) - orders_of(declined) - orders_of(shop.rows("ledger")) or len(
+        shop.ours("1", "dead_letters")
+    ) < len(declined)
 
 
 def audit(shop):

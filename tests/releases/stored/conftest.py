@@ -10,6 +10,7 @@ from tests.waiting import HANG_S
 @pytest.fixture
 def take_over(monkeypatch, capsys):
     """Enters a site that a release has left, and returns its ``TakeOver``."""
+
     def enter(site):
         for name in [name for name in os.environ if name.startswith("BOTHENDS_") and not name.startswith("BOTHENDS_TEST_")]:
             monkeypatch.delenv(name)

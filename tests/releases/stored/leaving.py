@@ -145,6 +145,7 @@ def leave_everything():
 
 def leave_messages():
     """Leaves events that are nowhere but in PostgreSQL's write-ahead log, after some that were handled."""
+
     def add(*names):
         with shop.transaction() as connection:
             for name in names:

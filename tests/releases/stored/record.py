@@ -69,8 +69,10 @@ def _save(site, out):
 
 def _sqlite_dump(path):
     with closing(sqlite3.connect(path)) as connection:
-        pragmas = [f"PRAGMA {name} = {connection.execute(f'pragma {name}').fetchone()[0]};"
-                   for name in ("journal_mode", "application_id", "user_version")]
+        pragmas = [
+            f"PRAGMA {name} = {connection.execute(f'pragma {name}').fetchone()[0]};"
+            for name in ("journal_mode", "application_id", "user_version")
+        ]
         return re.sub(r"(?<=,)Inf(?=[,)])", "9e999", "\n".join([*pragmas, *connection.iterdump(), ""]))
 
 
@@ -88,8 +90,14 @@ def _postgresql_dump(url):
 
 
 def _write(site, path, dump):
-    places = {site.folder.resolve(): "/srv/shop", site.folder: "/srv/shop", site.release.tree(): "/opt/bothends",
-              sys.prefix: "/opt/python", sys.base_prefix: "/opt/python", ROOT: "/opt/bothends"}
+    places = {
+        site.folder.resolve(): "/srv/shop",
+        site.folder: "/srv/shop",
+        site.release.tree(): "/opt/bothends",
+        sys.prefix: "/opt/python",
+        sys.base_prefix: "/opt/python",
+        ROOT: "/opt/bothends",
+    }
     for here, there in places.items():
         dump = dump.replace(f"{here}/", f"{there}/")
     path.write_text(dump)

@@ -19,7 +19,8 @@ def tables(site):
     with psycopg.connect(site.database, row_factory=dict_row) as connection:
         names = connection.execute(
             "select relname, oid::regclass::text as whole from pg_class where relkind in ('r', 'p') and not relispartition "
-            "and relnamespace in (to_regnamespace('bothends'), to_regnamespace('public'))").fetchall()
+            "and relnamespace in (to_regnamespace('bothends'), to_regnamespace('public'))"
+        ).fetchall()
         found = {one["relname"]: connection.execute(f"select * from {one['whole']}").fetchall() for one in names}
         counters = connection.execute("select sequencename, last_value from pg_sequences order by 1, 2").fetchall()
         return found | {"counters": counters}
@@ -35,8 +36,12 @@ def _of_file(path):
     with closing(sqlite3.connect(path)) as connection:
         names = [name for (name,) in connection.execute("select name from sqlite_master where type = 'table'")]
         connection.row_factory = sqlite3.Row
-        return {name.removeprefix("bothends_").replace("sqlite_sequence", "counters"):
-                [dict(row) for row in connection.execute(f"select * from {name}")] for name in names}
+        return {
+            name.removeprefix("bothends_").replace("sqlite_sequence", "counters"): [
+                dict(row) for row in connection.execute(f"select * from {name}")
+            ]
+            for name in names
+        }
 
 
 def text(value):
@@ -45,6 +50,7 @@ def text(value):
 
 def check_every_kind_is_there(found, release):
     """Checks the tables as the release left them. Unread records are in the broker, where ``status`` finds them later."""
+
     def count(table, *columns):
         return Counter(" ".join(str(text(row[column])) for column in columns) for row in found[table])
 
@@ -57,9 +63,20 @@ def check_every_kind_is_there(found, release):
     assert count("inbox", "id")["given-1"] == 2
     assert {"b retrying", "j held", "k retrying", "l held", "p retrying"} <= set(count("blocked_keys", "key", "state"))
     assert count("parked", "key")["b"] == 3
-    assert count("dead_letters", "record_key", "state", "reason") == dict.fromkeys([
-        "c open permanent", "d discarded permanent", "e open permanent", "f open permanent", "j open permanent",
-        "l open outcome_unknown", "n open undecodable", "q open permanent", "r open undecodable"], 1)
+    assert count("dead_letters", "record_key", "state", "reason") == dict.fromkeys(
+        [
+            "c open permanent",
+            "d discarded permanent",
+            "e open permanent",
+            "f open permanent",
+            "j open permanent",
+            "l open outcome_unknown",
+            "n open undecodable",
+            "q open permanent",
+            "r open undecodable",
+        ],
+        1,
+    )
     assert [text(row["record_key"]) for row in found["dead_letters"] if row["edited_hash"]] == ["e"]
     assert count("effects", "state") == {"completed": 6, "not_sent": 2, "unknown": 1}
     assert count("handled", "consumer")["receipts"] == 2
@@ -77,8 +94,11 @@ def check_nothing_is_lost(before, after):
         if not rows:
             continue
         columns = [_RENAMED.get((table, column), column) for column in rows[0]]
-        old = Counter(tuple(_today(table, column, value) for column, value in row.items()) for row in rows
-                      if (table, row.get("name")) != ("meta", "schema_version"))
+        old = Counter(
+            tuple(_today(table, column, value) for column, value in row.items())
+            for row in rows
+            if (table, row.get("name")) != ("meta", "schema_version")
+        )
         new = Counter(tuple(row[column] for column in columns) for row in after[table])
         assert not old - new, f"{table} lost rows of {columns}; it has gained {new - old}"
         assert table in ("meta", "counters", "audit") or old == new, table

@@ -52,7 +52,8 @@ def transaction():
 def write(connection, consumer, key, name, id):
     mark = "?" if isinstance(connection, sqlite3.Connection) else "%s"
     connection.execute(
-        f"insert into handled (consumer, key, name, id) values ({mark}, {mark}, {mark}, {mark})", (consumer, key, name, id))
+        f"insert into handled (consumer, key, name, id) values ({mark}, {mark}, {mark}, {mark})", (consumer, key, name, id)
+    )
 
 
 def tell(*words):
@@ -72,6 +73,7 @@ def fail_if_told(step):
 
 def charge(consumer, step, ctx):
     """Calls outside, writes and emits. A step that fails does so after all three."""
+
     def call(key):
         if TROUBLE and step.name.startswith("unsent"):
             tell("unsent", step.name, key)
@@ -113,8 +115,9 @@ def pay(step, ctx):
     charge("payments", step, ctx)
 
 
-@consumer("partner", "partner", retry=Retry(**PATIENT), format=ForeignJson(id=ForeignJson.POSITION, type="shop.step", key="key")
-          ).handle(Step, effects=True)
+@consumer(
+    "partner", "partner", retry=Retry(**PATIENT), format=ForeignJson(id=ForeignJson.POSITION, type="shop.step", key="key")
+).handle(Step, effects=True)
 def pay_partner(step, ctx):
     charge("partner", step, ctx)
 

@@ -32,9 +32,15 @@ class Site:
     def variables(self):
         """Returns the settings. Nothing is purged and no record expires, so the age of recorded data does not matter."""
         return {
-            "BOTHENDS_APP": "shop", "BOTHENDS_DATABASE_URL": self.database, "BOTHENDS_BROKER_URL": self.broker,
-            "BOTHENDS_GROUP_PREFIX": self.group_prefix, "BOTHENDS_RELAY_SOURCE": self.relay_source, "BOTHENDS_PARTITIONS": "2",
-            "BOTHENDS_PURGE_INTERVAL_S": "0", "BOTHENDS_STOP_TIMEOUT_S": str(HANG_S), "SHOP_PREFIX": self.topic_prefix,
+            "BOTHENDS_APP": "shop",
+            "BOTHENDS_DATABASE_URL": self.database,
+            "BOTHENDS_BROKER_URL": self.broker,
+            "BOTHENDS_GROUP_PREFIX": self.group_prefix,
+            "BOTHENDS_RELAY_SOURCE": self.relay_source,
+            "BOTHENDS_PARTITIONS": "2",
+            "BOTHENDS_PURGE_INTERVAL_S": "0",
+            "BOTHENDS_STOP_TIMEOUT_S": str(HANG_S),
+            "SHOP_PREFIX": self.topic_prefix,
         } | ({"SHOP_FIRST_RELEASE": "1"} if self.release.first_line else {})
 
     def leave(self, what="everything"):
@@ -45,5 +51,6 @@ class Site:
         environment = {name: value for name, value in release.environment().items() if not name.startswith("BOTHENDS_")}
         environment |= self.variables() | variables | {"PYTHONPATH": f"{environment['PYTHONPATH']}{os.pathsep}{ROOT}"}
         done = subprocess.run(
-            [sys.executable, *arguments], cwd=self.folder, env=environment, capture_output=True, text=True, timeout=5 * HANG_S)
+            [sys.executable, *arguments], cwd=self.folder, env=environment, capture_output=True, text=True, timeout=5 * HANG_S
+        )
         assert done.returncode == 0, f"{done.stdout[-3000:]}{done.stderr[-6000:]}"

@@ -134,10 +134,12 @@ class TakeOver:
 
     def settle(self):
         """Waits until every record is read, and nothing is parked."""
+
         def busy():
             status = self.command("status")
             return [one for one in status["outboxes"] if one["waiting"] or one["held"] or one["dead"] or one["delayed"]] + [
-                one for one in status["consumers"] if one["topics"] and (one["lag"] != 0 or one["parked"])]
+                one for one in status["consumers"] if one["topics"] and (one["lag"] != 0 or one["parked"])
+            ]
 
         until(lambda: not busy(), said=busy)
 
@@ -160,8 +162,9 @@ class TakeOver:
 
     def expected(self):
         """Returns the names that each consumer has handled of each key in the end, in order."""
-        found = defaultdict(list, {
-            (reader, key): names for topic, key, names in story.LINES for reader in _READERS.get(topic, (topic,))})
+        found = defaultdict(
+            list, {(reader, key): names for topic, key, names in story.LINES for reader in _READERS.get(topic, (topic,))}
+        )
         found |= {("ledger", "d"): ["done-3"], ("ledger", "e"): ["edited"]}
         for key, name in _CHARGED:
             found["receipts", key].append(f"receipt-of-{name}")

@@ -27,8 +27,9 @@ def site_of(request, tmp_path):
     if request.param == "sqlite-embedded":
         return partial(Site, folder=tmp_path)
     database, broker, prefix = map(request.getfixturevalue, ("pg_database", "kafka_url", "topic_prefix"))
-    return partial(Site, folder=tmp_path, database=database, broker=broker, topic_prefix=prefix,
-                   group_prefix=f"{uuid.uuid4().hex[:12]}-")
+    return partial(
+        Site, folder=tmp_path, database=database, broker=broker, topic_prefix=prefix, group_prefix=f"{uuid.uuid4().hex[:12]}-"
+    )
 
 
 def kill(process):

@@ -23,8 +23,10 @@ _OPTIONS = ("retention_days=1", "persistence=unchecked", "segment_mb=1")
 
 def declared(tree: Path) -> Surface:
     project = tomllib.loads((tree / "pyproject.toml").read_text())["project"]
-    installed = [*(f"extra {name}" for name in project["optional-dependencies"] if name not in ("test", "docs", "dev")),
-                 *(f"script {name}" for name in project["scripts"])]
+    installed = [
+        *(f"extra {name}" for name in project["optional-dependencies"] if name not in ("test", "docs", "dev")),
+        *(f"script {name}" for name in project["scripts"]),
+    ]
     version = project.get("version") or bothends.__version__
     return {name: set() for name in installed} | commands() | _settings() | routes() | _metrics() | _formats(version)
 
@@ -40,13 +42,17 @@ def _formats(version: str) -> Surface:
     migrations = _PACKAGE / "stores" / "migrations"
     embedded = _module("brokers.embedded.file", "brokers.embedded")
     formats = {
-        "version": version, "tables": len(_module("stores.schema").migrations("postgresql")),
+        "version": version,
+        "tables": len(_module("stores.schema").migrations("postgresql")),
         "embedded_log": getattr(embedded, "FORMAT", None) or embedded._FORMAT,
-        "groups_file": (migrations / "sqlite" / "groups.sql").exists(), "contract_files": bool(_module("admin.contracts"))}
+        "groups_file": (migrations / "sqlite" / "groups.sql").exists(),
+        "contract_files": bool(_module("admin.contracts")),
+    }
     files = [*migrations.glob("postgresql/*.sql"), *migrations.glob("sqlite/*.sql")]
     return {f"format {name}": {str(value)} for name, value in formats.items()} | {
         f"migration {file.parent.name}/{file.name}": {f"sha256={hashlib.sha256(file.read_bytes()).hexdigest()[:16]}"}
-        for file in files}
+        for file in files
+    }
 
 
 def commands() -> Surface:
@@ -82,8 +88,11 @@ def _settings() -> Surface:
         kinds = {row.kind.__name__, *(["int"] if row.kind is float else [])}
         surface[f"setting {name}"] = kinds | limits | {f"takes={choice}" for choice in row.choices}
     urls = _module("config.urls", "urls")
-    return surface | {f"scheme {name}": set() for name in (*urls.DATABASES, *urls.BROKERS)} | {
-        f"scheme {name}": set(_options(name)) for name in _URLS if name in urls.BROKERS}
+    return (
+        surface
+        | {f"scheme {name}": set() for name in (*urls.DATABASES, *urls.BROKERS)}
+        | {f"scheme {name}": set(_options(name)) for name in _URLS if name in urls.BROKERS}
+    )
 
 
 def _options(scheme: str) -> Iterator[str]:
@@ -98,7 +107,8 @@ def _metrics() -> Surface:
     metrics = _module("telemetry.metrics")
     return {
         f"metric bothends_{name}": {metric.kind, *(f"label={label}" for label in metric.labels.split())}
-        for name, metric in (metrics.OF_PROCESSES | metrics.OF_DATABASES if metrics else {}).items()}
+        for name, metric in (metrics.OF_PROCESSES | metrics.OF_DATABASES if metrics else {}).items()
+    }
 
 
 def routes() -> Surface:

@@ -25,8 +25,10 @@ def wrong_in_line(release: Release, surface: Surface) -> list[str]:
             wrong.append(f"releases.toml: {release} has {name} = {listed}; write {should}")
         elif actual not in ("True", "False", str(listed)):
             wrong.append(f"releases.toml: {release} has {name} = {listed}, but its code has {actual}; write that")
-    earlier = RELEASES[:RELEASES.index(release)]
+    earlier = RELEASES[: RELEASES.index(release)]
     if len(earlier) > 1 and number(release.version) <= number(earlier[-1].version):  # the first two share a version
-        wrong.append(f"releases.toml: {release} needs a version above {earlier[-1].version}; raise __version__ in "
-                     "src/bothends/__init__.py, commit that, and list the new commit")
+        wrong.append(
+            f"releases.toml: {release} needs a version above {earlier[-1].version}; raise __version__ in "
+            "src/bothends/__init__.py, commit that, and list the new commit"
+        )
     return wrong

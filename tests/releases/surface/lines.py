@@ -30,7 +30,7 @@ def breaks(then: Surface, now: Surface) -> list[str]:
     found, gone = [], then.keys() - now.keys()
     for name, facts in then.items():
         if name in gone:
-            if not any(name[:part.start()] in gone for part in re.finditer(r"[ .(\[]|->", name)):
+            if not any(name[: part.start()] in gone for part in re.finditer(r"[ .(\[]|->", name)):
                 found.append(f"{name} is gone")
         elif lost := sorted(fact for fact in facts if not _holds(fact, now[name] | _as_renamed(name, then, now))):
             found.append(f"{name} is no longer {', '.join(lost)} (today: {' '.join(sorted(now[name]))})")

@@ -18,8 +18,10 @@ from pathlib import Path
 from tests.releases.surface.lines import Surface
 
 _ALWAYS = (
-    "bothends", "bothends.testing.conformance.stores.StoreConformance",
-    "bothends.testing.conformance.brokers.BrokerConformance")
+    "bothends",
+    "bothends.testing.conformance.stores.StoreConformance",
+    "bothends.testing.conformance.brokers.BrokerConformance",
+)
 _PROTOCOL = re.compile(r"__(call|a?enter|a?exit|a?iter|await|len|getitem|contains|bool)__")
 _ADAPTERS = ("bothends.stores", "bothends.brokers", "bothends.testing.conformance")
 """Adapters live in this repository, so the types that these names lead to are its own affair."""
@@ -57,8 +59,13 @@ def recorded(names: list[str]) -> Surface:
 def _made_by_calls(names: list[str]) -> list[str]:
     """Returns the classes that programs get from a call, as ``Consumer``, and do not make. Anybody makes a frozen value."""
     made = {one for name in names for one in _types_of_call(_find(name))} | {
-        one for name in names for owner in _classes(name) for member in _members(owner)
-        for one in _types_of_call(getattr(owner, member, None)) if one not in owner.__mro__}
+        one
+        for name in names
+        for owner in _classes(name)
+        for member in _members(owner)
+        for one in _types_of_call(getattr(owner, member, None))
+        if one not in owner.__mro__
+    }
     return [name for name in names if any(one in made and not _is_frozen(one) for one in _classes(name))]
 
 
@@ -161,7 +168,8 @@ def _parameters(name: str, call, method: bool = False) -> Surface:
         facts = {
             "optional": stars or one.default is not one.empty,
             "keyword": one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY),
-            f"position={position}": one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)}
+            f"position={position}": one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD),
+        }
         called = stars or (position if one.kind is one.POSITIONAL_ONLY else one.name)
         if not str(called).startswith("_"):
             surface[f"{name}({called})"] = {fact for fact, holds in facts.items() if holds} | _choices(one, call)
@@ -269,4 +277,7 @@ def _imports(module: str) -> dict[str, tuple[str, str]]:
     nodes = [node for top in _syntax(module).body if isinstance(top, ast.If) for node in top.body]
     return {
         one.asname or one.name: (node.module, one.name)
-        for node in nodes if isinstance(node, ast.ImportFrom) and node.module.startswith("bothends") for one in node.names}
+        for node in nodes
+        if isinstance(node, ast.ImportFrom) and node.module.startswith("bothends")
+        for one in node.names
+    }

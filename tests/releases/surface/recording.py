@@ -14,9 +14,17 @@ def found(tree: Path, *arguments: object, database: str = "") -> lines.Surface:
     """Runs ``python -m tests.releases.surface`` in an empty folder."""
     with tempfile.TemporaryDirectory() as folder:
         variables = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")} | {
-            "PYTHONPATH": f"{ROOT}{os.pathsep}{tree / 'src'}", "SHOP_DATABASE": database, "BOTHENDS_RUNTIME_DIR": folder}
-        done = subprocess.run([sys.executable, "-m", "tests.releases.surface", *map(str, arguments)], cwd=folder, env=variables,
-                              capture_output=True, text=True)
+            "PYTHONPATH": f"{ROOT}{os.pathsep}{tree / 'src'}",
+            "SHOP_DATABASE": database,
+            "BOTHENDS_RUNTIME_DIR": folder,
+        }
+        done = subprocess.run(
+            [sys.executable, "-m", "tests.releases.surface", *map(str, arguments)],
+            cwd=folder,
+            env=variables,
+            capture_output=True,
+            text=True,
+        )
     assert done.returncode == 0, f"the surface of {tree} cannot be found:\n{done.stderr}"
     return lines.read(done.stdout)
 

@@ -38,8 +38,12 @@ class Mailer:
 
 mailer = recorded(Mailer())
 shop = Service(
-    "shop", database=os.environ["SHOP_DATABASE"], broker="embedded:///events.db", relay_source="wal",
-    **({"replies": "shop.replies"} if ASKS else {}))
+    "shop",
+    database=os.environ["SHOP_DATABASE"],
+    broker="embedded:///events.db",
+    relay_source="wal",
+    **({"replies": "shop.replies"} if ASKS else {}),
+)
 
 
 @shop.consumer("stock", owner="team", retry=Retry(then="hold")).handle(Placed, effects=True)
@@ -59,6 +63,7 @@ def one_order(connection):
 
 
 if ASKS:
+
     @bothends.command("stock.count", topic="shop.commands", receiver="warehouse")
     @dataclass(frozen=True)
     class Count:

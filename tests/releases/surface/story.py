@@ -69,8 +69,14 @@ def told() -> Surface:
 
 
 def _before_the_start(found: Documents) -> None:
-    for line in ("config", "init new", "plan --rate 1 --capacity 2 --outage 1h --within 1h", "check --database sqlite:///check.db",
-                 "contracts write", "contracts check"):
+    for line in (
+        "config",
+        "init new",
+        "plan --rate 1 --capacity 2 --outage 1h --within 1h",
+        "check --database sqlite:///check.db",
+        "contracts write",
+        "contracts check",
+    ):
         found.command(line)
     demo = getattr(result, "DemoResult", None) or result.Result  # a run takes too long; this is what it prints
     found.note("bothends demo", demo().to_json())
@@ -116,9 +122,12 @@ def _add_what_waits(connection) -> None:
 def _started(*arguments: str, **variables: str) -> Iterator[Path]:
     """Runs a command that serves until it is stopped, and gives the file with its output."""
     output = Path(f"{arguments[0]}.out")
-    with output.open("w") as file, subprocess.Popen(
-            [sys.executable, "-m", "bothends", *arguments, "--json"], stdout=file, stderr=file,
-            env=os.environ | variables) as process:
+    with (
+        output.open("w") as file,
+        subprocess.Popen(
+            [sys.executable, "-m", "bothends", *arguments, "--json"], stdout=file, stderr=file, env=os.environ | variables
+        ) as process,
+    ):
         try:
             yield output
         finally:
@@ -131,6 +140,7 @@ def _started(*arguments: str, **variables: str) -> Iterator[Path]:
 
 def _line(output: Path, **wanted: str) -> dict:
     """Waits for the first line of JSON with these values."""
+
     def lines():
         whole = [json.loads(line) for line in output.read_text().split("\n")[:-1] if line.startswith("{")]
         return [line for line in whole if wanted.items() <= line.items()]
@@ -218,14 +228,30 @@ def _dashboard(found: Documents):
 
 def _reading(found: Documents, letters: dict[str, dict]) -> None:
     cause = letters["held"]["fingerprint"]
-    for line in ("consumers pause shop.stock", f"dead hold {cause} --until 3d --reason known",
-                 f"dead edit {letters['edited']['id']} --body body.json"):
+    for line in (
+        "consumers pause shop.stock",
+        f"dead hold {cause} --until 3d --reason known",
+        f"dead edit {letters['edited']['id']} --body body.json",
+    ):
         found.command(line)
     job = (found.command(f"dead redrive {letters['in-job']['id']} --detach") or {}).get("job")
     for line in (
-        "status", "health", "doctor", "metrics", "consumers list", "requests list", "requests show asked", "topics map",
-        "dead list", "dead list --group fingerprint", "dead list --outbox", f"dead show {letters['edited']['id']}", "dead jobs",
-        "keys list", f"keys show held {_STOCK}", "trace --key held",
+        "status",
+        "health",
+        "doctor",
+        "metrics",
+        "consumers list",
+        "requests list",
+        "requests show asked",
+        "topics map",
+        "dead list",
+        "dead list --group fingerprint",
+        "dead list --outbox",
+        f"dead show {letters['edited']['id']}",
+        "dead jobs",
+        "keys list",
+        f"keys show held {_STOCK}",
+        "trace --key held",
         *(f"trace {id_}" for id_ in ("done", "held", "later", "delayed", "stuck", "waits")),
     ):
         found.command(line)
@@ -237,8 +263,20 @@ def _reading(found: Documents, letters: dict[str, dict]) -> None:
 
 def _browsing(found: Documents, cause: str, letter: int, job: int) -> None:
     with _dashboard(found) as ask:
-        for page in ("status", "health", "causes", "keys", "consumers", "outbox", "audit?limit=2", "audit", "settings",
-                     "message?q=held", "message?q=stuck", "message?q=ignored"):
+        for page in (
+            "status",
+            "health",
+            "causes",
+            "keys",
+            "consumers",
+            "outbox",
+            "audit?limit=2",
+            "audit",
+            "settings",
+            "message?q=held",
+            "message?q=stuck",
+            "message?q=ignored",
+        ):
             ask(f"/api/{page}")
         for page in ("dead-letters", "dead-letters.csv", "redrive"):
             ask(f"/api/{page}?consumer=shop.stock&fingerprint={cause}")
@@ -258,8 +296,11 @@ def _losing(found: Documents) -> None:
     event = [0, 1, 0, b"lost", "shop", "order.placed", "shop.events", b"lost", b"{}", None, b"", 1, None, None]
     with psycopg.connect(os.environ["SHOP_DATABASE"]) as connection:
         connection.execute(_MISSING)
-        connection.execute("insert into bothends.kept (source, topic, at, count, size, ids, events) "
-                           "values ('shop', 'shop.events', 1, 1, 1, '{}', %s)", [msgspec.msgpack.encode([event])])
+        connection.execute(
+            "insert into bothends.kept (source, topic, at, count, size, ids, events) "
+            "values ('shop', 'shop.events', 1, 1, 1, '{}', %s)",
+            [msgspec.msgpack.encode([event])],
+        )
     for line in ("missing list", "outbox resend --for shop.stock --dry-run", "topics recover"):
         found.command(line)
     found.command("status", "with missing events")
@@ -272,11 +313,22 @@ def _losing(found: Documents) -> None:
 def _repairing(found: Documents, letters: dict[str, dict]) -> None:
     redriven, [stuck] = letters["redriven"]["id"], found.answer("dead list --outbox")
     for line in (
-        "consumers resume shop.stock", f"dead redrive {redriven} --dry-run", f"dead redrive {redriven}",
-        f"dead edit {letters['edited']['id']} --body body.json --redrive", f"dead discard {letters['discarded']['id']}",
-        "dead redrive --outbox --dry-run", "dead redrive --outbox", f"dead discard {stuck['seq']} --outbox",
-        f"keys retry later {_STOCK}", f"keys skip skipped {_STOCK}", f"keys replace later {_STOCK} --body body.json",
-        "keys advance early --consumer shop.history --to 2", "consumers reset shop.stock --to earliest --dry-run",
-        "consumers forget shop.loop --dry-run", "consumers forget shop.loop", "purge", "topics delete shop.events",
+        "consumers resume shop.stock",
+        f"dead redrive {redriven} --dry-run",
+        f"dead redrive {redriven}",
+        f"dead edit {letters['edited']['id']} --body body.json --redrive",
+        f"dead discard {letters['discarded']['id']}",
+        "dead redrive --outbox --dry-run",
+        "dead redrive --outbox",
+        f"dead discard {stuck['seq']} --outbox",
+        f"keys retry later {_STOCK}",
+        f"keys skip skipped {_STOCK}",
+        f"keys replace later {_STOCK} --body body.json",
+        "keys advance early --consumer shop.history --to 2",
+        "consumers reset shop.stock --to earliest --dry-run",
+        "consumers forget shop.loop --dry-run",
+        "consumers forget shop.loop",
+        "purge",
+        "topics delete shop.events",
     ):
         found.command(line)

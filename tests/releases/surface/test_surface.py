@@ -8,8 +8,10 @@ from tests.releases.surface import formats, lines, recording
 
 each_release = pytest.mark.parametrize("release", RELEASES, ids=str)
 _RUN = ("json ", "probe ")
-_RESTORE = ("Give it back, as a deprecated name if it has a successor, and give new inputs a default. Never edit a recording "
-            "or a released migration; see docs/how-to/upgrade.md.")
+_RESTORE = (
+    "Give it back, as a deprecated name if it has a successor, and give new inputs a default. Never edit a recording "
+    "or a released migration; see docs/how-to/upgrade.md."
+)
 
 
 def recorded(release):
@@ -20,8 +22,10 @@ def recorded(release):
 def lost(today, wanted):
     """Says what each release loses, among its lines that ``wanted`` chooses."""
     return "".join(
-        f"release {release}: {one}\n" for release in RELEASES
-        for one in lines.breaks({name: facts for name, facts in recorded(release).items() if wanted(name)}, today))
+        f"release {release}: {one}\n"
+        for release in RELEASES
+        for one in lines.breaks({name: facts for name, facts in recorded(release).items() if wanted(name)}, today)
+    )
 
 
 @each_release
@@ -39,7 +43,8 @@ def test_names_flags_settings_routes_metrics_and_migrations_stay():
         pytest.fail(broken + _RESTORE, pytrace=False)
     now, last = formats.of(today), formats.of(recorded(RELEASES[-1]))
     assert now == last or formats.number(now["version"]) > formats.number(last["version"]), (
-        f"today's code has {now}, the last release {last}; raise __version__ in src/bothends/__init__.py")
+        f"today's code has {now}, the last release {last}; raise __version__ in src/bothends/__init__.py"
+    )
 
 
 def test_json_fields_and_probes_stay(pg_database):
@@ -72,23 +77,26 @@ python add(key): keyword optional position=1
 """
 
 
-@pytest.mark.parametrize(("old", "new", "said"), [
-    ("add(key)", "add(name)", "python add(key) is gone"),
-    ("python add", "python put", "python add is gone"),
-    ("position=1", "position=2", "python add(key) is no longer position=1"),
-    ("keyword optional", "keyword", "python add(key) is no longer optional"),
-    ("keyword optional", "optional", "python add(key) is no longer keyword"),
-    ("sync", "async", "python add is no longer sync"),
-    (" is=Exception", "", "python Error is no longer is=Exception"),
-    ("max=10", "max=9", "command run(--limit) is no longer max=10"),
-    ("type=number", "type=text", "json status .lag is no longer type=number"),
-    ("sync\n", "sync\npython add(tx): keyword\n", "python add(tx) is new and required"),
-    ("sync\n", "sync\npython add(tx): keyword optional\npython put: call\npython put(tx): keyword\n", None),
-    (" position=1\n", "\n", "python add(key) is no longer position=1"),
-    (" position=1\n", "\npython add(successor): keyword optional position=1\n", None),
-    ("max=10 min=1", "max=11", None),
-    (": type=number", "", None),
-])
+@pytest.mark.parametrize(
+    ("old", "new", "said"),
+    [
+        ("add(key)", "add(name)", "python add(key) is gone"),
+        ("python add", "python put", "python add is gone"),
+        ("position=1", "position=2", "python add(key) is no longer position=1"),
+        ("keyword optional", "keyword", "python add(key) is no longer optional"),
+        ("keyword optional", "optional", "python add(key) is no longer keyword"),
+        ("sync", "async", "python add is no longer sync"),
+        (" is=Exception", "", "python Error is no longer is=Exception"),
+        ("max=10", "max=9", "command run(--limit) is no longer max=10"),
+        ("type=number", "type=text", "json status .lag is no longer type=number"),
+        ("sync\n", "sync\npython add(tx): keyword\n", "python add(tx) is new and required"),
+        ("sync\n", "sync\npython add(tx): keyword optional\npython put: call\npython put(tx): keyword\n", None),
+        (" position=1\n", "\n", "python add(key) is no longer position=1"),
+        (" position=1\n", "\npython add(successor): keyword optional position=1\n", None),
+        ("max=10 min=1", "max=11", None),
+        (": type=number", "", None),
+    ],
+)
 def test_a_loss_is_a_break_and_an_addition_is_none(old, new, said):
     assert old in _THEN
     found = lines.breaks(lines.read(_THEN), lines.read(_THEN.replace(old, new)))

@@ -60,8 +60,9 @@ REQUEST_S = 10.0
 _GROUP_EMPTY_S = 12.0
 _LOOK_AGAIN_S = 0.25
 _FREE_S = 1.0
-_NOT_EMPTY = frozenset({KafkaError.UNKNOWN_MEMBER_ID, KafkaError.NON_EMPTY_GROUP, KafkaError.REBALANCE_IN_PROGRESS,
-                        KafkaError.FENCED_INSTANCE_ID})
+_NOT_EMPTY = frozenset(
+    {KafkaError.UNKNOWN_MEMBER_ID, KafkaError.NON_EMPTY_GROUP, KafkaError.REBALANCE_IN_PROGRESS, KafkaError.FENCED_INSTANCE_ID}
+)
 _ADMIN: dict[str, Any] = {"topic.metadata.refresh.interval.ms": 1_000, "allow.auto.create.topics": False}
 """An admin client sends most requests to one node. If that dies, it waits for it until the next refresh, by default for five
 minutes, and workers wait with it for the ids of their topics."""
@@ -138,7 +139,8 @@ class KafkaBroker:
             database = options.get("database")
             options |= {"database": database and event_hubs.fitting(database), "commit_every_s": event_hubs.COMMIT_EVERY_S}
         return KafkaSubscription(
-            self.url, logged_in(self._settings), group, topics, topics_now=TopicIds(self._ask_topic_ids), **options)
+            self.url, logged_in(self._settings), group, topics, topics_now=TopicIds(self._ask_topic_ids), **options
+        )
 
     def ping(self, timeout_s: float) -> None:
         self._cluster_id(timeout_s)
@@ -178,8 +180,7 @@ class KafkaBroker:
         """Sends the question and returns at once."""
         if not names:
             return {}
-        asked: Mapping[str, Future[Any]] = self._client.describe_topics(
-            TopicCollection(list(names)), request_timeout=REQUEST_S)
+        asked: Mapping[str, Future[Any]] = self._client.describe_topics(TopicCollection(list(names)), request_timeout=REQUEST_S)
         return asked
 
     def create_topic(self, name: str, partitions: int) -> bool:
@@ -203,9 +204,14 @@ class KafkaBroker:
                 return False
             if settings and error_of(error).code() in _SETTING_REFUSED:  # then ``risks`` names the missing setting
                 return self._create(name, partitions, {})
-            refused = self._refused(error, f"create the topic {name!r}", (
-                "create the event hub in Azure: az eventhubs eventhub create --resource-group GROUP --namespace-name NAMESPACE "
-                f"--name {name} --partition-count {partitions}"))
+            refused = self._refused(
+                error,
+                f"create the topic {name!r}",
+                (
+                    "create the event hub in Azure: az eventhubs eventhub create --resource-group GROUP --namespace-name "
+                    f"NAMESPACE --name {name} --partition-count {partitions}"
+                ),
+            )
             raise refused or publish_error(error, f"topic {name!r}", right="Create") from error
         self._wait_until(name, lambda state: state == "ok", "not usable")
         return True
@@ -225,8 +231,9 @@ class KafkaBroker:
         deadline = time.monotonic() + REQUEST_S
         while not is_done(self.topic(name).state):
             if time.monotonic() >= deadline:
-                raise PublishError(f"topic {name!r} is {otherwise} after {REQUEST_S:.0f} s", blame=Blame.TOPIC,
-                                   reason="slow_metadata")
+                raise PublishError(
+                    f"topic {name!r} is {otherwise} after {REQUEST_S:.0f} s", blame=Blame.TOPIC, reason="slow_metadata"
+                )
             time.sleep(0.02)
 
     def window(self, name: str) -> Window:
@@ -250,8 +257,9 @@ class KafkaBroker:
     # Positions
 
     def _partitions(self, topics: Sequence[str]) -> list[Partition]:
-        return [Partition(topic, number) for topic in dict.fromkeys(topics)
-                for number in range(self._allowed(topic).partitions)]
+        return [
+            Partition(topic, number) for topic in dict.fromkeys(topics) for number in range(self._allowed(topic).partitions)
+        ]
 
     def _allowed(self, topic: str) -> TopicState:
         """Raises for a topic that is denied, which would else look as if it had no records."""
@@ -298,8 +306,13 @@ class KafkaBroker:
             stored = self._committed(group)
             notes = [decode(position.metadata) for position in stored]
             if before := {note.place for note in notes if note.database == database.id} - {database.name}:
-                LOG.warning("group_used_from_another_address", group=group, before=min(before), now=database.name,
-                            do="if these are two servers, one a snapshot of the other: `bothends consumers detach`")
+                LOG.warning(
+                    "group_used_from_another_address",
+                    group=group,
+                    before=min(before),
+                    now=database.name,
+                    do="if these are two servers, one a snapshot of the other: `bothends consumers detach`",
+                )
             for position in stored:
                 note = decode(position.metadata)
                 if note.owner is not None and note.database != database.id:
@@ -366,8 +379,9 @@ class KafkaBroker:
         try:
             done = answer.result(REQUEST_S)
         except TimeoutError:
-            raise KafkaException(KafkaError(
-                KafkaError._TIMED_OUT, "the broker did not answer, and may still store the position; try again")) from None
+            raise KafkaException(
+                KafkaError(KafkaError._TIMED_OUT, "the broker did not answer, and may still store the position; try again")
+            ) from None
         if wrong := next((one.error for one in done or () if one.error is not None), None):
             raise KafkaException(wrong)
 
@@ -386,14 +400,23 @@ class KafkaBroker:
     def read(self, topic: str, *, partition: int, offset: int, max_records: int) -> list[Record]:
         state, log = self._allowed(topic), self.topic_ids([topic]).get(topic, "")
         if state.state == "missing" or partition >= state.partitions:
-            raise PublishError(f"topic {topic!r} has no partition {partition}: {state.detail or state.state}",
-                               blame=Blame.TOPIC, reason="unknown_topic")
+            raise PublishError(
+                f"topic {topic!r} has no partition {partition}: {state.detail or state.state}",
+                blame=Blame.TOPIC,
+                reason="unknown_topic",
+            )
         with self._reading:
             if self._reader is None:
-                self._reader = Consumer(logged_in(self._settings) | CONSUMER | {
-                    "group.id": READER, "enable.partition.eof": True, "fetch.wait.max.ms": 100,
-                    "error_cb": self._on_error,
-                })
+                self._reader = Consumer(
+                    logged_in(self._settings)
+                    | CONSUMER
+                    | {
+                        "group.id": READER,
+                        "enable.partition.eof": True,
+                        "fetch.wait.max.ms": 100,
+                        "error_cb": self._on_error,
+                    }
+                )
             try:
                 with blaming(f"{self._url}, topic {topic!r}", right="Read"):
                     return self._read(self._reader, TopicPartition(topic, partition, offset), max_records, log)

@@ -18,8 +18,21 @@ from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import logs
 
 __all__ = [
-    "COLLATERAL", "CONSUMER", "LOG", "NO_COORDINATOR", "NO_LEADER", "PRODUCER", "blaming", "common_settings", "error_of",
-    "free", "open_owners", "publish_error", "refusals_of", "refuse_settings", "retry_on",
+    "COLLATERAL",
+    "CONSUMER",
+    "LOG",
+    "NO_COORDINATOR",
+    "NO_LEADER",
+    "PRODUCER",
+    "blaming",
+    "common_settings",
+    "error_of",
+    "free",
+    "open_owners",
+    "publish_error",
+    "refusals_of",
+    "refuse_settings",
+    "retry_on",
 ]
 
 T = TypeVar("T")
@@ -146,8 +159,10 @@ _DENIED = {
     KafkaError.TOPIC_AUTHORIZATION_FAILED: "grant this client {right} on the topic",
     KafkaError.GROUP_AUTHORIZATION_FAILED: "grant this client {right} on the group",
     KafkaError.CLUSTER_AUTHORIZATION_FAILED: "grant this client Write on the topic, and before Kafka 2.8 IdempotentWrite",
-    **dict.fromkeys((KafkaError._AUTHENTICATION, KafkaError.SASL_AUTHENTICATION_FAILED),
-                    "correct the user, the password and sasl.mechanism in the URL"),
+    **dict.fromkeys(
+        (KafkaError._AUTHENTICATION, KafkaError.SASL_AUTHENTICATION_FAILED),
+        "correct the user, the password and sasl.mechanism in the URL",
+    ),
 }
 _ADVICE = {
     "too_large": "raise the topic's max.message.bytes, or make the event smaller",
@@ -162,21 +177,38 @@ _ADVICE = {
     ),
 }
 
-NO_LEADER = frozenset({
-    KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.LEADER_NOT_AVAILABLE, KafkaError.UNKNOWN_TOPIC_OR_PART,
-    KafkaError.FENCED_LEADER_EPOCH, KafkaError.UNKNOWN_LEADER_EPOCH, KafkaError.OFFSET_NOT_AVAILABLE,
-    KafkaError.REPLICA_NOT_AVAILABLE, KafkaError._UNKNOWN_PARTITION, KafkaError._DESTROY_BROKER,
-})
+NO_LEADER = frozenset(
+    {
+        KafkaError.NOT_LEADER_FOR_PARTITION,
+        KafkaError.LEADER_NOT_AVAILABLE,
+        KafkaError.UNKNOWN_TOPIC_OR_PART,
+        KafkaError.FENCED_LEADER_EPOCH,
+        KafkaError.UNKNOWN_LEADER_EPOCH,
+        KafkaError.OFFSET_NOT_AVAILABLE,
+        KafkaError.REPLICA_NOT_AVAILABLE,
+        KafkaError._UNKNOWN_PARTITION,
+        KafkaError._DESTROY_BROKER,
+    }
+)
 """What Kafka answers for a moment after a topic was created, or a partition has moved to another broker."""
-NO_COORDINATOR = frozenset({
-    KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
-    KafkaError._DESTROY_BROKER,
-})
+NO_COORDINATOR = frozenset(
+    {
+        KafkaError.NOT_COORDINATOR,
+        KafkaError.COORDINATOR_NOT_AVAILABLE,
+        KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+        KafkaError._DESTROY_BROKER,
+    }
+)
 """What Kafka answers while it loads a group: at the first use of a cluster, and at each restart of a broker."""
 
-COLLATERAL = frozenset({
-    KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT, KafkaError._GAPLESS_GUARANTEE, KafkaError._FATAL,
-})
+COLLATERAL = frozenset(
+    {
+        KafkaError._PURGE_QUEUE,
+        KafkaError._PURGE_INFLIGHT,
+        KafkaError._GAPLESS_GUARANTEE,
+        KafkaError._FATAL,
+    }
+)
 """Error codes that say nothing about the record itself. It failed together with another record, or with the client."""
 
 
@@ -193,8 +225,11 @@ def publish_error(failure: KafkaException | KafkaError, what: str, *, right: str
     error = error_of(failure)
     code = error.code()
     if code in _DENIED:
-        return PublishError(f"{what}: denied ({error.str()}); {_DENIED[code].format(right=right)}",
-                            blame=Blame.TOPIC if code in _TOPIC_ERRORS else Blame.BROKER, reason="denied")
+        return PublishError(
+            f"{what}: denied ({error.str()}); {_DENIED[code].format(right=right)}",
+            blame=Blame.TOPIC if code in _TOPIC_ERRORS else Blame.BROKER,
+            reason="denied",
+        )
     if code in _MESSAGE_ERRORS:
         blame, reason = Blame.MESSAGE, _MESSAGE_ERRORS[code]
     elif code in _TOPIC_ERRORS:

@@ -35,14 +35,24 @@ DEFAULTS: dict[str, Any] = {
     "topic.metadata.refresh.interval.ms": 10_000,
 }
 RETENTION = Risk(
-    "warning", "hidden-retention",
+    "warning",
+    "hidden-retention",
     "Event Hubs does not show how long it keeps events, so inbox rows stay for ever unless a consumer declares inbox_keep=",
-    "look the retention up in Azure, and give each consumer a longer inbox_keep=; then --ignore this rule")
-_REFUSALS = frozenset({
-    KafkaError.POLICY_VIOLATION, KafkaError.INVALID_REQUEST, KafkaError.UNSUPPORTED_VERSION, KafkaError._UNSUPPORTED_FEATURE,
-    KafkaError.INVALID_PARTITIONS, KafkaError.INVALID_REPLICATION_FACTOR, KafkaError.TOPIC_AUTHORIZATION_FAILED,
-    KafkaError.GROUP_AUTHORIZATION_FAILED, KafkaError.CLUSTER_AUTHORIZATION_FAILED,
-})
+    "look the retention up in Azure, and give each consumer a longer inbox_keep=; then --ignore this rule",
+)
+_REFUSALS = frozenset(
+    {
+        KafkaError.POLICY_VIOLATION,
+        KafkaError.INVALID_REQUEST,
+        KafkaError.UNSUPPORTED_VERSION,
+        KafkaError._UNSUPPORTED_FEATURE,
+        KafkaError.INVALID_PARTITIONS,
+        KafkaError.INVALID_REPLICATION_FACTOR,
+        KafkaError.TOPIC_AUTHORIZATION_FAILED,
+        KafkaError.GROUP_AUTHORIZATION_FAILED,
+        KafkaError.CLUSTER_AUTHORIZATION_FAILED,
+    }
+)
 
 
 def is_meant(url: str, hosts: str, declared: object) -> bool:
@@ -56,8 +66,10 @@ def is_meant(url: str, hosts: str, declared: object) -> bool:
 
 def check_group(group: str) -> None:
     if len(group) > _GROUP_MAX:
-        raise ConfigError(f"the group {group!r} has {len(group)} characters, and Event Hubs takes {_GROUP_MAX}; shorten the "
-                          "group prefix, or the name of the service or the consumer")
+        raise ConfigError(
+            f"the group {group!r} has {len(group)} characters, and Event Hubs takes {_GROUP_MAX}; shorten the "
+            "group prefix, or the name of the service or the consumer"
+        )
 
 
 def fitting(database: DatabaseId) -> DatabaseId:
@@ -72,7 +84,10 @@ def throttled(topic: str) -> PublishError:
     """Returns what POLICY_VIOLATION means for a record: it waited too long for the namespace's quota."""
     return PublishError(
         f"topic {topic!r}: Event Hubs throttles this namespace (POLICY_VIOLATION), and events wait in the outbox; if it lasts, "
-        "add throughput units or switch on auto-inflate", blame=Blame.BROKER, reason="throttled")
+        "add throughput units or switch on auto-inflate",
+        blame=Blame.BROKER,
+        reason="throttled",
+    )
 
 
 def refusal(failure: KafkaException, what: str, instead: str) -> ConfigError | None:
@@ -83,16 +98,26 @@ def refusal(failure: KafkaException, what: str, instead: str) -> ConfigError | N
 
 def risks(settings: Mapping[str, Any]) -> Iterator[Risk]:
     """Yields the risks of settings that the URL gives in place of ``DEFAULTS``. The client has accepted them."""
+
     def number(name: str) -> int:
         text = str(settings[name]).strip()
         return int(text) if text.isdecimal() else int(DEFAULTS[name])
 
     if number("message.max.bytes") > _REQUEST_BYTES_MAX:
-        yield Risk("error", "message-size", f"message.max.bytes is above {_REQUEST_BYTES_MAX:,}, and Event Hubs closes the "
-                   "connection at such a request, so the relay would send it for ever", "leave the setting out")
+        yield Risk(
+            "error",
+            "message-size",
+            f"message.max.bytes is above {_REQUEST_BYTES_MAX:,}, and Event Hubs closes the "
+            "connection at such a request, so the relay would send it for ever",
+            "leave the setting out",
+        )
     for name in ("session.timeout.ms", "request.timeout.ms"):
         if number(name) < DEFAULTS[name]:
-            yield Risk("warning", "short-timeout", f"{name} is below {DEFAULTS[name]}, with which Event Hubs can rebalance a "
-                       "group again and again", "leave the setting out")
+            yield Risk(
+                "warning",
+                "short-timeout",
+                f"{name} is below {DEFAULTS[name]}, with which Event Hubs can rebalance a group again and again",
+                "leave the setting out",
+            )
     if {str(settings.get(name, "none")).lower() for name in ("compression.type", "compression.codec")} - {"none", "gzip"}:
         yield Risk("error", "compression", "Event Hubs refuses every compression but gzip", "leave the setting out")

@@ -92,11 +92,15 @@ def with_token(url: str, settings: dict[str, Any]) -> dict[str, Any]:
     function = passwords.checked(settings.pop(passwords.PARAMETER))
     mechanisms = {str(settings.pop(name, "OAUTHBEARER")).upper() for name in ("sasl.mechanism", "sasl.mechanisms")}
     if mechanisms != {"OAUTHBEARER"} or not str(settings["security.protocol"]).upper().startswith("SASL_"):
-        raise ConfigError(f"{mask(url)!r} has {passwords.PARAMETER}=, which on Kafka needs sasl.mechanism=OAUTHBEARER and "
-                          "security.protocol=SASL_SSL or SASL_PLAINTEXT; leave both settings out")
+        raise ConfigError(
+            f"{mask(url)!r} has {passwords.PARAMETER}=, which on Kafka needs sasl.mechanism=OAUTHBEARER and "
+            "security.protocol=SASL_SSL or SASL_PLAINTEXT; leave both settings out"
+        )
     pairs = [pair.partition("=") for pair in str(settings.pop("sasl.oauthbearer.extensions", "")).split(",") if pair]
-    if not all(name.isascii() and name.isalpha() and name != "auth" and value and value.isascii() and value.isprintable()
-               for name, _, value in pairs):
+    if not all(
+        name.isascii() and name.isalpha() and name != "auth" and value and value.isascii() and value.isprintable()
+        for name, _, value in pairs
+    ):
         raise ConfigError(f"{mask(url)!r}: write sasl.oauthbearer.extensions as name=value,name=value, with letters as names")
     token = Token(url, function, {name: value for name, _, value in pairs})
     return settings | {"sasl.mechanism": "OAUTHBEARER", "oauth_cb": token}

@@ -29,8 +29,17 @@ from bothends.brokers.time_limit import time_left
 from bothends.errors import ConfigError
 
 __all__ = [
-    "METADATA_BYTES_MAX", "Note", "Positions", "StoredPosition", "TopicIds", "committed", "decode", "encode", "first_offsets",
-    "ids_of", "offsets_at",
+    "METADATA_BYTES_MAX",
+    "Note",
+    "Positions",
+    "StoredPosition",
+    "TopicIds",
+    "committed",
+    "decode",
+    "encode",
+    "first_offsets",
+    "ids_of",
+    "offsets_at",
 ]
 
 METADATA_BYTES_MAX = 4096
@@ -225,8 +234,11 @@ class Positions:
         self._committed(list(positions)[:1])  # without a connection, the client would keep the commit and send it much later
         self._client.commit(offsets=offsets, asynchronous=True)
         if not all(commit_id in (stored.metadata or "") for stored in self._committed(list(positions))):
-            raise KafkaException(KafkaError(
-                KafkaError._FAIL, f"the broker did not store the positions of group {self._group!r}; it may be rebalancing"))
+            raise KafkaException(
+                KafkaError(
+                    KafkaError._FAIL, f"the broker did not store the positions of group {self._group!r}; it may be rebalancing"
+                )
+            )
 
     # Where to begin
 
@@ -254,8 +266,9 @@ class Positions:
         partitions = [Partition(topic, number) for number in range(count)] or missing
         deadline = time.monotonic() + time_left(_OTHERS_S) / 2
         while True:
-            stored = {partition: one.offset for partition, one in self._stored(partitions).items()
-                      if self._lies_here(topic, one)}
+            stored = {
+                partition: one.offset for partition, one in self._stored(partitions).items() if self._lies_here(topic, one)
+            }
             if stored or Partition(topic, 0) in missing or time.monotonic() >= deadline:
                 break
             time.sleep(_LOOK_AGAIN_S)  # the member that has partition 0 is about to store the positions of all

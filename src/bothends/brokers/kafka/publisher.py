@@ -89,7 +89,8 @@ class KafkaPublisher:
             raise PublishError(
                 f"{self._url}: no room for {len(records)} records, {queued} of at most {self._queue_max} are waiting for the "
                 f"broker; send again after a report (limits: queue.buffering.max.messages, queue.buffering.max.kbytes)",
-                blame=Blame.BROKER, reason="full",
+                blame=Blame.BROKER,
+                reason="full",
             )
         if not isinstance(records, Checked):
             self._check_names(records)
@@ -135,9 +136,16 @@ class KafkaPublisher:
                     self._rest = entry, at
                     return
                 topic, _, value, _ = entry.records[at]
-                self._fail(entry, at, PublishError(
-                    f"topic {topic!r}: a record of {len(value or b''):,} bytes is larger than the client's whole queue "
-                    f"(queue.buffering.max.kbytes)", blame=Blame.MESSAGE, reason="too_large"))
+                self._fail(
+                    entry,
+                    at,
+                    PublishError(
+                        f"topic {topic!r}: a record of {len(value or b''):,} bytes is larger than the client's whole queue "
+                        f"(queue.buffering.max.kbytes)",
+                        blame=Blame.MESSAGE,
+                        reason="too_large",
+                    ),
+                )
             except KafkaException as refusal:
                 error = error_of(refusal)
                 if error.code() in COLLATERAL:
@@ -167,7 +175,8 @@ class KafkaPublisher:
             if "\0" in name or any("\ud800" <= c <= "\udfff" for c in name):
                 raise PublishError(
                     f"the header name {name!r} cannot be written by the Kafka client: it must be UTF-8 without NUL",
-                    blame=Blame.MESSAGE, reason="invalid",
+                    blame=Blame.MESSAGE,
+                    reason="invalid",
                 )
 
     # Hearing back
@@ -270,6 +279,7 @@ class KafkaPublisher:
 
     def _client(self) -> Producer:
         if self._producer is None:
-            raise PublishError(f"{self._url}: this publisher is closed; ask the broker for a new one",
-                               blame=Blame.BROKER, reason="closed")
+            raise PublishError(
+                f"{self._url}: this publisher is closed; ask the broker for a new one", blame=Blame.BROKER, reason="closed"
+            )
         return self._producer

@@ -72,9 +72,15 @@ class _RawMessage(ctypes.Structure):
     """Mirrors the C struct ``rd_kafka_message_t``."""
 
     _fields_ = (
-        ("err", ctypes.c_int), ("rkt", ctypes.c_void_p), ("partition", ctypes.c_int32),
-        ("payload", ctypes.c_void_p), ("len", ctypes.c_size_t), ("key", ctypes.c_void_p), ("key_len", ctypes.c_size_t),
-        ("offset", ctypes.c_int64), ("private", ctypes.c_void_p),
+        ("err", ctypes.c_int),
+        ("rkt", ctypes.c_void_p),
+        ("partition", ctypes.c_int32),
+        ("payload", ctypes.c_void_p),
+        ("len", ctypes.c_size_t),
+        ("key", ctypes.c_void_p),
+        ("key_len", ctypes.c_size_t),
+        ("offset", ctypes.c_int64),
+        ("private", ctypes.c_void_p),
     )
 
 
@@ -97,9 +103,15 @@ def _log_in(library: ctypes.CDLL, client: ctypes.c_void_p, settings: dict[str, A
     if (token := token_of(settings)) is not None:
         texts = [text.encode() for pair in token.extensions.items() for text in pair]
         library.rd_kafka_oauthbearer_set_token(
-            client, token.latest.encode(), ctypes.c_int64(int((time.time() + 2 * _FETCH_S) * 1000)), b"",
-            (ctypes.c_char_p * len(texts))(*texts), ctypes.c_size_t(len(texts)), ctypes.create_string_buffer(512),
-            ctypes.c_size_t(512))
+            client,
+            token.latest.encode(),
+            ctypes.c_int64(int((time.time() + 2 * _FETCH_S) * 1000)),
+            b"",
+            (ctypes.c_char_p * len(texts))(*texts),
+            ctypes.c_size_t(len(texts)),
+            ctypes.create_string_buffer(512),
+            ctypes.c_size_t(512),
+        )
 
 
 def raw_headers(origin: RecordPosition, settings: dict[str, Any]) -> list[tuple[str, bytes]]:

@@ -55,10 +55,17 @@ goes on when the buffer is half empty: the client needs up to a second for its n
 until then."""
 _NO_POSITION = frozenset({KafkaError._AUTO_OFFSET_RESET, KafkaError._NO_OFFSET, KafkaError.OFFSET_OUT_OF_RANGE})
 _NO_TOPIC = frozenset({KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError.UNKNOWN_TOPIC_ID, KafkaError._UNKNOWN_TOPIC})
-_REFUSED = frozenset({
-    KafkaError.GROUP_AUTHORIZATION_FAILED, KafkaError.TOPIC_AUTHORIZATION_FAILED, KafkaError.FENCED_INSTANCE_ID,
-    KafkaError._FATAL, KafkaError.INCONSISTENT_GROUP_PROTOCOL, KafkaError.INVALID_GROUP_ID, KafkaError.TOPIC_EXCEPTION,
-})
+_REFUSED = frozenset(
+    {
+        KafkaError.GROUP_AUTHORIZATION_FAILED,
+        KafkaError.TOPIC_AUTHORIZATION_FAILED,
+        KafkaError.FENCED_INSTANCE_ID,
+        KafkaError._FATAL,
+        KafkaError.INCONSISTENT_GROUP_PROTOCOL,
+        KafkaError.INVALID_GROUP_ID,
+        KafkaError.TOPIC_EXCEPTION,
+    }
+)
 
 
 class _Buffer:
@@ -91,9 +98,19 @@ class KafkaSubscription(OffsetSubscription):
     ``commit_every_s`` apart."""
 
     def __init__(
-        self, url: str, settings: dict[str, Any], group: str, topics: Sequence[str], *, topics_now: TopicIds, start: StartAt,
-        member: str | None = None, assigned: Callable[[Sequence[Partition]], None],
-        revoked: Callable[[Sequence[Partition], bool], None], at_most_once: bool = False, database: DatabaseId | None = None,
+        self,
+        url: str,
+        settings: dict[str, Any],
+        group: str,
+        topics: Sequence[str],
+        *,
+        topics_now: TopicIds,
+        start: StartAt,
+        member: str | None = None,
+        assigned: Callable[[Sequence[Partition]], None],
+        revoked: Callable[[Sequence[Partition], bool], None],
+        at_most_once: bool = False,
+        database: DatabaseId | None = None,
         commit_every_s: float = 0.0,
     ) -> None:
         super().__init__(group, assigned, revoked, at_most_once=at_most_once)
@@ -115,9 +132,17 @@ class KafkaSubscription(OffsetSubscription):
         """Offsets at which the client has found the end of a partition, until the position has got there."""
         self._trouble: Exception | None = None
         """An error that ``poll`` raises once all fetched records are in the buffers."""
-        conf = CONSUMER_DEFAULTS | settings | CONSUMER | {
-            "group.id": group, "on_commit": self._on_commit, "error_cb": self._on_error, "enable.partition.eof": True,
-        }
+        conf = (
+            CONSUMER_DEFAULTS
+            | settings
+            | CONSUMER
+            | {
+                "group.id": group,
+                "on_commit": self._on_commit,
+                "error_cb": self._on_error,
+                "enable.partition.eof": True,
+            }
+        )
         if member is not None:
             # The name includes the topics, since a member that returns under the same name gets the same partitions as before,
             # whatever it has subscribed to since.
@@ -128,9 +153,7 @@ class KafkaSubscription(OffsetSubscription):
             raise refuse_settings(url, error) from error
         self._topics = topics_now
         self._positions = Positions(self._client, topics_now.known, group, database)
-        self._client.subscribe(
-            list(topics), on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost
-        )
+        self._client.subscribe(list(topics), on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost)
 
     # Records
 
@@ -236,7 +259,7 @@ class KafkaSubscription(OffsetSubscription):
         at, failures = 0, map(is_not, map(Message.error, messages), repeat(None))
         kinds = zip(map(Message.topic, messages), map(Message.partition, messages), failures, strict=True)
         for (topic, number, failed), same in groupby(kinds):
-            partition, run = Partition(topic or "", number or 0), messages[at:(at := at + len(list(same)))]
+            partition, run = Partition(topic or "", number or 0), messages[at : (at := at + len(list(same)))]
             if failed:
                 for message in run:
                     try:
@@ -343,8 +366,13 @@ class KafkaSubscription(OffsetSubscription):
     def _on_commit(self, error: KafkaError | None, partitions: list[TopicPartition]) -> None:
         for partition in partitions:
             if error is not None or partition.error is not None:
-                LOG.debug("position_not_stored", server=self._url, topic=partition.topic, partition=partition.partition,
-                          error=error or partition.error)
+                LOG.debug(
+                    "position_not_stored",
+                    server=self._url,
+                    topic=partition.topic,
+                    partition=partition.partition,
+                    error=error or partition.error,
+                )
                 self._offsets.not_stored(Partition(partition.topic, partition.partition))
             refusal = partition.error or error
             if refusal is not None and refusal.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED:
@@ -504,15 +532,27 @@ class KafkaSubscription(OffsetSubscription):
                 return
             asked = TopicPartition(*partition)
             low, high = retry_on(NO_LEADER, lambda left_s: self._client.get_watermark_offsets(asked, timeout=left_s), _ANSWER_S)
-        raise PositionLost(*partition, position=position, low=low, high=high, what="" if position >= low else (
-            f"the offsets {position} to {low - 1} were removed before they were read (the log begins at {low}). Any events "
-            f"among them are lost to this consumer; Kafka does not tell whether there were only markers of transactions and "
-            f"aborted records. Lengthen the topic's retention, and go on with: bothends consumers reset CONSUMER "
-            f"--to earliest"))
+        raise PositionLost(
+            *partition,
+            position=position,
+            low=low,
+            high=high,
+            what=""
+            if position >= low
+            else (
+                f"the offsets {position} to {low - 1} were removed before they were read (the log begins at {low}). Any events "
+                f"among them are lost to this consumer; Kafka does not tell whether there were only markers of transactions "
+                f"and aborted records. Lengthen the topic's retention, and go on with: bothends consumers reset CONSUMER "
+                f"--to earliest"
+            ),
+        )
 
     def topic_ids(self) -> dict[str, str]:
-        return {topic: self._topics.known[topic] for topic in {partition.topic for partition in self._offsets}
-                if topic in self._topics.known}
+        return {
+            topic: self._topics.known[topic]
+            for topic in {partition.topic for partition in self._offsets}
+            if topic in self._topics.known
+        }
 
     def close(self) -> None:
         if self._closed:
@@ -532,4 +572,3 @@ class KafkaSubscription(OffsetSubscription):
     def _leave(self, partitions: list[Partition]) -> None:
         self._commit_last(partitions)
         self._client.close()
-

@@ -78,14 +78,22 @@ class LogBroker(ABC):
         return LogPublisher(self.open_records())
 
     def subscribe(
-        self, group: str, topics: Sequence[str], *, start: StartAt, member: str | None = None,
-        assigned: Callable[[Sequence[Partition]], None], revoked: Callable[[Sequence[Partition], bool], None],
-        at_most_once: bool = False, database: DatabaseId | None = None,
+        self,
+        group: str,
+        topics: Sequence[str],
+        *,
+        start: StartAt,
+        member: str | None = None,
+        assigned: Callable[[Sequence[Partition]], None],
+        revoked: Callable[[Sequence[Partition], bool], None],
+        at_most_once: bool = False,
+        database: DatabaseId | None = None,
     ) -> Subscription:
         who = Member(group, member or f"anonymous-{uuid.uuid4().hex}", tuple(dict.fromkeys(topics)), start, database)
         records, groups = self._open_member(at_most_once=at_most_once)
         return LogSubscription(
-            records, groups, who, url=self.url, assigned=assigned, revoked=revoked, at_most_once=at_most_once)
+            records, groups, who, url=self.url, assigned=assigned, revoked=revoked, at_most_once=at_most_once
+        )
 
     def topic(self, name: str, timeout_s: float | None = None) -> TopicState:
         with self._using:
@@ -131,8 +139,11 @@ class LogBroker(ABC):
 
     def starts(self, topics: Sequence[str], start: StartAt) -> dict[Partition, int]:
         with self._using:
-            return {partition: offset for topic in topics
-                    for partition, offset in first_offsets(self._records, topic, start).items()}
+            return {
+                partition: offset
+                for topic in topics
+                for partition, offset in first_offsets(self._records, topic, start).items()
+            }
 
     def set_position(self, group: str, position: RecordPosition) -> None:
         self._when_empty(group, lambda: self._groups.set_position(group, position))
@@ -153,16 +164,16 @@ class LogBroker(ABC):
                 if change():
                     return
             if time.monotonic() >= deadline:
-                raise ConfigError(f"group {group!r} has live members, whose work a change of its positions would undo; stop "
-                                  f"its workers first")
+                raise ConfigError(
+                    f"group {group!r} has live members, whose work a change of its positions would undo; stop its workers first"
+                )
             time.sleep(_LOOK_AGAIN_S)
 
     def read(self, topic: str, *, partition: int, offset: int, max_records: int) -> list[Record]:
         with self._using:
             ends = self._records.ends(topic)
             if partition >= len(ends):
-                raise PublishError(f"topic {topic!r} has no partition {partition}", blame=Blame.TOPIC,
-                                   reason="unknown_topic")
+                raise PublishError(f"topic {topic!r} has no partition {partition}", blame=Blame.TOPIC, reason="unknown_topic")
             if offset >= ends[partition][1]:
                 return []
             return self._records.read(Partition(topic, partition), offset, max_records)
@@ -201,8 +212,10 @@ class RecordsBroker(LogBroker):
 
     def _keeps_in(self) -> Store:
         if self._store is None:
-            raise ConfigError(f"{mask(self.url)} keeps no consumer groups: use broker.grouped(store), which keeps them in the "
-                              f"consumer's database")
+            raise ConfigError(
+                f"{mask(self.url)} keeps no consumer groups: use broker.grouped(store), which keeps them in the "
+                f"consumer's database"
+            )
         return self._store
 
     def _open_groups(self) -> StoredGroups:

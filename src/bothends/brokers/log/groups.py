@@ -79,7 +79,9 @@ class GroupsInRows(ABC):
         topics = {log: topic for topic, log, _ in logs}
         return Assignment(
             {Partition(topics[log], number): Claim(log, epoch, position) for log, number, epoch, position in share.mine},
-            [Partition(topics[log], number) for log, number in share.surplus], share.wanting)
+            [Partition(topics[log], number) for log, number in share.surplus],
+            share.wanting,
+        )
 
     def _share(self, member: Member, logs: Sequence[TopicLog]) -> GroupShare:
         share = self._run(self._rows.beat(member.group, member.name, member.token, logs, member.topics, lease_s=LEASE_S))
@@ -95,13 +97,20 @@ class GroupsInRows(ABC):
         self._run(self._rows.begin(member.group, log.topic, log.log, {p.number: offset for p, offset in offsets.items()}))
 
     def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
-        stored = self._run(self._rows.store(group, [
-            LogPosition(claim.log, partition.number, claim.epoch, claim.position) for partition, claim in claims.items()]))
+        stored = self._run(
+            self._rows.store(
+                group,
+                [LogPosition(claim.log, partition.number, claim.epoch, claim.position) for partition, claim in claims.items()],
+            )
+        )
         return {partition for partition, claim in claims.items() if (claim.log, partition.number) in stored}
 
     def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
-        self._run(self._rows.give_up(
-            member.group, member.token, [(self._logs[topic], number) for topic, number in partitions if topic in self._logs]))
+        self._run(
+            self._rows.give_up(
+                member.group, member.token, [(self._logs[topic], number) for topic, number in partitions if topic in self._logs]
+            )
+        )
 
     def leave(self, member: Member) -> None:
         self._run(self._rows.leave(member.group, member.token))
@@ -228,8 +237,11 @@ class BackgroundGroups:
 
     def _without_given_up(self, answer: Assignment) -> Assignment:
         gone = self._to_give_up
-        return Assignment({partition: claim for partition, claim in answer.held.items() if partition not in gone},
-                          [partition for partition in answer.surplus if partition not in gone], answer.wanting)
+        return Assignment(
+            {partition: claim for partition, claim in answer.held.items() if partition not in gone},
+            [partition for partition in answer.surplus if partition not in gone],
+            answer.wanting,
+        )
 
     # In the thread
 

@@ -19,7 +19,17 @@ from bothends.errors import PublishError
 from bothends.message import Record, RecordPosition
 
 __all__ = [
-    "LEASE_S", "Assignment", "Claim", "Groups", "Log", "Member", "Membership", "Records", "Topic", "first_offsets", "since",
+    "LEASE_S",
+    "Assignment",
+    "Claim",
+    "Groups",
+    "Log",
+    "Member",
+    "Membership",
+    "Records",
+    "Topic",
+    "first_offsets",
+    "since",
 ]
 
 LEASE_S = 4.0

@@ -41,8 +41,12 @@ class LogPublisher:
         if self._queued + len(records) > _QUEUED_MAX:
             self._write(log, _LOOK_AGAIN_S)
             if self._queued + len(records) > _QUEUED_MAX:
-                raise PublishError(f"no room for {len(records)} records: {self._queued} of at most {_QUEUED_MAX} wait for "
-                                   f"the log; send again later", blame=Blame.BROKER, reason="full")
+                raise PublishError(
+                    f"no room for {len(records)} records: {self._queued} of at most {_QUEUED_MAX} wait for "
+                    f"the log; send again later",
+                    blame=Blame.BROKER,
+                    reason="full",
+                )
         self._waiting.append((batch, records))
         self._queued += len(records)
         self._unreported += len(records)
@@ -120,6 +124,5 @@ class LogPublisher:
 
     def _open(self) -> Records:
         if self._log is None:
-            raise PublishError("this publisher is closed; ask the broker for a new one", blame=Blame.BROKER,
-                               reason="closed")
+            raise PublishError("this publisher is closed; ask the broker for a new one", blame=Blame.BROKER, reason="closed")
         return self._log

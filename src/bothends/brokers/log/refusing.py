@@ -23,19 +23,23 @@ def refusals(records: Sequence[Outgoing], topic_of: Callable[[str], object]) -> 
     for index, (topic, key, value, headers) in enumerate(records):
         size = len(key or b"") + len(value or b"") + sum(len(name) + len(data) for name, data in headers)
         if topic in missing:
-            found[index] = PublishError(f"topic {topic!r} does not exist; create it with: bothends topics create",
-                                        blame=Blame.TOPIC, reason="unknown_topic")
+            found[index] = PublishError(
+                f"topic {topic!r} does not exist; create it with: bothends topics create",
+                blame=Blame.TOPIC,
+                reason="unknown_topic",
+            )
         elif size > RECORD_BYTES_MAX:
-            found[index] = PublishError(f"topic {topic!r}: a record of {size} bytes, at most {RECORD_BYTES_MAX} are taken",
-                                        blame=Blame.MESSAGE, reason="too_large")
+            found[index] = PublishError(
+                f"topic {topic!r}: a record of {size} bytes, at most {RECORD_BYTES_MAX} are taken",
+                blame=Blame.MESSAGE,
+                reason="too_large",
+            )
     if found:
         found |= {index: not_sent(next(iter(found.values()))) for index in range(len(records)) if index not in found}
     return found
 
 
-def refused_topics(
-    records: Sequence[Outgoing], topics: Collection[str], refusal: PublishError
-) -> dict[int, PublishError]:
+def refused_topics(records: Sequence[Outgoing], topics: Collection[str], refusal: PublishError) -> dict[int, PublishError]:
     """Returns the errors of all records after the broker has refused those for ``topics``."""
     return {index: refusal if record.topic in topics else not_sent(refusal) for index, record in enumerate(records)}
 
@@ -43,7 +47,8 @@ def refused_topics(
 def fenced(member: Member) -> PublishError:
     return PublishError(
         f"group {member.group!r}: another process has joined as member {member.name!r}; give each its own (--member N)",
-        blame=Blame.BROKER, reason="fenced",
+        blame=Blame.BROKER,
+        reason="fenced",
     )
 
 
@@ -53,8 +58,9 @@ def ends_member(error: PublishError) -> bool:
 
 
 def not_sent(cause: PublishError) -> PublishError:
-    return PublishError(f"not sent, because of an earlier failure of this publisher: {cause}", blame=cause.blame,
-                        reason="not_sent")
+    return PublishError(
+        f"not sent, because of an earlier failure of this publisher: {cause}", blame=cause.blame, reason="not_sent"
+    )
 
 
 def check_claim(group: str, owner: DatabaseId | None, mine: DatabaseId | None) -> None:
@@ -66,4 +72,5 @@ def check_claim(group: str, owner: DatabaseId | None, mine: DatabaseId | None) -
         f"consumer group {group} belongs to the database {owner.name} ({owner.id}), and this worker has {mine.name} "
         f"({mine.id}): each of them would get only a part of the events. If these are two deployments, give this one a "
         f"group_prefix (BOTHENDS_GROUP_PREFIX) or its service another name. If the database was moved, upgraded or restored, "
-        f"stop all workers of the group, then start them once with --adopt")
+        f"stop all workers of the group, then start them once with --adopt"
+    )

@@ -31,8 +31,12 @@ class OffsetSubscription:
     """Has what all subscriptions share that settle records by their offsets."""
 
     def __init__(
-        self, group: str, assigned: Callable[[Sequence[Partition]], None], revoked: Callable[[Sequence[Partition], bool], None],
-        *, at_most_once: bool,
+        self,
+        group: str,
+        assigned: Callable[[Sequence[Partition]], None],
+        revoked: Callable[[Sequence[Partition], bool], None],
+        *,
+        at_most_once: bool,
     ) -> None:
         self._group, self._at_most_once = group, at_most_once
         self._assigned, self._revoked = assigned, revoked
@@ -61,16 +65,23 @@ class OffsetSubscription:
     def _is_missing(self, topic: str) -> None:
         if topic not in self._missing:
             self._missing.add(topic)
-            _log.warning("topic_unavailable", consumer=self._group, topic=topic, reason="unknown_topic",
-                         do="bothends topics create")
+            _log.warning(
+                "topic_unavailable", consumer=self._group, topic=topic, reason="unknown_topic", do="bothends topics create"
+            )
 
 
 class LogSubscription(OffsetSubscription):
     """Implements ``contract.Subscription``."""
 
     def __init__(
-        self, records: Records, groups: Membership, member: Member, *, url: str,
-        assigned: Callable[[Sequence[Partition]], None], revoked: Callable[[Sequence[Partition], bool], None],
+        self,
+        records: Records,
+        groups: Membership,
+        member: Member,
+        *,
+        url: str,
+        assigned: Callable[[Sequence[Partition]], None],
+        revoked: Callable[[Sequence[Partition], bool], None],
         at_most_once: bool,
     ) -> None:
         super().__init__(member.group, assigned, revoked, at_most_once=at_most_once)
@@ -129,7 +140,8 @@ class LogSubscription(OffsetSubscription):
                 continue
             try:
                 records += self._records.read(
-                    partition, self._offsets.next(partition), wanted - len(records), self._claims[partition].log)
+                    partition, self._offsets.next(partition), wanted - len(records), self._claims[partition].log
+                )
             except (PositionLost, PublishError) as error:
                 if isinstance(error, PublishError) and error.blame is Blame.TOPIC:
                     self._unreadable[partition] = error
@@ -162,8 +174,13 @@ class LogSubscription(OffsetSubscription):
                 self._drop(list(self._offsets))
             raise
         # Another epoch: the partition was taken again while this member was frozen. Another id: the topic was created again.
-        self._drop([partition for partition, claim in self._claims.items()
-                    if partition not in assignment.held or assignment.held[partition][:2] != claim[:2]])
+        self._drop(
+            [
+                partition
+                for partition, claim in self._claims.items()
+                if partition not in assignment.held or assignment.held[partition][:2] != claim[:2]
+            ]
+        )
         if assignment.surplus:
             self._give_up(assignment.surplus)
         given = [p for p in assignment.held if p not in self._offsets and p not in assignment.surplus]
@@ -243,7 +260,8 @@ class LogSubscription(OffsetSubscription):
                 self._store(partitions)
                 self._groups.leave(self._member)
             except (PublishError, StoreUnavailable) as error:
-                _log.warning("positions_not_stored", server=mask(self._url), error=error,
-                             effect="their records are delivered again")
+                _log.warning(
+                    "positions_not_stored", server=mask(self._url), error=error, effect="their records are delivered again"
+                )
             self._groups.close()
             self._records.close()

@@ -66,8 +66,17 @@ def _settings_of(url: str, options: dict[str, Any]) -> tuple[Address, int, int]:
         raise ConfigError(f"{mask(url)!r} cannot be used: write it like mqtt://user:password@host:1883")
     user, colon, password = login.partition(":")
     number = _number(url, "the port", port or (8883 if secure else 1883), 1, 65_535)
-    return Address(host, number, unquote(user) if login else None, unquote(password) if colon else None,
-                   cache(partial(_tls, **given)) if secure else None), probe, lease_s
+    return (
+        Address(
+            host,
+            number,
+            unquote(user) if login else None,
+            unquote(password) if colon else None,
+            cache(partial(_tls, **given)) if secure else None,
+        ),
+        probe,
+        lease_s,
+    )
 
 
 class _Sessions(ServerQueues):
@@ -82,8 +91,10 @@ class _Sessions(ServerQueues):
 
     def subscribe(self, group: str, topics: Sequence[str], **options: Any) -> Subscription:
         if self._store is None:
-            raise ConfigError(f"{mask(self._url)} keeps no consumer groups: use broker.grouped(store), which keeps them in the "
-                              f"consumer's database")
+            raise ConfigError(
+                f"{mask(self._url)} keeps no consumer groups: use broker.grouped(store), which keeps them in the "
+                f"consumer's database"
+            )
         return MqttSubscription(self._open_mqtt(), self._store, group, topics, url=self._url, lease_s=self._lease_s, **options)
 
 

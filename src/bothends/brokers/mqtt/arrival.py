@@ -28,7 +28,7 @@ class Arrival(NamedTuple):
 def arrival_of(flags: int, packet: bytes) -> Arrival:
     """``flags`` is the packet's first byte, and ``packet`` what follows its length. Raises ValueError if it is malformed."""
     topic, at = _sized(packet, 0)
-    mid, at = (int.from_bytes(packet[at:at + 2]), at + 2) if flags & 0x06 else (0, at)
+    mid, at = (int.from_bytes(packet[at : at + 2]), at + 2) if flags & 0x06 else (0, at)
     length, at = _number(packet, at)
     if (end := at + length) > len(packet):
         raise ValueError("a message ends within its properties")
@@ -54,14 +54,14 @@ def arrival_of(flags: int, packet: bytes) -> Arrival:
 
 
 def _sized(packet: bytes, at: int) -> tuple[bytes, int]:
-    end = at + 2 + int.from_bytes(packet[at:at + 2])
-    return packet[at + 2:end], end
+    end = at + 2 + int.from_bytes(packet[at : at + 2])
+    return packet[at + 2 : end], end
 
 
 def _number(packet: bytes, at: int) -> tuple[int, int]:
     """Reads up to four bytes of seven bits each, the lowest first."""
     number = 0
-    for count, byte in enumerate(packet[at:at + 4]):
+    for count, byte in enumerate(packet[at : at + 4]):
         number |= (byte & 0x7F) << 7 * count
         if byte < 0x80:
             return number, at + count + 1

@@ -100,7 +100,8 @@ class Connection:
         self._used_at = time.monotonic()
         keep_s = keep_s if session else 0
         self.client = client = _Client(
-            CallbackAPIVersion.VERSION2, session, protocol=MQTTv5, reconnect_on_failure=False, manual_ack=True)
+            CallbackAPIVersion.VERSION2, session, protocol=MQTTv5, reconnect_on_failure=False, manual_ack=True
+        )
         client.max_inflight_messages, client.connect_timeout = 0, _limit(timeout_s)
         client.on_connect, client.on_disconnect = self._on_connect, self._on_disconnect
         client.arrived = self.arrived
@@ -111,8 +112,13 @@ class Connection:
         if address.tls is not None:
             client.tls_set_context(address.tls())
         try:
-            client.connect(address.host, address.port, _KEEPALIVE_S, clean_start=not keep_s, properties=properties_of(
-                PacketTypes.CONNECT, SessionExpiryInterval=keep_s, ReceiveMaximum=WINDOW))
+            client.connect(
+                address.host,
+                address.port,
+                _KEEPALIVE_S,
+                clean_start=not keep_s,
+                properties=properties_of(PacketTypes.CONNECT, SessionExpiryInterval=keep_s, ReceiveMaximum=WINDOW),
+            )
             if isinstance(own := client.socket(), socket.socket):
                 own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except OSError as error:

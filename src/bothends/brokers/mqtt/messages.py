@@ -66,11 +66,17 @@ def encode(record: Outgoing) -> Encoded:
     sizes = [len(text.encode()) for pair in (*pairs, *others.items()) for text in pair]
     size = len(body) + len(record.topic) + sum(sizes) + 3 * len(sizes) + _FRAME_BYTES
     if max(sizes) > _TEXT_MAX:
-        raise PublishError(f"the key or a header has {max(sizes)} bytes as text, and MQTT takes {_TEXT_MAX}",
-                           blame=Blame.MESSAGE, reason="too_large")
+        raise PublishError(
+            f"the key or a header has {max(sizes)} bytes as text, and MQTT takes {_TEXT_MAX}",
+            blame=Blame.MESSAGE,
+            reason="too_large",
+        )
     if size > RECORD_BYTES_MAX:
-        raise PublishError(f"topic {record.topic!r}: a record of {size} bytes, at most {RECORD_BYTES_MAX} are taken",
-                           blame=Blame.MESSAGE, reason="too_large")
+        raise PublishError(
+            f"topic {record.topic!r}: a record of {size} bytes, at most {RECORD_BYTES_MAX} are taken",
+            blame=Blame.MESSAGE,
+            reason="too_large",
+        )
     spread = random.getrandbits(32) if record.key is None else zlib.crc32(record.key)
     return Encoded(Prepared(spread, body, properties_of(PacketTypes.PUBLISH, UserProperty=pairs, **others), size), size)
 

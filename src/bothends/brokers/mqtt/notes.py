@@ -72,8 +72,12 @@ class Notes:
             if (note := msgspec.json.decode(payload, type=Note)).partitions < 1:
                 raise ValueError("it has no partitions")
         except (ValueError, msgspec.DecodeError) as error:
-            raise PublishError(f"the retained message {name!r} is not a note of bothends ({error}); remove it, and run: "
-                               f"bothends topics create", blame=Blame.TOPIC, reason="denied") from error
+            raise PublishError(
+                f"the retained message {name!r} is not a note of bothends ({error}); remove it, and run: "
+                f"bothends topics create",
+                blame=Blame.TOPIC,
+                reason="denied",
+            ) from error
         return note
 
     def write(self, name: str, note: Note | None) -> None:

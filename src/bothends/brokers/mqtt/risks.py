@@ -41,13 +41,20 @@ def queue_limit(address: Address, probe: int) -> Risk | None:
     Connection(address, session, keep_s=0).close()
     if kept > confirmed:
         return None
-    return Risk("error", "queue_limit", f"the MQTT server confirmed {confirmed + 1} messages for a session, and kept {kept}: "
-                                        f"a consumer that falls behind loses events without a report", _NO_LIMIT)
+    return Risk(
+        "error",
+        "queue_limit",
+        f"the MQTT server confirmed {confirmed + 1} messages for a session, and kept {kept}: "
+        f"a consumer that falls behind loses events without a report",
+        _NO_LIMIT,
+    )
 
 
 def server_risks(notes: Notes, probe: int) -> list[Risk]:
-    found = [queue_limit(notes.address, probe) or Risk(
-        "unknown", "queue_size", f"MQTT does not show how many messages a session keeps; {probe} were tried", _NO_LIMIT)]
+    found = [
+        queue_limit(notes.address, probe)
+        or Risk("unknown", "queue_size", f"MQTT does not show how many messages a session keeps; {probe} were tried", _NO_LIMIT)
+    ]
     try:
         told = notes.retained(_VERSION) | notes.retained(_DROPPED)
     except PublishError as error:
@@ -55,11 +62,30 @@ def server_risks(notes: Notes, probe: int) -> list[Risk]:
             raise
         told = {}
     if (dropped := told.get(_DROPPED, b"")).isdigit() and int(dropped):
-        found.append(Risk("warning", "dropped", f"the MQTT server has dropped {int(dropped)} messages of some clients since "
-                                                f"its start", _NO_LIMIT))
+        found.append(
+            Risk(
+                "warning",
+                "dropped",
+                f"the MQTT server has dropped {int(dropped)} messages of some clients since its start",
+                _NO_LIMIT,
+            )
+        )
     if told.get(_VERSION, b"").startswith(b"mosquitto"):
-        return [*found, Risk(
-            "error", "durability", "Mosquitto confirms from memory: its crash loses the events since its last save",
-            "use another broker for events that must outlive that; else set persistence true and a short autosave_interval")]
-    return [*found, Risk("unknown", "durability", "MQTT does not show whether the server stores what it confirms",
-                         "check that sessions and retained messages outlive a crash")]
+        return [
+            *found,
+            Risk(
+                "error",
+                "durability",
+                "Mosquitto confirms from memory: its crash loses the events since its last save",
+                "use another broker for events that must outlive that; else set persistence true and a short autosave_interval",
+            ),
+        ]
+    return [
+        *found,
+        Risk(
+            "unknown",
+            "durability",
+            "MQTT does not show whether the server stores what it confirms",
+            "check that sessions and retained messages outlive a crash",
+        ),
+    ]

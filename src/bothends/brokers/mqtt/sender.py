@@ -18,8 +18,12 @@ __all__ = ["MqttSender"]
 _NOTE_S = 2.0
 """Seconds for which a topic's note is believed, on the connection that has read it."""
 _NO_SUBSCRIBER = 0x10
-_BLAMES = {NOT_AUTHORIZED: (Blame.TOPIC, "denied"), 0x90: (Blame.TOPIC, "denied"), 0x97: (Blame.TOPIC, "queue_full"),
-           0x99: (Blame.MESSAGE, "invalid")}
+_BLAMES = {
+    NOT_AUTHORIZED: (Blame.TOPIC, "denied"),
+    0x90: (Blame.TOPIC, "denied"),
+    0x97: (Blame.TOPIC, "queue_full"),
+    0x99: (Blame.MESSAGE, "invalid"),
+}
 _log = logs.get("brokers")
 
 
@@ -35,18 +39,30 @@ class MqttSender:
         connection, partitions = self._route(topic)
         most = getattr(connection.granted, "MaximumPacketSize", None)
         errors = {
-            index: PublishError(f"topic {topic!r}: a packet of {message.packet_bytes} bytes, and the server takes {most}",
-                                blame=Blame.MESSAGE, reason="too_large")
-            for index, message in enumerate(messages) if most is not None and message.packet_bytes > most}
-        fitting = {index: Publish(f"{topic}/{one.spread % partitions}", one.payload, one.properties)
-                   for index, one in enumerate(messages) if index not in errors}
+            index: PublishError(
+                f"topic {topic!r}: a packet of {message.packet_bytes} bytes, and the server takes {most}",
+                blame=Blame.MESSAGE,
+                reason="too_large",
+            )
+            for index, message in enumerate(messages)
+            if most is not None and message.packet_bytes > most
+        }
+        fitting = {
+            index: Publish(f"{topic}/{one.spread % partitions}", one.payload, one.properties)
+            for index, one in enumerate(messages)
+            if index not in errors
+        }
         for (index, sent), reason in zip(fitting.items(), connection.publish(list(fitting.values())), strict=True):
             if reason.is_failure:
                 errors[index] = _refusal(sent.topic, reason)
             elif reason.value == _NO_SUBSCRIBER and topic not in self._unheard:
                 self._unheard.add(topic)
-                _log.warning("no_subscriber", topic=topic, effect="the server has accepted an event, and dropped it",
-                             do="run bothends topics create for each consumer of this topic")
+                _log.warning(
+                    "no_subscriber",
+                    topic=topic,
+                    effect="the server has accepted an event, and dropped it",
+                    do="run bothends topics create for each consumer of this topic",
+                )
         return errors
 
     def _route(self, topic: str) -> tuple[Connection, int]:
@@ -55,8 +71,11 @@ class MqttSender:
         read_on, at_s, partitions = self._topics.get(topic, (None, 0.0, 0))
         if read_on is not connection or time.monotonic() > at_s + _NOTE_S:
             if (note := self._notes.read(topic_note(topic))) is None:
-                raise PublishError(f"topic {topic!r} does not exist; create it with: bothends topics create",
-                                   blame=Blame.TOPIC, reason="unknown_topic")
+                raise PublishError(
+                    f"topic {topic!r} does not exist; create it with: bothends topics create",
+                    blame=Blame.TOPIC,
+                    reason="unknown_topic",
+                )
             partitions = note.partitions
             self._topics[topic] = connection, time.monotonic(), partitions
         return connection, partitions

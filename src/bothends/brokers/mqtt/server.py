@@ -54,8 +54,11 @@ class MqttServer:
             self._notes.write(_IDENTITY, Note(uuid.uuid4().hex))
             note = self._notes.read(_IDENTITY)
         if note is None:
-            raise PublishError(f"the MQTT server does not return the retained message {_IDENTITY!r}; let this user read it",
-                               blame=Blame.BROKER, reason="denied")
+            raise PublishError(
+                f"the MQTT server does not return the retained message {_IDENTITY!r}; let this user read it",
+                blame=Blame.BROKER,
+                reason="denied",
+            )
         return note.id
 
     def ping(self, timeout_s: float) -> None:
@@ -93,8 +96,11 @@ class MqttServer:
             return QueueState(topics, ordered=True)
         if (note := self._notes.read(queue_note(place))) is None:
             return None
-        broken = ("its topic was created again with more partitions; run: bothends topics create"
-                  if note.partitions < self._needed(place.topic) else "")
+        broken = (
+            "its topic was created again with more partitions; run: bothends topics create"
+            if note.partitions < self._needed(place.topic)
+            else ""
+        )
         return QueueState(session_of(place, "*"), ordered=True, id=note.id, owner=note.owner, broken=broken)
 
     def create(self, place: Place) -> bool:
@@ -115,8 +121,9 @@ class MqttServer:
         return True
 
     def places(self, group: str) -> list[Place]:
-        return [Place(group, unquote(name.rpartition("/")[2]))
-                for name in self._notes.retained(queue_note(Place(group, "")) + "+")]
+        return [
+            Place(group, unquote(name.rpartition("/")[2])) for name in self._notes.retained(queue_note(Place(group, "")) + "+")
+        ]
 
     def delete(self, place: Place) -> None:
         """Removes the note first, so that a worker does not begin the sessions again."""
@@ -149,9 +156,14 @@ class MqttServer:
         if (note := self._notes.read(queue_note(place))) is None:
             Connection(self._address, session_of(place, number), keep_s=0).close()
             raise PublishError(f"there is no queue for {place.topic!r}", blame=Blame.TOPIC, reason="unknown_topic")
-        _log.error("session_lost", consumer=place.group, topic=place.topic, partition=number,
-                   effect="the events that it held, and those published since, are lost",
-                   do="publish them again; let the server keep sessions on disk, without expiry")
+        _log.error(
+            "session_lost",
+            consumer=place.group,
+            topic=place.topic,
+            partition=number,
+            effect="the events that it held, and those published since, are lost",
+            do="publish them again; let the server keep sessions on disk, without expiry",
+        )
         self._notes.write(queue_note(place), replace(note, id=uuid.uuid4().hex))
 
     def risks(self, topic: str | None) -> list[Risk]:
@@ -159,10 +171,20 @@ class MqttServer:
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
         topics, notes = _filter_of(topic, "+"), {"readwrite": "bothends/#"}
-        found = [Resource("session", session_of(Place(group, topic), "*"), {
-            "client id": session_of(Place(group, topic), "PARTITION"),
-            "subscription": _filter_of(topic, "PARTITION"), "QoS": "1", "Session Expiry Interval": "4294967295",
-            "made by": "bothends topics create"}) for group in groups]
+        found = [
+            Resource(
+                "session",
+                session_of(Place(group, topic), "*"),
+                {
+                    "client id": session_of(Place(group, topic), "PARTITION"),
+                    "subscription": _filter_of(topic, "PARTITION"),
+                    "QoS": "1",
+                    "Session Expiry Interval": "4294967295",
+                    "made by": "bothends topics create",
+                },
+            )
+            for group in groups
+        ]
         if queue_of(topic) is None:
             found.insert(0, Resource("retained message", topic_note(topic), {"made by": "bothends topics create"}))
             found.append(Resource("rights", "relay", {"write": topics} | notes))

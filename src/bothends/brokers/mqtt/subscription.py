@@ -129,8 +129,9 @@ class MqttSubscription(QueueSubscription):
         known = any(one.topic == partition.topic and old.blame is Blame.TOPIC for one, old in self._refusals.items())
         self._refusals[partition] = error
         if error.blame is Blame.TOPIC and not known:
-            _log.warning("topic_unavailable", consumer=self._group, topic=partition.topic, reason=str(error),
-                         do="bothends topics create")
+            _log.warning(
+                "topic_unavailable", consumer=self._group, topic=partition.topic, reason=str(error), do="bothends topics create"
+            )
 
     def close(self) -> None:
         if self._closed:

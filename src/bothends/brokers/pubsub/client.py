@@ -36,7 +36,9 @@ _PROJECT = r"[a-z0-9][a-z0-9.:-]{0,99}"
 _SUBSCRIPTION = re.compile(rf"(projects/{_PROJECT}/subscriptions/)?[A-Za-z][A-Za-z0-9._~+%-]{{2,254}}")
 _PLAIN = re.compile(r"(?!(?i:goog))[A-Za-z][A-Za-z0-9._-]{2,}")
 _CHANNEL = (
-    ("grpc.max_receive_message_length", -1), ("grpc.max_send_message_length", -1), ("grpc.max_metadata_size", 4 * 2**20),
+    ("grpc.max_receive_message_length", -1),
+    ("grpc.max_send_message_length", -1),
+    ("grpc.max_metadata_size", 4 * 2**20),
     ("grpc.use_local_subchannel_pool", 1),  # or a new channel would share the connection that has just failed
 )
 
@@ -93,7 +95,7 @@ def _legal(name: str, most: int) -> str:
     if len(name) <= most and _PLAIN.fullmatch(name):
         return name
     digest = hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()[:32]
-    return f"x{re.sub(r'[^A-Za-z0-9._-]', '-', name)[:most - 34]}+{digest}"
+    return f"x{re.sub(r'[^A-Za-z0-9._-]', '-', name)[: most - 34]}+{digest}"
 
 
 class Client:
@@ -110,8 +112,11 @@ class Client:
             client = next(one for one in self._clients or self._connect() if hasattr(one, method))
             return getattr(client, method)(request=request, retry=None, timeout=time_left(timeout_s))
         except GoogleAuthError as error:
-            raise PublishError(f"{self.target.shown}: no credentials: {error}", blame=Blame.BROKER,
-                               reason="unavailable" if isinstance(error, TransportError) else "denied") from error
+            raise PublishError(
+                f"{self.target.shown}: no credentials: {error}",
+                blame=Blame.BROKER,
+                reason="unavailable" if isinstance(error, TransportError) else "denied",
+            ) from error
         except exceptions.GoogleAPICallError as error:
             refusal = self._refusal(error, method, path)
             if refusal.reason == "unavailable" or (refusal.reason == "timeout" and method != "pull"):
@@ -121,10 +126,14 @@ class Client:
     def _connect(self) -> tuple[Any, ...]:
         target = self.target
         self._channel = channel = (
-            grpc.insecure_channel(target.endpoint, _CHANNEL) if target.emulator
-            else PublisherGrpcTransport.create_channel(target.endpoint, credentials=target.credentials, options=_CHANNEL))
-        self._clients = (PublisherClient(transport=PublisherGrpcTransport(channel=channel)),
-                         SubscriberClient(transport=SubscriberGrpcTransport(channel=channel)))
+            grpc.insecure_channel(target.endpoint, _CHANNEL)
+            if target.emulator
+            else PublisherGrpcTransport.create_channel(target.endpoint, credentials=target.credentials, options=_CHANNEL)
+        )
+        self._clients = (
+            PublisherClient(transport=PublisherGrpcTransport(channel=channel)),
+            SubscriberClient(transport=SubscriberGrpcTransport(channel=channel)),
+        )
         return self._clients
 
     def _refusal(self, error: exceptions.GoogleAPICallError, method: str, path: str) -> PublishError:

@@ -61,8 +61,12 @@ def encode(record: Outgoing) -> Encoded:
     attributes: dict[str, str] = {}
     for name, value in record.headers:
         attribute = f"ce-{name[3:]}" if name.startswith("ce_") else name
-        if attribute not in attributes and len(attributes) < _PLAIN_MAX and _PLAIN_NAME.fullmatch(name) and (
-                text := _text(value)):
+        if (
+            attribute not in attributes
+            and len(attributes) < _PLAIN_MAX
+            and _PLAIN_NAME.fullmatch(name)
+            and (text := _text(value))
+        ):
             attributes[attribute] = text
             layout.headers.append(attribute)
         elif re.search("[\ud800-\udfff]", name):
@@ -74,13 +78,17 @@ def encode(record: Outgoing) -> Encoded:
         ordering_key, layout.key = _HASHED + hashlib.sha256(record.key).hexdigest(), record.key
     listed = json.dumps(msgspec.to_builtins(layout), separators=(",", ":"))  # ASCII, so it can be cut anywhere
     if len(listed) > len(_PARTS) * _TEXT_BYTES:
-        raise PublishError(f"key and headers need {len(listed)} bytes of attributes, and Pub/Sub has room for "
-                           f"{len(_PARTS) * _TEXT_BYTES}", blame=Blame.MESSAGE, reason="too_large")
-    attributes |= {_PARTS[at // _TEXT_BYTES]: listed[at:at + _TEXT_BYTES] for at in range(0, len(listed), _TEXT_BYTES)}
+        raise PublishError(
+            f"key and headers need {len(listed)} bytes of attributes, and Pub/Sub has room for {len(_PARTS) * _TEXT_BYTES}",
+            blame=Blame.MESSAGE,
+            reason="too_large",
+        )
+    attributes |= {_PARTS[at // _TEXT_BYTES]: listed[at : at + _TEXT_BYTES] for at in range(0, len(listed), _TEXT_BYTES)}
     message = _Message(data=record.value or b"", attributes=attributes, ordering_key=ordering_key)
     if (size := message.ByteSize() + 5) > REQUEST_BYTES:  # with its tag and length in the request
-        raise PublishError(f"a message of {size} bytes, and Pub/Sub takes {REQUEST_BYTES}", blame=Blame.MESSAGE,
-                           reason="too_large")
+        raise PublishError(
+            f"a message of {size} bytes, and Pub/Sub takes {REQUEST_BYTES}", blame=Blame.MESSAGE, reason="too_large"
+        )
     return Encoded(message, size)
 
 
@@ -97,12 +105,20 @@ def record_of(message: Any, partition: Partition, log: str) -> Record:
     else:
         for part in parts:
             del attributes[part]
-        headers = [_header(one, attributes.pop(one)) if isinstance(one, str) else one
-                   for one in layout.headers if not isinstance(one, str) or one in attributes]
+        headers = [
+            _header(one, attributes.pop(one)) if isinstance(one, str) else one
+            for one in layout.headers
+            if not isinstance(one, str) or one in attributes
+        ]
         headers += [_header(*added) for added in sorted(attributes.items())]
     return Record(
-        RecordPosition(*partition, offset_of(message.message_id)), key if layout.key is None else layout.key,
-        None if layout.tombstone else message.data, headers, message.publish_time.ToMilliseconds() or -1, log)
+        RecordPosition(*partition, offset_of(message.message_id)),
+        key if layout.key is None else layout.key,
+        None if layout.tombstone else message.data,
+        headers,
+        message.publish_time.ToMilliseconds() or -1,
+        log,
+    )
 
 
 def _header(attribute: str, value: str) -> tuple[str, bytes]:
@@ -111,8 +127,10 @@ def _header(attribute: str, value: str) -> tuple[str, bytes]:
 
 def _foreign(attributes: Mapping[str, str], message_id: str, topic: str) -> list[tuple[str, bytes]]:
     """Returns the headers of another program's message, and completes its envelope."""
-    headers = dict(_header(name.lower() if name.lower().startswith(("ce-", "ce_", "content-type")) else name, value)
-                   for name, value in sorted(attributes.items()))
+    headers = dict(
+        _header(name.lower() if name.lower().startswith(("ce-", "ce_", "content-type")) else name, value)
+        for name, value in sorted(attributes.items())
+    )
     if "ce_datacontenttype" in headers:
         headers.setdefault("content-type", headers.pop("ce_datacontenttype"))
     if not headers.get("content-type", b"").lower().startswith(STRUCTURED.encode()):

@@ -46,8 +46,9 @@ class PubSubQueue:
                 self.extend([one.ack_id for one in received])
             except PublishError as error:
                 _log.debug("lease_not_set", error=error, effect="the subscription's deadline holds until the next renewal")
-        return [Taken(record_of(one.message, self._partition, self._id), one.ack_id, one.delivery_attempt != 1)
-                for one in received]
+        return [
+            Taken(record_of(one.message, self._partition, self._id), one.ack_id, one.delivery_attempt != 1) for one in received
+        ]
 
     def _check(self) -> None:
         """A pull that times out looks the same on an empty subscription, on a dead connection, and on one that was replaced."""

@@ -26,7 +26,7 @@ class PubSubSender:
     def send(self, topic: str, messages: Sequence[Any]) -> Mapping[int, PublishError]:
         """One message that breaks the topic's schema fails its whole request. It is found by sending halves."""
         path, start, count = self._client.target.topic(topic), 0, len(messages)
-        while some := messages[start:start + count]:
+        while some := messages[start : start + count]:
             try:
                 self._publish(path, some)
                 start += len(some)
@@ -43,8 +43,11 @@ class PubSubSender:
         timeout_s = CALL_S + request.ByteSize() / _SLOWEST_BYTES_S
         answer = self._client.call("publish", path, PublishRequest.wrap(request), timeout_s)
         if len(answer.message_ids) != len(messages):
-            raise PublishError(f"{path} has confirmed {len(answer.message_ids)} of {len(messages)} messages",
-                               blame=Blame.BROKER, reason="unavailable")
+            raise PublishError(
+                f"{path} has confirmed {len(answer.message_ids)} of {len(messages)} messages",
+                blame=Blame.BROKER,
+                reason="unavailable",
+            )
 
     def close(self) -> None:
         self._client.close()

@@ -68,8 +68,10 @@ class PubSubServer:
 
     def create_topic(self, name: str) -> bool:
         path = self._target.topic(name)
-        return self.topic(name).state != "ok" and self._unless(
-            "exists", "create_topic", path, {"name": path}, _CHANGE_S) is not None
+        return (
+            self.topic(name).state != "ok"
+            and self._unless("exists", "create_topic", path, {"name": path}, _CHANGE_S) is not None
+        )
 
     def delete_topic(self, name: str) -> None:
         path = self._target.topic(name)
@@ -85,14 +87,21 @@ class PubSubServer:
         path = self._target.subscription(place)
         if (found := self._unless("unknown_topic", "get_subscription", path, {"subscription": path})) is None:
             return None
-        keep_s = max(found.message_retention_duration.total_seconds() if found.message_retention_duration else 0,
-                     found.topic_message_retention_duration.total_seconds() if found.topic_message_retention_duration else 0)
+        keep_s = max(
+            found.message_retention_duration.total_seconds() if found.message_retention_duration else 0,
+            found.topic_message_retention_duration.total_seconds() if found.topic_message_retention_duration else 0,
+        )
         policy = found.dead_letter_policy
         return QueueState(
-            path.rpartition("/")[2], found.enable_message_ordering, keep_s=keep_s or None,
+            path.rpartition("/")[2],
+            found.enable_message_ordering,
+            keep_s=keep_s or None,
             deliveries_max=(policy.max_delivery_attempts or 5) if policy.dead_letter_topic else None,
-            id=found.labels.get(ID, ""), owner=_owner_of(found.labels), broken=self._broken(place, found),
-            risks=tuple(_risks_of(found)))
+            id=found.labels.get(ID, ""),
+            owner=_owner_of(found.labels),
+            broken=self._broken(place, found),
+            risks=tuple(_risks_of(found)),
+        )
 
     def _broken(self, place: Place, found: Any) -> str:
         if found.detached:
@@ -100,8 +109,10 @@ class PubSubServer:
         if found.push_config.push_endpoint or found.bigquery_config.table or found.cloud_storage_config.bucket:
             return "it pushes or exports its messages; make it a pull subscription"
         if queue_of(place.topic) is None and found.topic != self._target.topic(place.topic):
-            return (f"its topic is {found.topic}, so it gets no events of {place.topic}; read what is left as queue:"
-                    f"{found.name.rpartition('/')[2]}, delete it, and run: bothends topics create")
+            return (
+                f"its topic is {found.topic}, so it gets no events of {place.topic}; read what is left as queue:"
+                f"{found.name.rpartition('/')[2]}, delete it, and run: bothends topics create"
+            )
         return ""
 
     def _first_lease_s(self) -> int:
@@ -113,11 +124,24 @@ class PubSubServer:
             if state.broken:
                 raise ConfigError(f"{state.name!r}: {state.broken}")
             return False
-        return self._unless("exists", "create_subscription", path, {
-            "name": path, "topic": self._target.topic(place.topic), "enable_message_ordering": True,
-            "ack_deadline_seconds": self._first_lease_s(), "expiration_policy": {}, "labels": {ID: uuid.uuid4().hex},
-            "message_retention_duration": {"seconds": _EMULATOR_KEEP_S if self._target.emulator else KEEP_S},
-        }, _CHANGE_S) is not None
+        return (
+            self._unless(
+                "exists",
+                "create_subscription",
+                path,
+                {
+                    "name": path,
+                    "topic": self._target.topic(place.topic),
+                    "enable_message_ordering": True,
+                    "ack_deadline_seconds": self._first_lease_s(),
+                    "expiration_policy": {},
+                    "labels": {ID: uuid.uuid4().hex},
+                    "message_retention_duration": {"seconds": _EMULATOR_KEEP_S if self._target.emulator else KEEP_S},
+                },
+                _CHANGE_S,
+            )
+            is not None
+        )
 
     def places(self, group: str) -> list[Place]:
         prefix, project = self._target.subscriptions(group), f"projects/{self._target.project}"
@@ -153,9 +177,18 @@ class PubSubServer:
 
     def risks(self, topic: str | None) -> list[Risk]:
         if topic is None:
-            return [Risk(
-                "warning", "region", "the global endpoint leads to the nearest region, and a key has order only within one",
-                f"write pubsub://REGION-{GLOBAL}/{self._target.project}")] if self._target.endpoint == f"{GLOBAL}:443" else []
+            return (
+                [
+                    Risk(
+                        "warning",
+                        "region",
+                        "the global endpoint leads to the nearest region, and a key has order only within one",
+                        f"write pubsub://REGION-{GLOBAL}/{self._target.project}",
+                    )
+                ]
+                if self._target.endpoint == f"{GLOBAL}:443"
+                else []
+            )
         path = self._target.topic(topic)
         if queue_of(topic) is None and _transforms(self._unless("unknown_topic", "get_topic", path, {"topic": path})):
             return [_TRANSFORM]
@@ -164,15 +197,23 @@ class PubSubServer:
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
         paths = {group: self._target.subscription(Place(group, topic)) for group in groups}
         actions = ("get", "consume") if queue_of(topic) is not None else ("get", "consume", "update")
-        workers = [Resource("rights", f"worker of {group}", {f"pubsub.subscriptions.{action}": one for action in actions})
-                   for group, one in paths.items()]
+        workers = [
+            Resource("rights", f"worker of {group}", {f"pubsub.subscriptions.{action}": one for action in actions})
+            for group, one in paths.items()
+        ]
         if queue_of(topic) is not None:
             return workers
         path = self._target.topic(topic)
-        settings = {"topic": path, "enable_message_ordering": "true", "ack_deadline_seconds": str(self._first_lease_s()),
-                    "message_retention_duration": f"{KEEP_S}s", "expiration_policy.ttl": '""'}
+        settings = {
+            "topic": path,
+            "enable_message_ordering": "true",
+            "ack_deadline_seconds": str(self._first_lease_s()),
+            "message_retention_duration": f"{KEEP_S}s",
+            "expiration_policy.ttl": '""',
+        }
         return [
-            Resource("topic", path, {}), *(Resource("subscription", one, settings) for one in paths.values()),
+            Resource("topic", path, {}),
+            *(Resource("subscription", one, settings) for one in paths.values()),
             Resource("rights", "relay", dict.fromkeys(("pubsub.topics.get", "pubsub.topics.publish"), path)),
             *(one._replace(settings=one.settings | {"pubsub.topics.get": path}) for one in workers),
         ]
@@ -190,11 +231,19 @@ def _transforms(found: Any) -> bool:
 
 def _risks_of(found: Any) -> Iterator[Risk]:
     if found.dead_letter_policy.dead_letter_topic:
-        yield Risk("warning", "dead-letter-policy", "Pub/Sub takes a message out, and later ones of its key overtake it",
-                   "remove the policy: bothends keeps dead letters in your database")
+        yield Risk(
+            "warning",
+            "dead-letter-policy",
+            "Pub/Sub takes a message out, and later ones of its key overtake it",
+            "remove the policy: bothends keeps dead letters in your database",
+        )
     if "expiration_policy" not in found or found.expiration_policy.ttl:
-        yield Risk("warning", "expiration", "Pub/Sub deletes the subscription with its messages when it is not used",
-                   "set its expiration period to never")
+        yield Risk(
+            "warning",
+            "expiration",
+            "Pub/Sub deletes the subscription with its messages when it is not used",
+            "set its expiration period to never",
+        )
     if found.filter:
         yield Risk("warning", "filter", f"it drops events that do not match {found.filter}", "see that all handled types match")
     if _transforms(found):
@@ -202,8 +251,10 @@ def _risks_of(found: Any) -> Iterator[Risk]:
 
 
 def _labels_of(database: DatabaseId) -> dict[str, str]:
-    text = base64.b32encode(f"{database.id}\n{database.name}".encode()[:63 * len(_OWNER) * 5 // 8]).decode().rstrip("=").lower()
-    return {_OWNER[at // 63]: text[at:at + 63] for at in range(0, len(text), 63)}
+    text = (
+        base64.b32encode(f"{database.id}\n{database.name}".encode()[: 63 * len(_OWNER) * 5 // 8]).decode().rstrip("=").lower()
+    )
+    return {_OWNER[at // 63]: text[at : at + 63] for at in range(0, len(text), 63)}
 
 
 def _owner_of(labels: Mapping[str, str]) -> DatabaseId | None:

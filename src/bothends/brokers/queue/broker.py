@@ -65,8 +65,11 @@ class ServerQueues:
     def unread(self, group: str, topics: Sequence[str]) -> dict[str, QueueState]:
         """Returns, by topic, the group's queues that are not those of ``topics``. Needs the right to list queues."""
         with self.server() as server:
-            others = {place.topic: state for place in server.places(group)
-                      if place.topic not in topics and (state := server.state(place)) is not None}
+            others = {
+                place.topic: state
+                for place in server.places(group)
+                if place.topic not in topics and (state := server.state(place)) is not None
+            }
             # A broker that has shortened a topic's name lists its queue as ``queue:NAME``.
             read = {state.name for topic in topics if others and (state := server.state(Place(group, topic))) is not None}
         return {topic: state for topic, state in others.items() if state.name not in read}
@@ -76,12 +79,25 @@ class ServerQueues:
             return server.resources(topic, groups)
 
     def subscribe(
-        self, group: str, topics: Sequence[str], *, ordered: bool, database: DatabaseId | None,
-        assigned: Callable[[Sequence[Partition]], None], revoked: Callable[[Sequence[Partition], bool], None],
+        self,
+        group: str,
+        topics: Sequence[str],
+        *,
+        ordered: bool,
+        database: DatabaseId | None,
+        assigned: Callable[[Sequence[Partition]], None],
+        revoked: Callable[[Sequence[Partition], bool], None],
     ) -> Subscription:
         return QueueSubscription(
-            self._open_server(), group, topics, url=self._url, ordered=ordered, database=database, assigned=assigned,
-            revoked=revoked)
+            self._open_server(),
+            group,
+            topics,
+            url=self._url,
+            ordered=ordered,
+            database=database,
+            assigned=assigned,
+            revoked=revoked,
+        )
 
     def close(self) -> None:
         with self._using:
@@ -129,9 +145,16 @@ class QueueBroker(ABC):
         return self
 
     def subscribe(
-        self, group: str, topics: Sequence[str], *, start: StartAt, member: str | None = None,
-        assigned: Callable[[Sequence[Partition]], None], revoked: Callable[[Sequence[Partition], bool], None],
-        at_most_once: bool = False, database: DatabaseId | None = None,
+        self,
+        group: str,
+        topics: Sequence[str],
+        *,
+        start: StartAt,
+        member: str | None = None,
+        assigned: Callable[[Sequence[Partition]], None],
+        revoked: Callable[[Sequence[Partition], bool], None],
+        at_most_once: bool = False,
+        database: DatabaseId | None = None,
     ) -> Subscription:
         if start.at != "earliest" or at_most_once:
             self._no_positions()

@@ -19,7 +19,18 @@ from bothends.errors import PublishError
 from bothends.message import Record
 
 __all__ = [
-    "Encoded", "Place", "Queue", "QueueLost", "Reader", "Sender", "Sending", "Server", "Taken", "Taking", "Ticket", "digest_of",
+    "Encoded",
+    "Place",
+    "Queue",
+    "QueueLost",
+    "Reader",
+    "Sender",
+    "Sending",
+    "Server",
+    "Taken",
+    "Taking",
+    "Ticket",
+    "digest_of",
     "offset_of",
 ]
 

@@ -53,8 +53,13 @@ class LeasedReader:
     only makes two workers meet at the inbox."""
 
     def __init__(
-        self, connect: Callable[[], Queue], taking: Taking, wake: Callable[[], None], *,
-        now: Callable[[], float] = time.monotonic, threads: Callable[..., ClientThreads[Queue]] = ClientThreads,
+        self,
+        connect: Callable[[], Queue],
+        taking: Taking,
+        wake: Callable[[], None],
+        *,
+        now: Callable[[], float] = time.monotonic,
+        threads: Callable[..., ClientThreads[Queue]] = ClientThreads,
     ) -> None:
         self._taking, self._now = taking, now
         self._takers = threads(connect, taking.threads, "take", wake)
@@ -196,8 +201,11 @@ class LeasedReader:
             self._lost = self._lost or QueueLost(f"a lease was not renewed for {lease_s:g} s")
             self._leases = {offset: lease for offset, lease in self._leases.items() if lease.since_s + lease_s > now_s}
             return
-        due = [(offset, lease) for offset, lease in self._leases.items()
-               if not lease.renewing and lease.since_s + lease_s / 3 <= now_s]
+        due = [
+            (offset, lease)
+            for offset, lease in self._leases.items()
+            if not lease.renewing and lease.since_s + lease_s / 3 <= now_s
+        ]
         for some in _chunks(due, self._taking.tickets_max):
             for _, lease in some:
                 lease.renewing = True
@@ -226,8 +234,9 @@ class LeasedReader:
 
     def _settle_again(self, tried: Sequence[tuple[Ticket, int]], failed: Sequence[Ticket] | None) -> None:
         """A ticket that is given up only brings its message again, as a duplicate."""
-        self._done += [(ticket, tries + 1) for ticket, tries in tried
-                       if (failed is None or ticket in failed) and tries + 1 < _SETTLE_TRIES]
+        self._done += [
+            (ticket, tries + 1) for ticket, tries in tried if (failed is None or ticket in failed) and tries + 1 < _SETTLE_TRIES
+        ]
 
 
 def _extend(tickets: Sequence[Ticket], queue: Queue) -> Sequence[Ticket]:
@@ -259,4 +268,4 @@ def _size(taken: Sequence[Taken]) -> int:
 
 
 def _chunks(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
-    return (items[start:start + size] for start in range(0, len(items), size))
+    return (items[start : start + size] for start in range(0, len(items), size))

@@ -116,8 +116,9 @@ class MemoryServer:
             if topic not in self._topics and (queue_of(topic) is None or not queues):
                 raise _missing(topic)
             if any(len(found.messages) + len(messages) > RECORDS_MAX for found in queues):
-                raise PublishError(f"a queue of {topic!r} has {RECORDS_MAX} messages: read or delete it", blame=Blame.BROKER,
-                                   reason="full")
+                raise PublishError(
+                    f"a queue of {topic!r} has {RECORDS_MAX} messages: read or delete it", blame=Blame.BROKER, reason="full"
+                )
             for sent in messages:
                 offset = next(self._offsets)
                 for found in queues:
@@ -168,8 +169,11 @@ class MemoryQueue:
 
     def _leased(self, tickets: Sequence[Any]) -> dict[Ticket, _Message]:
         messages, now_s = self._messages(), self._server.now()
-        return {(offset, delivery): one for offset, delivery in tickets
-                if (one := messages.get(offset)) is not None and one.deliveries == delivery and one.until_s > now_s}
+        return {
+            (offset, delivery): one
+            for offset, delivery in tickets
+            if (one := messages.get(offset)) is not None and one.deliveries == delivery and one.until_s > now_s
+        }
 
     def extend(self, tickets: Sequence[Ticket]) -> Sequence[Ticket]:
         with self._server.changed:
@@ -198,8 +202,11 @@ class MemoryQueue:
 
 
 def _missing(topic: str) -> PublishError:
-    return PublishError(f"{topic!r} or its queue does not exist; create it with: bothends topics create", blame=Blame.TOPIC,
-                        reason="unknown_topic")
+    return PublishError(
+        f"{topic!r} or its queue does not exist; create it with: bothends topics create",
+        blame=Blame.TOPIC,
+        reason="unknown_topic",
+    )
 
 
 def _encode(record: Outgoing) -> Encoded:

@@ -83,8 +83,12 @@ class QueuePublisher:
     def send(self, batch: int, records: Sequence[Outgoing]) -> None:
         self._open()
         if self._unreported + len(records) > _QUEUED_MAX:
-            raise PublishError(f"no room for {len(records)} records: {self._unreported} of at most {_QUEUED_MAX} wait for the "
-                               f"broker; send again later", blame=Blame.BROKER, reason="full")
+            raise PublishError(
+                f"no room for {len(records)} records: {self._unreported} of at most {_QUEUED_MAX} wait for the "
+                f"broker; send again later",
+                blame=Blame.BROKER,
+                reason="full",
+            )
         whole = _Batch(batch, len(records), len(records))
         self._unreported += len(records)
         if not records:
@@ -147,9 +151,13 @@ class QueuePublisher:
             if waiting[0].number > self._stop_at:
                 self._give_up(topic, line.popleft())
                 continue
-            while (waiting and waiting[0].number < self._stop_at and len(entries) < sending.records_max
-                   and (not entries or size + waiting[0].size <= sending.bytes_max)
-                   and (sending.keys != "once" or len(entries) == before)):
+            while (
+                waiting
+                and waiting[0].number < self._stop_at
+                and len(entries) < sending.records_max
+                and (not entries or size + waiting[0].size <= sending.bytes_max)
+                and (sending.keys != "once" or len(entries) == before)
+            ):
                 entries.append(waiting.popleft())
                 size += entries[-1].size
             if len(entries) == before:

@@ -38,17 +38,23 @@ def check_consumer(consumer: _Consumer, broker: Broker) -> None:
     name, url, format = consumer.name, mask(broker.url), consumer.format
     foreign = [topic for topic in consumer.topics if queue_of(topic) is not None]
     if foreign and not broker.features.queues:
-        raise ConfigError(f"consumer {name} reads {', '.join(foreign)}, and bothends reads no queues at {url}; give it a "
-                          f"topic, or use a broker with queues, such as RabbitMQ (amqp://)")
+        raise ConfigError(
+            f"consumer {name} reads {', '.join(foreign)}, and bothends reads no queues at {url}; give it a "
+            f"topic, or use a broker with queues, such as RabbitMQ (amqp://)"
+        )
     if broker.features.positions:
         if foreign and consumer.ordered:
             raise _no_order(name, foreign[0])
     elif consumer.topics and (consumer.start != "earliest" or consumer.at_most_once):
-        raise ConfigError(f"consumer {name}: {url} has no positions, and a queue gets the events since it was made; remove "
-                          f"start= and at_most_once=")
+        raise ConfigError(
+            f"consumer {name}: {url} has no positions, and a queue gets the events since it was made; remove "
+            f"start= and at_most_once="
+        )
     elif format is not None and not consumer.built_in and (format.key is not None or format.id is ForeignJson.POSITION):
-        raise ConfigError(f"consumer {name}: {url} has no positions, and keeps order only by its own keys; give the format no "
-                          f"key=, and as its id= a field or ForeignJson.BODY_HASH")
+        raise ConfigError(
+            f"consumer {name}: {url} has no positions, and keeps order only by its own keys; give the format no "
+            f"key=, and as its id= a field or ForeignJson.BODY_HASH"
+        )
 
 
 def check_order(group: str, state: QueueState) -> None:
@@ -58,9 +64,12 @@ def check_order(group: str, state: QueueState) -> None:
     if state.deliveries_max is not None and state.deliveries_max < DELIVERIES_MIN:
         raise ConfigError(
             f"consumer {group}: {state.name!r} takes a message out after {state.deliveries_max} deliveries, and each kill of "
-            f"a worker counts for all that it had taken; raise that limit to {DELIVERIES_MIN} or more, or remove it")
+            f"a worker counts for all that it had taken; raise that limit to {DELIVERIES_MIN} or more, or remove it"
+        )
 
 
 def _no_order(consumer: str, queue: str) -> ConfigError:
-    return ConfigError(f"consumer {consumer}: workers that share {queue!r} keep no order, not even of one key; if its handlers "
-                       f"need none, say ordered=False")
+    return ConfigError(
+        f"consumer {consumer}: workers that share {queue!r} keep no order, not even of one key; if its handlers "
+        f"need none, say ordered=False"
+    )

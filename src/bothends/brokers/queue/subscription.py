@@ -49,8 +49,16 @@ class QueueSubscription:
     whole partition is revoked, which fences what runs, and is assigned again with a new reader."""
 
     def __init__(
-        self, server: Readable, group: str, topics: Sequence[str], *, url: str, ordered: bool, database: DatabaseId | None,
-        assigned: Callable[[Sequence[Partition]], None], revoked: Callable[[Sequence[Partition], bool], None],
+        self,
+        server: Readable,
+        group: str,
+        topics: Sequence[str],
+        *,
+        url: str,
+        ordered: bool,
+        database: DatabaseId | None,
+        assigned: Callable[[Sequence[Partition]], None],
+        revoked: Callable[[Sequence[Partition], bool], None],
     ) -> None:
         self._server, self._group, self._topics, self._url = server, group, tuple(dict.fromkeys(topics)), url
         self._ordered, self._database = ordered, database
@@ -124,9 +132,14 @@ class QueueSubscription:
         before, self._refusals[partition] = self._refusals.get(partition), error
         if error.blame is Blame.TOPIC and (before is None or before.blame is not Blame.TOPIC):
             _log.warning(
-                "topic_unavailable", consumer=self._group, topic=partition.topic, reason=str(error),
-                do="bothends topics create" if queue_of(partition.topic) is None
-                else "declare the queue in the program that fills it, and let this user read it")
+                "topic_unavailable",
+                consumer=self._group,
+                topic=partition.topic,
+                reason=str(error),
+                do="bothends topics create"
+                if queue_of(partition.topic) is None
+                else "declare the queue in the program that fills it, and let this user read it",
+            )
 
     def _take(self, max_records: int) -> list[Record]:
         records: list[Record] = []

@@ -50,7 +50,11 @@ def settings_of(url: str, options: dict[str, Any]) -> tuple[Nodes, Retention]:
             raise ValueError("a host is empty")
         return Nodes([pika.URLParameters(f"{login}{node}{path}?{urlencode(given)}") for node in nodes]), retention
     except (ValueError, TypeError) as error:
-        why = str(error) if "parameter" in str(error) or "_" in str(error) else "write it like amqp://user:password@host:5672/vhost"
+        why = (
+            str(error)
+            if "parameter" in str(error) or "_" in str(error)
+            else "write it like amqp://user:password@host:5672/vhost"
+        )
         raise ConfigError(f"{mask(url)!r} cannot be used: {why}") from None
 
 
@@ -90,16 +94,27 @@ class RabbitBroker(RecordsBroker):
         return Window(topic, None, (self._retention.keep_s or 0.0) if found.least_s is None else found.least_s)
 
     def risks(self, topic: str | None = None) -> list[Risk]:
-        return [] if topic else [Risk(
-            "unknown", "replicas", "AMQP shows neither replicas nor policies; with one node, a power failure can lose events",
-            "check that each stream has three replicas (rabbitmq-streams stream_status), and that no policy limits its size")]
+        return (
+            []
+            if topic
+            else [
+                Risk(
+                    "unknown",
+                    "replicas",
+                    "AMQP shows neither replicas nor policies; with one node, a power failure can lose events",
+                    "check that each stream has three replicas (rabbitmq-streams stream_status), "
+                    "and that no policy limits its size",
+                )
+            ]
+        )
 
     # Queues of other programs
 
     def subscribe(self, group: str, topics: Sequence[str], **options: Any) -> Subscription:
         if any(queue_of(topic) is not None for topic in topics):
             return self.queues.subscribe(
-                group, topics, ordered=False, database=None, assigned=options["assigned"], revoked=options["revoked"])
+                group, topics, ordered=False, database=None, assigned=options["assigned"], revoked=options["revoked"]
+            )
         return super().subscribe(group, topics, **options)
 
     def _waiting(self, topic: str) -> int | None:

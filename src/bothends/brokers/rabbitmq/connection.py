@@ -47,8 +47,12 @@ def unavailable(error: object) -> PublishError:
     text = f"{type(error).__name__}: {error}" if isinstance(error, BaseException) else str(error)
     # pika also guesses these two when the network fails during the login. Then they have no answer of the server.
     if isinstance(error, ProbableAuthenticationError | ProbableAccessDeniedError) and _REFUSED.search(text):
-        return PublishError(f"RabbitMQ: access denied: {text}; check user, password and vhost in the URL, and that the user "
-                            f"has permissions in that vhost", blame=Blame.BROKER, reason="denied")
+        return PublishError(
+            f"RabbitMQ: access denied: {text}; check user, password and vhost in the URL, and that the user "
+            f"has permissions in that vhost",
+            blame=Blame.BROKER,
+            reason="denied",
+        )
     return PublishError(f"RabbitMQ: {text}", blame=Blame.BROKER, reason="unavailable")
 
 
@@ -68,8 +72,11 @@ class RabbitConnection:
         opened: Future[object] = Future()
         self._waiting[opened] = None
         self._pika = ShortcutConnection(
-            parameters, on_open_callback=partial(_settle, opened),
-            on_open_error_callback=lambda _, error: self._end(error), on_close_callback=lambda _, error: self._end(error))
+            parameters,
+            on_open_callback=partial(_settle, opened),
+            on_open_error_callback=lambda _, error: self._end(error),
+            on_close_callback=lambda _, error: self._end(error),
+        )
         self._pika.add_on_connection_blocked_callback(self._on_blocked)
         self._pika.add_on_connection_unblocked_callback(self._on_unblocked)
         self._thread = threading.Thread(target=self._loop, name=f"{_THREAD}-{next(_numbers)}", daemon=True)
@@ -169,6 +176,7 @@ class RabbitConnection:
     def channel(self, closed: Callable[[Channel, Exception], None] | None = None) -> Channel:
         """Opens a channel. If the server closes it, its waiting requests raise ChannelClosedByBroker. ``closed`` is called in
         the loop's thread when the channel has ended, for any reason."""
+
         def opened(answer: Callable[[Any], None], channel: Channel) -> None:
             channel.add_on_close_callback(self._on_channel_closed)
             if closed is not None:
@@ -196,6 +204,7 @@ class RabbitConnection:
 
     def close(self) -> None:
         """Closes the connection. Drops messages that could not be sent within half a second."""
+
         def goodbye() -> None:
             if self._pika.is_open:
                 self._pika.close()

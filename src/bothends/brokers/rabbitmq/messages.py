@@ -19,7 +19,15 @@ from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 
 __all__ = [
-    "ATTRIBUTES", "COMMANDS", "KEY", "OFFSET", "PARTITION", "STAMP", "YEAR_10000_MS", "message_of", "record_of",
+    "ATTRIBUTES",
+    "COMMANDS",
+    "KEY",
+    "OFFSET",
+    "PARTITION",
+    "STAMP",
+    "YEAR_10000_MS",
+    "message_of",
+    "record_of",
     "stream",
 ]
 
@@ -35,10 +43,24 @@ _AGAIN_NAME = re.compile(rf"{_AGAIN}\d+-(.*)", re.DOTALL)
 _CLOUD_EVENTS = re.compile(r"(?:cloudevents[_:]|ce-)(.+)", re.IGNORECASE)
 """Headers with the CloudEvents attributes of other producers."""
 YEAR_10000_MS = 253_402_300_800_000
-COMMANDS = frozenset({
-    "CC", "BCC", OFFSET, STAMP, "x-death", "x-exchange", "x-routing-key", "x-cc", "x-basic-type", "x-basic-delivery-mode",
-    "x-basic-expiration", "x-amqp-1.0-properties", "x-amqp-1.0-app-properties", "x-amqp-1.0-message-annotations",
-})
+COMMANDS = frozenset(
+    {
+        "CC",
+        "BCC",
+        OFFSET,
+        STAMP,
+        "x-death",
+        "x-exchange",
+        "x-routing-key",
+        "x-cc",
+        "x-basic-type",
+        "x-basic-delivery-mode",
+        "x-basic-expiration",
+        "x-amqp-1.0-properties",
+        "x-amqp-1.0-app-properties",
+        "x-amqp-1.0-message-annotations",
+    }
+)
 """Headers that the server obeys, drops or decodes. It closes the connection at one that it cannot decode."""
 _SHORT_MAX = 255
 """Bytes that a property, the routing key or a header's name may have."""
@@ -47,8 +69,13 @@ _HEADERS_MAX = 120_000
 _FIELD_BYTES = 6
 _PROPERTIES_MAX = 131_072 - 20
 """Bytes that the properties may have in a frame of the default size. The server closes the connection at a larger frame."""
-ATTRIBUTES = (("message_id", "ce_id"), ("type", "ce_type"), ("app_id", "ce_source"), ("content_type", "content-type"),
-              ("correlation_id", "ce_correlationid"))
+ATTRIBUTES = (
+    ("message_id", "ce_id"),
+    ("type", "ce_type"),
+    ("app_id", "ce_source"),
+    ("content_type", "content-type"),
+    ("correlation_id", "ce_correlationid"),
+)
 """AMQP properties for values that bothends sends in headers: RabbitMQ's console and other clients show them."""
 
 
@@ -80,29 +107,39 @@ def message_of(record: Outgoing, partition: int) -> tuple[str, str | bytes, byte
     for name, value in record.headers:
         size += len(name) + len(value) + _FIELD_BYTES
         if not name.isascii() and any("\ud800" <= letter <= "\udfff" for letter in name):
-            raise PublishError(f"the header name {name[:40]!r} is not UTF-8, which RabbitMQ needs; rename the header",
-                               blame=Blame.MESSAGE, reason="header")
+            raise PublishError(
+                f"the header name {name[:40]!r} is not UTF-8, which RabbitMQ needs; rename the header",
+                blame=Blame.MESSAGE,
+                reason="header",
+            )
         if name in COMMANDS or name.startswith("bothends-"):
             name = _ESCAPED + name
         if name in headers:
             name = f"{_AGAIN}{len(headers):06}-{name}"
         if not _is_short(name):
-            raise PublishError(f"the header name {name[:40]!r}... has more than {_SHORT_MAX} bytes: RabbitMQ takes no more",
-                               blame=Blame.MESSAGE, reason="header")
+            raise PublishError(
+                f"the header name {name[:40]!r}... has more than {_SHORT_MAX} bytes: RabbitMQ takes no more",
+                blame=Blame.MESSAGE,
+                reason="header",
+            )
         headers[name] = _text(value)
     if size > _HEADERS_MAX:
-        raise PublishError(f"key and headers have {size} bytes, and RabbitMQ takes {_HEADERS_MAX}", blame=Blame.MESSAGE,
-                           reason="too_large")
+        raise PublishError(
+            f"key and headers have {size} bytes, and RabbitMQ takes {_HEADERS_MAX}", blame=Blame.MESSAGE, reason="too_large"
+        )
     known: dict[str, Any] = {
-        field: text for field, name in ATTRIBUTES
-        if isinstance(text := headers.get(name), str) and _is_short(text)}
+        field: text for field, name in ATTRIBUTES if isinstance(text := headers.get(name), str) and _is_short(text)
+    }
     if REPLY_TO in headers or REQUEST_ID in headers:
         known |= _request_properties(headers)
     properties = pika.BasicProperties(headers=headers, delivery_mode=2, timestamp=now_ms // 1000, **known)
     # ``size`` counts letters, and not the prefixes of names.
     if size + _SHORT_MAX * len(headers) > _HEADERS_MAX and (size := sum(map(len, properties.encode()))) > _PROPERTIES_MAX:
-        raise PublishError(f"key and headers have {size} bytes when encoded, and RabbitMQ takes {_PROPERTIES_MAX}; send fewer "
-                           "headers", blame=Blame.MESSAGE, reason="too_large")
+        raise PublishError(
+            f"key and headers have {size} bytes when encoded, and RabbitMQ takes {_PROPERTIES_MAX}; send fewer headers",
+            blame=Blame.MESSAGE,
+            reason="too_large",
+        )
     if record.topic == TO_QUEUES:
         return "", headers[REPLY_QUEUE], record.value or b"", properties
     return record.topic, known.get("type", ""), record.value or b"", properties
@@ -146,8 +183,14 @@ def record_of(
     if not by_bothends:
         headers += _attributes_of(partition.topic, properties, routing_key, given)
         key = given.get("ce_partitionkey") if key is None else key
-    return Record(RecordPosition(*partition, offset), None if key is None else _bytes(key), None if tombstone else body,
-                  headers, _time_ms(stamp, properties.timestamp), log)
+    return Record(
+        RecordPosition(*partition, offset),
+        None if key is None else _bytes(key),
+        None if tombstone else body,
+        headers,
+        _time_ms(stamp, properties.timestamp),
+        log,
+    )
 
 
 def _time_ms(stamp: object, timestamp: int | None) -> int:

@@ -26,7 +26,7 @@ class LenientConnection(pika.SelectConnection):
 
     def _process_frame(self, frame_value: Any) -> None:
         if getattr(frame_value, "decode_error", None) is not None:
-            frame = self._frame_buffer[self._frame_at - self._buffer_at:self.bytes_received - self._buffer_at]
+            frame = self._frame_buffer[self._frame_at - self._buffer_at : self.bytes_received - self._buffer_at]
             frame_value.properties, frame_value.decode_error = _flattened(bytes(frame[_PROPERTIES_AT:-1])), None
         self._frame_at = self.bytes_received
         super()._process_frame(frame_value)
@@ -38,12 +38,12 @@ def _flattened(encoded: bytes) -> BasicProperties:
     for flag in (BasicProperties.FLAG_CONTENT_TYPE, BasicProperties.FLAG_CONTENT_ENCODING):
         if flags & flag:
             at += 1 + encoded[at]
-    at, end = at + 4, at + 4 + int.from_bytes(encoded[at:at + 4], "big")
+    at, end = at + 4, at + 4 + int.from_bytes(encoded[at : at + 4], "big")
     while at < end:
         at += 1 + encoded[at]  # the header's name
         if encoded[at] in b"FA":
             flat[at] = ord("x")
-            at += 5 + int.from_bytes(encoded[at + 1:at + 5], "big")
+            at += 5 + int.from_bytes(encoded[at + 1 : at + 5], "big")
         else:
             _, at = data.decode_value(encoded, at)
     return BasicProperties().decode(bytes(flat))

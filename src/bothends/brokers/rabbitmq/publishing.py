@@ -73,8 +73,12 @@ class ConfirmedChannel:
     def _on_return(self, _: Any, method: Any, properties: Any, __: bytes) -> None:
         """Handles a message that was routed to no queue. The server confirms such a message too, after returning it."""
         if not method.exchange:
-            _log.warning("reply_undeliverable", request=properties.correlation_id, to=method.routing_key,
-                         effect="its queue is gone; the caller gets the stored reply if it repeats the request")
+            _log.warning(
+                "reply_undeliverable",
+                request=properties.correlation_id,
+                to=method.routing_key,
+                effect="its queue is gone; the caller gets the stored reply if it repeats the request",
+            )
             return
         self._refuse(f"exchange {method.exchange!r} leads to no stream any more; if that lasts, run: bothends topics create")
 
@@ -114,8 +118,11 @@ class ConfirmedChannel:
         hold back the replies to all others."""
         rejected = set(range(self._confirmed + 1, tag + 1)) - self._early if multiple else {tag}
         if rejected <= self._replies:
-            _log.warning("reply_undeliverable", replies=len(rejected),
-                         effect="its queue is full; the caller gets the stored reply if it repeats the request")
+            _log.warning(
+                "reply_undeliverable",
+                replies=len(rejected),
+                effect="its queue is full; the caller gets the stored reply if it repeats the request",
+            )
         return rejected <= self._replies
 
     def publish(self, records: Sequence[Outgoing], timeout_s: float) -> dict[int, PublishError]:
@@ -139,7 +146,7 @@ class ConfirmedChannel:
         self._wanted = self._reported + len(records)
         self._answered.clear()
         for start in range(0, len(messages), _AT_ONCE):
-            self._connection.soon(partial(self._write, messages[start:start + _AT_ONCE]))
+            self._connection.soon(partial(self._write, messages[start : start + _AT_ONCE]))
         if exchanges:
             self._connection.soon(partial(self._check, exchanges))
         if not self._is_done() and not self.refused:
@@ -150,16 +157,23 @@ class ConfirmedChannel:
         if self._rejected > self._reported:
             # Streams reject nothing: a queue of another program did.
             topic = self._sent[self._rejected - self._reported - 1].topic
-            return refused_topics(records, [topic], PublishError(
-                f"a queue that another program has bound to the exchange {topic!r} rejects messages, since it is full and has "
-                f"x-overflow reject-publish: read it, delete it, or declare it with drop-head",
-                blame=Blame.TOPIC, reason="queue_full"))
+            return refused_topics(
+                records,
+                [topic],
+                PublishError(
+                    f"a queue that another program has bound to the exchange {topic!r} rejects messages, since it is full and "
+                    f"has x-overflow reject-publish: read it, delete it, or declare it with drop-head",
+                    blame=Blame.TOPIC,
+                    reason="queue_full",
+                ),
+            )
         if self.refused:
             raise unavailable(self.refused)
         if not done:
             missing = self._wanted - self._confirmed
-            raise unavailable(self._connection.blocked_by or f"{missing if missing > 0 else len(records)} messages are not "
-                                                             f"confirmed yet")
+            raise unavailable(
+                self._connection.blocked_by or f"{missing if missing > 0 else len(records)} messages are not confirmed yet"
+            )
         for _ in records:
             self._sent.popleft()
         self._reported = self._wanted

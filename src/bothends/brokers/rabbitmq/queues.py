@@ -51,12 +51,25 @@ class RabbitQueues:
         return [Resource("rights", "workers", {"read": _name(topic)})]
 
     def subscribe(
-        self, group: str, topics: Sequence[str], *, ordered: bool, database: DatabaseId | None,
-        assigned: Callable[[Sequence[Partition]], None], revoked: Callable[[Sequence[Partition], bool], None],
+        self,
+        group: str,
+        topics: Sequence[str],
+        *,
+        ordered: bool,
+        database: DatabaseId | None,
+        assigned: Callable[[Sequence[Partition]], None],
+        revoked: Callable[[Sequence[Partition], bool], None],
     ) -> Subscription:
         return QueueSubscription(
-            _Queues(self._nodes), group, topics, url=self._url, ordered=ordered, database=database, assigned=assigned,
-            revoked=revoked)
+            _Queues(self._nodes),
+            group,
+            topics,
+            url=self._url,
+            ordered=ordered,
+            database=database,
+            assigned=assigned,
+            revoked=revoked,
+        )
 
 
 def _name(topic: str) -> str:
@@ -69,13 +82,17 @@ def _refusal(topic: str, error: ChannelClosedByBroker) -> PublishError:
     if error.reply_code == _NOT_FOUND:
         return PublishError(f"{topic!r}: {error.reply_text}", blame=Blame.TOPIC, reason="unknown_topic")
     why = f"access denied: {error.reply_text}" if error.reply_code == _DENIED else error.reply_text
-    return PublishError(f"{topic!r}: {why}; give this user read permission, and let no other program read it exclusively",
-                        blame=Blame.TOPIC, reason="denied")
+    return PublishError(
+        f"{topic!r}: {why}; give this user read permission, and let no other program read it exclusively",
+        blame=Blame.TOPIC,
+        reason="denied",
+    )
 
 
 def _is_stream(connection: RabbitConnection, queue: str) -> bool:
     """Tells by two refusals, since AMQP does not show a queue's type: only a stream takes an offset, and only a stream
     demands a limit on unacknowledged messages. The first one keeps the second from taking the messages of a queue."""
+
     def refusal(ahead: int, **arguments: str) -> str:
         channel = connection.channel()
         try:
@@ -126,7 +143,8 @@ class _Queues:
         if _is_stream(connection, _name(topic)):
             raise ConfigError(
                 f"{topic!r} is a stream, and a worker would miss what comes while it is down: bind a quorum queue to the "
-                f"exchange that fills the stream and read that, or read the exchange as a topic")
+                f"exchange that fills the stream and read that, or read the exchange as a topic"
+            )
         before = self._last[topic].problem if topic in self._last else None
         reader = self._last[topic] = _Reader(connection, partition, self._offsets[topic], wake)
         if before is not None and before.reason == "denied":  # an assignment would count as the end of the outage

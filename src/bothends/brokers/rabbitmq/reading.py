@@ -85,6 +85,7 @@ def ends_of(connection: RabbitConnection, topic: str, numbers: Sequence[int]) ->
         channels.append(channel := connection.channel(closed=arrivals.wake))
         connection.ask(channel, "basic_qos", prefetch_count=credit)
         for number in numbers:
+
             def take(_: Any, __: Any, properties: Any, ___: bytes, number: int = number) -> None:
                 note(number, properties.headers["x-stream-offset"])
                 arrivals.add()

@@ -51,7 +51,7 @@ class ShortcutConnection(LenientConnection):
             if not begun and (end := self._deliver(data_in, at)) > at:
                 self.bytes_received += end - at  # by which pika knows that the server lives
             else:
-                head = bytes(begun[:_HEAD]) + data_in[at:at + _HEAD]
+                head = bytes(begun[:_HEAD]) + data_in[at : at + _HEAD]
                 missing = _HEAD + int.from_bytes(head[3:_HEAD]) + 1 - len(begun)
                 end = at + missing if len(head) >= _HEAD and missing > 0 else len(data_in)
                 super()._on_data_available(data_in[at:end])
@@ -75,7 +75,7 @@ class ShortcutConnection(LenientConnection):
             channel, take = self._shortcuts[number]
             tag_at = at + _METHOD.size + name_length
             if not channel.is_open or not take(
-                int.from_bytes(data[tag_at:tag_at + 8]), data[header_at + _HEADER.size:body_at], data[end - body_size:end]
+                int.from_bytes(data[tag_at : tag_at + 8]), data[header_at + _HEADER.size : body_at], data[end - body_size : end]
             ):
                 break
             at = end + 1

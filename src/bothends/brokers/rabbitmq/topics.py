@@ -53,16 +53,24 @@ def refusal_of(name: str, error: ChannelClosedByBroker) -> PublishError | Config
     """Turns the server's refusal into an error about the topic or group ``name``."""
     code, text = error.reply_code, error.reply_text
     if _NO_REPLICA in text:
-        return unavailable(f"{error}; unless this node is still starting, give it a replica of that stream with: "
-                           f"rabbitmq-streams add_replica --vhost VHOST STREAM NODE")
+        return unavailable(
+            f"{error}; unless this node is still starting, give it a replica of that stream with: "
+            f"rabbitmq-streams add_replica --vhost VHOST STREAM NODE"
+        )
     if _STARTING in text:
         return unavailable(error)
     if code == _NOT_FOUND:
-        return PublishError(f"topic {name!r} is missing or incomplete ({text}); create it with: bothends topics create",
-                            blame=Blame.TOPIC, reason="unknown_topic")
+        return PublishError(
+            f"topic {name!r} is missing or incomplete ({text}); create it with: bothends topics create",
+            blame=Blame.TOPIC,
+            reason="unknown_topic",
+        )
     if code == _DENIED:
-        return PublishError(f"{name!r}: access denied: {text}; give this user that permission (rabbitmqctl set_permissions)",
-                            blame=Blame.TOPIC, reason="denied")
+        return PublishError(
+            f"{name!r}: access denied: {text}; give this user that permission (rabbitmqctl set_permissions)",
+            blame=Blame.TOPIC,
+            reason="denied",
+        )
     if code == _OTHERWISE:
         return ConfigError(f"{name!r}: RabbitMQ already has an exchange or queue of that name with other settings: {text}")
     return unavailable(error)
@@ -83,8 +91,10 @@ def decoded(name: str, note: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(note, type=kind)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        raise ConfigError(f"bothends needs the stream {name!r} for a note, and another program has written to it ({error}): "
-                          f"give one of the two another name") from error
+        raise ConfigError(
+            f"bothends needs the stream {name!r} for a note, and another program has written to it ({error}): "
+            f"give one of the two another name"
+        ) from error
 
 
 class Notes:
@@ -191,7 +201,8 @@ class Notes:
         connection.run(write)
         if not answered.wait(connection.answer_s):
             raise unavailable(
-                connection.blocked_by or f"a message for {exchange!r} was not confirmed within {connection.answer_s:g} s")
+                connection.blocked_by or f"a message for {exchange!r} was not confirmed within {connection.answer_s:g} s"
+            )
         why = next(iter(refusals), None)
         connection.close_channel(channel)
         if why is not None:
@@ -377,15 +388,23 @@ class Topics:
                 return False
             if topic is None:
                 if f"{name}.partitions" in missing and (taken := sorted(streams - missing)):
-                    raise ConfigError(f"topic {name!r} needs a stream {taken[0]!r}, and another program has a queue of that "
-                                      f"name: give the topic another name")
+                    raise ConfigError(
+                        f"topic {name!r} needs a stream {taken[0]!r}, and another program has a queue of that "
+                        f"name: give the topic another name"
+                    )
                 self._remove_streams(name)  # left over from a creation that was interrupted
                 missing = streams
             with self._notes.asking(name) as ask:
                 ask("exchange_declare", name, "topic", durable=True)
                 ask("exchange_declare", f"{name}.others", "fanout", durable=True, internal=True)
-                ask("exchange_declare", f"{name}.partitions", "headers", durable=True, internal=True,
-                    arguments={"alternate-exchange": f"{name}.others"})
+                ask(
+                    "exchange_declare",
+                    f"{name}.partitions",
+                    "headers",
+                    durable=True,
+                    internal=True,
+                    arguments={"alternate-exchange": f"{name}.others"},
+                )
                 for number in range(partitions):
                     queue = stream(name, number)
                     if topic is None:
@@ -393,7 +412,8 @@ class Topics:
                     if queue in missing:
                         ask("queue_declare", queue, durable=True, arguments=self._retention.arguments())
                         self._notes.publish(
-                            queue, b"This stream holds partition %d of a topic, from the next message on." % number)
+                            queue, b"This stream holds partition %d of a topic, from the next message on." % number
+                        )
                 _bind(ask, name, partitions)
             if missing & streams:
                 least_s = topic.least_s if topic else self._retention.keep_s or 0.0

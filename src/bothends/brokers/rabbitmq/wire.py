@@ -48,7 +48,8 @@ def _is_plain(name: str) -> bool:
 
 _OWN = struct.Struct(">20si17sq")
 _PARTITION_IS, _STAMP_IS, _KEY_IS = (
-    _short(name.encode()) + kind for name, kind in ((PARTITION, b"I"), (STAMP, b"l"), (KEY, b"S")))
+    _short(name.encode()) + kind for name, kind in ((PARTITION, b"I"), (STAMP, b"l"), (KEY, b"S"))
+)
 
 
 class Publication(NamedTuple):
@@ -73,8 +74,11 @@ def _layout(names: tuple[str, ...]) -> _Layout | None:
         return None
     present: dict[str, Any] = {field: "" for field, name in ATTRIBUTES if name in names}
     flags = BasicProperties(headers={}, delivery_mode=2, timestamp=0, **present).encode()[0]
-    return _Layout([_short(name.encode()) + b"S" for name in names], flags,
-                   [names.index(name) if name in names else None for _, name in ATTRIBUTES])
+    return _Layout(
+        [_short(name.encode()) + b"S" for name in names],
+        flags,
+        [names.index(name) if name in names else None for _, name in ATTRIBUTES],
+    )
 
 
 def _encoded(record: Outgoing, partition: int) -> tuple[bytes, bytes] | None:
@@ -93,10 +97,22 @@ def _encoded(record: Outgoing, partition: int) -> tuple[bytes, bytes] | None:
         table += _KEY_IS + _LENGTHS[len(key)] + key
     table += b"".join([field + _LENGTHS[len(value)] + value for field, value in zip(layout.fields, values, strict=True)])
     id, kind, source, content_type, correlation = [
-        b"" if at is None else b"%c%b" % (len(values[at]), values[at]) for at in layout.attributes]
-    return kind or b"\0", b"".join((
-        layout.flags, content_type, len(table).to_bytes(4), table, b"\2", correlation, id, (now_ms // 1000).to_bytes(8), kind,
-        source))
+        b"" if at is None else b"%c%b" % (len(values[at]), values[at]) for at in layout.attributes
+    ]
+    return kind or b"\0", b"".join(
+        (
+            layout.flags,
+            content_type,
+            len(table).to_bytes(4),
+            table,
+            b"\2",
+            correlation,
+            id,
+            (now_ms // 1000).to_bytes(8),
+            kind,
+            source,
+        )
+    )
 
 
 def frames_of(record: Outgoing, partition: int, channel: int, frame_max: int) -> Publication:
@@ -108,11 +124,16 @@ def frames_of(record: Outgoing, partition: int, channel: int, frame_max: int) ->
         mandatory = bool(exchange) or not address.startswith(_DIRECT)
         encoded = _short(address), b"".join(given.encode())
     route, properties = _short(exchange.encode()) + encoded[0], encoded[1]
-    parts = [_PUBLISH.pack(1, channel, len(route) + 7, 60, 40, 0), route,
-             _HEADER.pack(mandatory, _END[0], 2, channel, len(properties) + 12, 60, 0, len(body)), properties, _END]
+    parts = [
+        _PUBLISH.pack(1, channel, len(route) + 7, 60, 40, 0),
+        route,
+        _HEADER.pack(mandatory, _END[0], 2, channel, len(properties) + 12, 60, 0, len(body)),
+        properties,
+        _END,
+    ]
     most = frame_max - _AROUND_BODY
     for start in range(0, len(body), most):
-        part = body[start:start + most]
+        part = body[start : start + most]
         parts += (_BODY.pack(3, channel, len(part)), part, _END)
     return Publication(b"".join(parts), not exchange)
 
@@ -120,8 +141,9 @@ def frames_of(record: Outgoing, partition: int, channel: int, frame_max: int) ->
 # Reading
 
 _SIZE = struct.Struct(">I").unpack_from
-_NUMBERS = {_short(name.encode()) + kind: (name, size) for name in (PARTITION, STAMP, OFFSET)
-            for kind, size in ((b"I", 4), (b"l", 8))}
+_NUMBERS = {
+    _short(name.encode()) + kind: (name, size) for name in (PARTITION, STAMP, OFFSET) for kind, size in ((b"I", 4), (b"l", 8))
+}
 
 
 @lru_cache(_LAYOUTS_MAX)
@@ -146,7 +168,7 @@ def usual_fields(properties: bytes) -> tuple[int, bytes | None, Headers, int] | 
         field = properties[at:start]
         if name := _text_name(field):
             at = start + 4 + _SIZE(properties, start)[0]
-            texts[name] = properties[start + 4:at]
+            texts[name] = properties[start + 4 : at]
         elif number := _NUMBERS.get(field):
             at = start + number[1]
             numbers[number[0]] = int.from_bytes(properties[start:at], signed=True)

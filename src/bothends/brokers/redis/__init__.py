@@ -43,8 +43,9 @@ class RedisBroker(RecordsBroker):
             raise ConfigError(f"{mask(url)} is no URL that redis-py can use: {error}") from error
 
     def open_records(self) -> RedisRecords:
-        return RedisRecords(self._address, self._keep_s, persistent=self._persistent, writes=self._store is None,
-                            written=self._written)
+        return RedisRecords(
+            self._address, self._keep_s, persistent=self._persistent, writes=self._store is None, written=self._written
+        )
 
     def risks(self, topic: str | None = None) -> list[Risk]:
         if topic:

@@ -29,17 +29,24 @@ def errors(url: str) -> Iterator[None]:
     try:
         yield
     except redis.OutOfMemoryError as error:
-        raise PublishError(f"{mask(url)} has no memory left: raise maxmemory, or keep records for a shorter time",
-                           blame=Blame.BROKER, reason="disk_full") from error
+        raise PublishError(
+            f"{mask(url)} has no memory left: raise maxmemory, or keep records for a shorter time",
+            blame=Blame.BROKER,
+            reason="disk_full",
+        ) from error
     except redis.AuthenticationError as error:
-        raise PublishError(f"{mask(url)}: denied ({error}); correct the user and the password in the URL", blame=Blame.BROKER,
-                           reason="denied") from error
+        raise PublishError(
+            f"{mask(url)}: denied ({error}); correct the user and the password in the URL", blame=Blame.BROKER, reason="denied"
+        ) from error
     except redis.RedisError as error:
         said = str(error).rpartition("caused error: ")[2]  # the text before it quotes the record
         if isinstance(error, NoPermissionError) or "NOPERM" in said:
             command = re.search(r"'([^']+)' command", said)
-            raise PublishError(f"{mask(url)}: denied ({said}); grant it with ACL SETUSER: "
-                               + (f"+{command[1]}" if command else _KEYS), blame=Blame.BROKER, reason="denied") from error
+            raise PublishError(
+                f"{mask(url)}: denied ({said}); grant it with ACL SETUSER: " + (f"+{command[1]}" if command else _KEYS),
+                blame=Blame.BROKER,
+                reason="denied",
+            ) from error
         raise PublishError(f"{mask(url)}: {error}", blame=Blame.BROKER, reason="unavailable") from error
 
 
@@ -70,7 +77,8 @@ def connect(url: str, timeout_s: float | None = None) -> Any:
     timeout_s = ANSWER_S if timeout_s is None else timeout_s
     # No retries: a repeated transaction would append its entries twice. No callbacks: dictionaries would lose repeated headers.
     client = redis.Redis.from_url(
-        url, protocol=2, socket_timeout=timeout_s, socket_connect_timeout=timeout_s, retry=Retry(NoBackoff(), 0))
+        url, protocol=2, socket_timeout=timeout_s, socket_connect_timeout=timeout_s, retry=Retry(NoBackoff(), 0)
+    )
     client.response_callbacks.clear()
     pool = client.connection_pool
     pool.connection_class = type("InTime", (_InTime, pool.connection_class), {})

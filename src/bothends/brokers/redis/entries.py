@@ -68,11 +68,18 @@ def record_of(partition: Partition, log: str, id: bytes, fields: list[bytes]) ->
     pairs = list(zip(fields[::2], fields[1::2], strict=True))
     if fields[0:5:2] in _FIRST_FIELDS and (at_ms := _time_of(fields[5])) >= 0:
         (has_body, body), (has_key, key) = pairs[:2]
-        return Record(origin, None if has_key == _ABSENT else key, None if has_body == _ABSENT else body, _headers(pairs[3:]),
-                      at_ms, log)
+        return Record(
+            origin, None if has_key == _ABSENT else key, None if has_body == _ABSENT else body, _headers(pairs[3:]), at_ms, log
+        )
     named = dict(pairs)
-    return Record(origin, named.get(b"key"), named.get(b"body"), _headers([p for p in pairs if p[0] not in (b"key", b"body")]),
-                  _time_of(id.partition(b"-")[0]), log)
+    return Record(
+        origin,
+        named.get(b"key"),
+        named.get(b"body"),
+        _headers([p for p in pairs if p[0] not in (b"key", b"body")]),
+        _time_of(id.partition(b"-")[0]),
+        log,
+    )
 
 
 def own_records(partition: Partition, log: str, entries: Sequence[tuple[bytes, list[bytes]]]) -> list[Record]:
@@ -93,9 +100,16 @@ def own_records(partition: Partition, log: str, entries: Sequence[tuple[bytes, l
             at, at_ms = fields[5], _time_of(fields[5])
         if at_ms < 0:
             break
-        records.append(Record(
-            position_of((topic, number, int(id[2:]) - 1)), fields[3] if has_key else None, fields[1] if has_body else None,
-            list(zip(decoded, fields[7::2])), at_ms, log))  # noqa: B905
+        records.append(
+            Record(
+                position_of((topic, number, int(id[2:]) - 1)),
+                fields[3] if has_key else None,
+                fields[1] if has_body else None,
+                list(zip(decoded, fields[7::2])),  # noqa: B905
+                at_ms,
+                log,
+            )
+        )
     return records
 
 

@@ -202,8 +202,9 @@ class RedisRecords:
                 self._turn += key is None
                 number = (self._turn if key is None else zlib.crc32(key)) % topics[name].partitions
                 streams.append(stream := f"{name}:{number}")
-                pipe.execute_command("XADD", stream, "NOMKSTREAM", "*" if stream in self._timed else "0-*",
-                                     *entry_of(record, at))
+                pipe.execute_command(
+                    "XADD", stream, "NOMKSTREAM", "*" if stream in self._timed else "0-*", *entry_of(record, at)
+                )
             try:
                 answers = pipe.execute(raise_on_error=False)
             except NoPermissionError as error:
@@ -249,8 +250,12 @@ class RedisRecords:
                 denied.add(name)
         if not denied or "' command" in str(error):
             raise error
-        refusal = PublishError(f"denied: this user may not write to {', '.join(sorted(denied))}; grant it with ACL SETUSER: "
-                               + " ".join(f"~{name}:*" for name in sorted(denied)), blame=Blame.TOPIC, reason="denied")
+        refusal = PublishError(
+            f"denied: this user may not write to {', '.join(sorted(denied))}; grant it with ACL SETUSER: "
+            + " ".join(f"~{name}:*" for name in sorted(denied)),
+            blame=Blame.TOPIC,
+            reason="denied",
+        )
         return refused_topics(records, denied, refusal)
 
     # Reading
@@ -259,8 +264,10 @@ class RedisRecords:
         found = self.topic(topic)
         streams = [f"{topic}:{number}" for number in range(found.partitions if found else 0)]
         with errors(self._url):
-            return [(self._removals.low(stream, extent), extent.high) if (extent := self._removals.extent(stream)) else (0, 0)
-                    for stream in streams]
+            return [
+                (self._removals.low(stream, extent), extent.high) if (extent := self._removals.extent(stream)) else (0, 0)
+                for stream in streams
+            ]
 
     def _range(self, partition: Partition, offset: int, most: int) -> tuple[Topic | None, list[Record], bytes | None]:
         """Returns the topic, its records from ``offset`` on, and the id before which they end because it has no offset.
@@ -276,7 +283,7 @@ class RedisRecords:
         if before != after or (found := _read_topic(after)) is None:
             return None, [], None
         records = own_records(partition, found.id, entries)
-        for id, fields in entries[len(records):]:
+        for id, fields in entries[len(records) :]:
             record = record_of(partition, found.id, id, fields)
             if record.origin.offset >= FOREIGN - 1 and not has_offset(id):
                 return found, records, id
@@ -356,8 +363,16 @@ class RedisRecords:
             time.sleep(timeout_s)
             return
         streams = [f"{topic}:{number}" for topic, number in self._ended]
-        found = self._ask("XREAD", "COUNT", 1, "BLOCK", max(1, int(min(timeout_s, _BLOCK_S) * 1000)), "STREAMS", *streams,
-                          *(id_of(offset - 1) for offset in self._ended.values()))
+        found = self._ask(
+            "XREAD",
+            "COUNT",
+            1,
+            "BLOCK",
+            max(1, int(min(timeout_s, _BLOCK_S) * 1000)),
+            "STREAMS",
+            *streams,
+            *(id_of(offset - 1) for offset in self._ended.values()),
+        )
         self._quiet, self._waited = {} if found else dict(self._ended), True
 
     # Retention
@@ -414,23 +429,36 @@ class RedisRecords:
 
 
 def _taken(topic: str, key: str) -> str:
-    return (f"topic {topic!r} needs the key {key!r} for a stream, and another program keeps data there: give events a database "
-            f"of their own, such as redis://host/1")
+    return (
+        f"topic {topic!r} needs the key {key!r} for a stream, and another program keeps data there: give events a database "
+        f"of their own, such as redis://host/1"
+    )
 
 
 def _too_large(partition: Partition, id: bytes) -> PublishError:
     return PublishError(
         f"stream {stream_of(partition)!r} cannot be read from the entry {id.decode()} on, since another program gave it an id "
         f"that is too large for an offset: have that program use XADD with the id *, copy the unread entries, delete the "
-        f"stream, and add them again", blame=Blame.TOPIC, reason="storage")
+        f"stream, and add them again",
+        blame=Blame.TOPIC,
+        reason="storage",
+    )
 
 
 def _deleted(partition: Partition, offset: int, extent: Extent) -> PositionLost:
     topic, number = partition
-    return PositionLost(topic, number, position=offset, low=extent.deleted + 1, high=extent.high, what=(
-        f"another program has deleted the entry {id_of(extent.deleted)}, and maybe earlier ones, before this consumer read it "
-        f"(XDEL). Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} "
-        f"--to {extent.deleted + 1}"))
+    return PositionLost(
+        topic,
+        number,
+        position=offset,
+        low=extent.deleted + 1,
+        high=extent.high,
+        what=(
+            f"another program has deleted the entry {id_of(extent.deleted)}, and maybe earlier ones, before this consumer read "
+            f"it (XDEL). Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} "
+            f"--to {extent.deleted + 1}"
+        ),
+    )
 
 
 def _read_topic(text: bytes | None) -> Topic | None:

@@ -53,8 +53,13 @@ class Removals:
                 return None
             raise
         high, first, added = offset_of(found[b"last-generated-id"]) + 1, found[b"first-entry"], found[b"entries-added"]
-        return Extent(offset_of(first[0]) if first else high, high, added, added - found[b"length"],
-                      offset_of(found[b"max-deleted-entry-id"]))
+        return Extent(
+            offset_of(first[0]) if first else high,
+            high,
+            added,
+            added - found[b"length"],
+            offset_of(found[b"max-deleted-entry-id"]),
+        )
 
     def low(self, stream: str, extent: Extent) -> int:
         """Returns the lowest offset from which on no entry is known or suspected to be trimmed."""

@@ -47,30 +47,54 @@ def errors_of(info: dict[str, str], persistent: bool) -> Iterator[Risk]:
     if int(info["redis_version"].partition(".")[0]) < 7:
         yield Risk("error", "version", f"it is version {info['redis_version']}", "version 7 is needed")
     if info.get("cluster_enabled") == "1":
-        yield Risk("error", "cluster", "it is a cluster, whose transactions cannot span a topic's partitions",
-                   "use one server with replicas")
+        yield Risk(
+            "error",
+            "cluster",
+            "it is a cluster, whose transactions cannot span a topic's partitions",
+            "use one server with replicas",
+        )
     policy = info.get("maxmemory_policy", "noeviction")
     if policy != "noeviction" and not policy.startswith("volatile-"):  # those evict only keys that expire
-        yield Risk("error", "eviction", f"it deletes streams when memory is short (maxmemory-policy is {policy})",
-                   "run CONFIG SET maxmemory-policy noeviction, and write it into redis.conf")
+        yield Risk(
+            "error",
+            "eviction",
+            f"it deletes streams when memory is short (maxmemory-policy is {policy})",
+            "run CONFIG SET maxmemory-policy noeviction, and write it into redis.conf",
+        )
     if persistent and info.get("aof_enabled") == "0":
-        yield Risk("error", "persistence", "a restart would lose events (appendonly is no)",
-                   "run CONFIG SET appendonly yes, and write it into redis.conf; where the provider keeps data safe by other "
-                   "means, add ?persistence=unchecked to the URL")
+        yield Risk(
+            "error",
+            "persistence",
+            "a restart would lose events (appendonly is no)",
+            "run CONFIG SET appendonly yes, and write it into redis.conf; where the provider keeps data safe by other "
+            "means, add ?persistence=unchecked to the URL",
+        )
 
 
 def warnings_of(client: Any, info: dict[str, str]) -> Iterator[Risk]:
     if "used_memory" not in info:
-        yield Risk("unknown", "eviction", "INFO is denied, so a server that evicts or forgets streams is not refused",
-                   "grant +info, or see that appendonly is yes and that maxmemory-policy is not allkeys-*")
+        yield Risk(
+            "unknown",
+            "eviction",
+            "INFO is denied, so a server that evicts or forgets streams is not refused",
+            "grant +info, or see that appendonly is yes and that maxmemory-policy is not allkeys-*",
+        )
     if server_ms(client) is None:
         yield Risk("warning", "clock", "TIME is denied, so this user removes no expired records", "grant +time")
     if 0 < 0.8 * int(info.get("maxmemory", 0)) < int(info.get("used_memory", 0)):
-        yield Risk("warning", "memory", "more than 80 % of maxmemory is used, and a full server takes no events",
-                   "raise maxmemory, or keep records for a shorter time")
+        yield Risk(
+            "warning",
+            "memory",
+            "more than 80 % of maxmemory is used, and a full server takes no events",
+            "raise maxmemory, or keep records for a shorter time",
+        )
     if int(info.get("connected_slaves", 0)):
-        yield Risk("warning", "asynchronous-standby", "writes wait for no replica, so a failover can lose the latest events",
-                   "restart a failed primary instead of promoting a replica")
+        yield Risk(
+            "warning",
+            "asynchronous-standby",
+            "writes wait for no replica, so a failover can lose the latest events",
+            "restart a failed primary instead of promoting a replica",
+        )
     try:
         syncs = client.execute_command("CONFIG", "GET", "appendfsync")[1:]
     except redis.ResponseError:  # providers often forbid CONFIG
@@ -78,5 +102,9 @@ def warnings_of(client: Any, info: dict[str, str]) -> Iterator[Risk]:
     if not syncs or info.get("aof_enabled") != "1":
         yield Risk("unknown", "fsync", "it does not show when events reach the disk", "ask what a power failure can lose")
     elif syncs != [b"always"]:
-        yield Risk("warning", "fsync", f"appendfsync is {syncs[0].decode()}, so a power failure can lose the latest events",
-                   "set appendfsync always")
+        yield Risk(
+            "warning",
+            "fsync",
+            f"appendfsync is {syncs[0].decode()}, so a power failure can lose the latest events",
+            "set appendfsync always",
+        )

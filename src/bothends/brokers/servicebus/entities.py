@@ -99,9 +99,17 @@ class Entities:
         return TopicState("ok", 1)
 
     def create_topic(self, name: str) -> bool:
-        return self._topic(topic_name(name)) is None and _made(name, lambda: self._admin.create_topic(
-            topic_name(name), requires_duplicate_detection=True, support_ordering=True, max_size_in_megabytes=_TOPIC_MEGABYTES,
-            duplicate_detection_history_time_window=timedelta(minutes=10), user_metadata=json.dumps({"topic": name})))
+        return self._topic(topic_name(name)) is None and _made(
+            name,
+            lambda: self._admin.create_topic(
+                topic_name(name),
+                requires_duplicate_detection=True,
+                support_ordering=True,
+                max_size_in_megabytes=_TOPIC_MEGABYTES,
+                duplicate_detection_history_time_window=timedelta(minutes=10),
+                user_metadata=json.dumps({"topic": name}),
+            ),
+        )
 
     def delete_topic(self, name: str) -> None:
         _unless("unknown_topic", name, lambda: self._admin.delete_topic(topic_name(name)))
@@ -123,28 +131,47 @@ class Entities:
         notes, created = _notes(settings.user_metadata), counts.created_at_utc
         own = queue_of(place.topic) is None
         source = self._sources[place] = Source(
-            address, bool(settings.requires_session), settings.lock_duration.total_seconds(), str(created or ""))
+            address, bool(settings.requires_session), settings.lock_duration.total_seconds(), str(created or "")
+        )
         broken, risks = self._faults(address, settings, counts, own=own)
         return QueueState(
-            str(address), ordered=source.has_sessions, waiting=counts.active_message_count,
-            keep_s=keep.total_seconds() if keep < _FOREVER else None, id=source.id, broken=broken, risks=tuple(risks),
+            str(address),
+            ordered=source.has_sessions,
+            waiting=counts.active_message_count,
+            keep_s=keep.total_seconds() if keep < _FOREVER else None,
+            id=source.id,
+            broken=broken,
+            risks=tuple(risks),
             deliveries_max=None if settings.max_delivery_count == _DELIVERIES_MAX else settings.max_delivery_count,
-            owner=DatabaseId(notes["database"], notes.get("database_name", "")) if own and "database" in notes else None)
+            owner=DatabaseId(notes["database"], notes.get("database_name", "")) if own and "database" in notes else None,
+        )
 
     def _faults(self, address: Address, settings: Any, counts: Any, *, own: bool) -> tuple[str, list[Risk]]:
         broken, risks = "", list(_idle_deletion(str(address), settings))
         if counts.dead_letter_message_count:
-            risks.append(Risk(
-                "warning", "servicebus-dead-letters", f"the service has moved {counts.dead_letter_message_count} messages of "
-                f"{address} to its own dead-letter queue, which bothends does not read", "send them again, with a session id"))
+            risks.append(
+                Risk(
+                    "warning",
+                    "servicebus-dead-letters",
+                    f"the service has moved {counts.dead_letter_message_count} messages of "
+                    f"{address} to its own dead-letter queue, which bothends does not read",
+                    "send them again, with a session id",
+                )
+            )
         if own:
             with translated(address):
                 filters = [rule.filter for rule in self._admin.list_rules(*address)]
             if not filters:
                 broken = "it has no rule, and so gets no events; add a rule with the filter 1=1"
             elif not any(isinstance(one, TrueRuleFilter) or getattr(one, "sql_expression", "") == "1=1" for one in filters):
-                risks.append(Risk("warning", "servicebus-filter", f"{address} gets only the events that its rules select",
-                                  "add a rule with the filter 1=1, unless the consumer needs no others"))
+                risks.append(
+                    Risk(
+                        "warning",
+                        "servicebus-filter",
+                        f"{address} gets only the events that its rules select",
+                        "add a rule with the filter 1=1, unless the consumer needs no others",
+                    )
+                )
         if settings.forward_to:
             broken = f"it forwards its messages to {settings.forward_to}; remove ForwardTo, or read that queue"
         if settings.status in ("Disabled", "ReceiveDisabled"):
@@ -155,9 +182,17 @@ class Entities:
         address = address_of(place)
         if self._subscription(address) is not None:
             return False
-        return _made(address, lambda: self._admin.create_subscription(
-            *address, requires_session=True, max_delivery_count=_DELIVERIES_MAX, dead_lettering_on_message_expiration=True,
-            lock_duration=timedelta(seconds=self._namespace.lease_s), user_metadata=json.dumps({"consumer": place.group})))
+        return _made(
+            address,
+            lambda: self._admin.create_subscription(
+                *address,
+                requires_session=True,
+                max_delivery_count=_DELIVERIES_MAX,
+                dead_lettering_on_message_expiration=True,
+                lock_duration=timedelta(seconds=self._namespace.lease_s),
+                user_metadata=json.dumps({"consumer": place.group}),
+            ),
+        )
 
     def places(self, group: str) -> list[Place]:
         with translated(self._namespace.host):
@@ -190,11 +225,23 @@ class Entities:
             return []
         risks = _idle_deletion(topic, found)
         if found.enable_partitioning:
-            risks.append(Risk("error", "servicebus-partitioned", f"{topic} is partitioned, and refuses batches of several keys",
-                              "create it without partitioning"))
+            risks.append(
+                Risk(
+                    "error",
+                    "servicebus-partitioned",
+                    f"{topic} is partitioned, and refuses batches of several keys",
+                    "create it without partitioning",
+                )
+            )
         if found.enable_express:
-            risks.append(Risk("error", "servicebus-express", f"{topic} confirms messages before it has stored them",
-                              "set EnableExpress to false"))
+            risks.append(
+                Risk(
+                    "error",
+                    "servicebus-express",
+                    f"{topic} confirms messages before it has stored them",
+                    "set EnableExpress to false",
+                )
+            )
         return risks
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
@@ -203,12 +250,31 @@ class Entities:
             return [Resource("rights", "worker", {"Azure Service Bus Data Owner": queue.partition("/subscriptions/")[0]})]
         name = topic_name(topic)
         return [
-            Resource("topic", name, {"RequiresDuplicateDetection": "true", "SupportOrdering": "true",
-                                     "EnablePartitioning": "false", "MaxSizeInMegabytes": str(_TOPIC_MEGABYTES)}),
-            *(Resource("subscription", address, {
-                "RequiresSession": "true", "MaxDeliveryCount": str(_DELIVERIES_MAX), "DeadLetteringOnMessageExpiration": "true",
-                "LockDuration": f"PT{self._namespace.lease_s:g}S"}) for address in addresses),
-            Resource("rights", "relay and worker", {"Azure Service Bus Data Owner": name})]
+            Resource(
+                "topic",
+                name,
+                {
+                    "RequiresDuplicateDetection": "true",
+                    "SupportOrdering": "true",
+                    "EnablePartitioning": "false",
+                    "MaxSizeInMegabytes": str(_TOPIC_MEGABYTES),
+                },
+            ),
+            *(
+                Resource(
+                    "subscription",
+                    address,
+                    {
+                        "RequiresSession": "true",
+                        "MaxDeliveryCount": str(_DELIVERIES_MAX),
+                        "DeadLetteringOnMessageExpiration": "true",
+                        "LockDuration": f"PT{self._namespace.lease_s:g}S",
+                    },
+                )
+                for address in addresses
+            ),
+            Resource("rights", "relay and worker", {"Azure Service Bus Data Owner": name}),
+        ]
 
     def close(self) -> None:
         self._admin.close()
@@ -217,5 +283,11 @@ class Entities:
 def _idle_deletion(name: str, settings: Any) -> list[Risk]:
     if (settings.auto_delete_on_idle or _FOREVER) >= _FOREVER:
         return []
-    return [Risk("error", "servicebus-auto-delete", f"the service deletes {name} with its messages after "
-                 f"{settings.auto_delete_on_idle} without use", "remove AutoDeleteOnIdle")]
+    return [
+        Risk(
+            "error",
+            "servicebus-auto-delete",
+            f"the service deletes {name} with its messages after {settings.auto_delete_on_idle} without use",
+            "remove AutoDeleteOnIdle",
+        )
+    ]

@@ -58,14 +58,17 @@ def encode(message_bytes: int, record: Outgoing) -> Encoded:
         values[f"{_PREFIX}again-{len(values):06}-{name}" if name in values else name] = value
     properties: dict[Any, Any] = dict(_text(name, value) for name, value in values.items())
     known: dict[str, Any] = {
-        field: values[name].decode() for field, name in _ATTRIBUTES if _SHORT.fullmatch(values.get(name, b""))}
+        field: values[name].decode() for field, name in _ATTRIBUTES if _SHORT.fullmatch(values.get(name, b""))
+    }
     sizes = [len(name.encode()) + len(text.encode()) + _FIELD_BYTES for name, text in (properties | known).items()]
     size = len(record.value or b"") + sum(sizes) + _MESSAGE_BYTES
     if size > message_bytes + _SLACK_BYTES or max(sizes) > _PROPERTY_MAX or sum(sizes) > _PROPERTIES_MAX:
         raise PublishError(
             f"the message has {size} bytes, {sum(sizes)} of them in headers; Service Bus takes {message_bytes}, "
             f"{_PROPERTIES_MAX} in headers and {_PROPERTY_MAX} in one; store the data elsewhere, and send its address",
-            blame=Blame.MESSAGE, reason="too_large")
+            blame=Blame.MESSAGE,
+            reason="too_large",
+        )
     known |= {"session_id": session, "message_id": digest}
     return Encoded(ServiceBusMessage(record.value or b"", application_properties=properties, **known), size)
 
@@ -122,8 +125,14 @@ def record_of(partition: Partition, log: str, message: ServiceBusReceivedMessage
     headers = [(name.removeprefix(_ESCAPED), value) for name, value in given.items() if name not in again]
     headers += [(own.removeprefix(_ESCAPED), given[name]) for name, own in again.items()]
     at = message.enqueued_time_utc
-    return Record(RecordPosition(*partition, message.sequence_number or 0), key, None if tombstone else _body(message), headers,
-                  int(at.timestamp() * 1000) if at else -1, log)
+    return Record(
+        RecordPosition(*partition, message.sequence_number or 0),
+        key,
+        None if tombstone else _body(message),
+        headers,
+        int(at.timestamp() * 1000) if at else -1,
+        log,
+    )
 
 
 def _envelope(topic: str, message: ServiceBusReceivedMessage, given: Mapping[str, bytes]) -> dict[str, bytes]:

@@ -26,7 +26,11 @@ __all__ = ["Address", "Namespace", "address_of", "topic_name", "translated"]
 
 _MANAGEMENT_S = 2.5
 _NUMBERS = {
-    "lease_s": (15, 1, 300), "wait_s": (55, 0.1, 60), "sessions": (32, 1, 256), "message_bytes": (256_000, 1, 1_000_000)}
+    "lease_s": (15, 1, 300),
+    "wait_s": (55, 0.1, 60),
+    "sessions": (32, 1, 256),
+    "message_bytes": (256_000, 1, 1_000_000),
+}
 """Default, lowest and highest value of each option."""
 _PLAIN_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?")
 _MAPPED_NAME = re.compile(r".*--[0-9a-f]{16}")
@@ -46,7 +50,7 @@ def _allowed(name: str, most: int) -> str:
     """Service Bus ignores case, and wants a letter or digit at both ends. Any other name ends in its hash."""
     if len(name) <= most and _PLAIN_NAME.fullmatch(name) and not _MAPPED_NAME.fullmatch(name):
         return name
-    start = re.sub(r"[^a-z0-9._-]", "-", name.lower()).lstrip("._-")[:most - 18] or "x"
+    start = re.sub(r"[^a-z0-9._-]", "-", name.lower()).lstrip("._-")[: most - 18] or "x"
     return f"{start}--{hashlib.sha256(name.encode()).hexdigest()[:16]}"
 
 
@@ -112,9 +116,11 @@ class Namespace:
         self.sessions, self.message_bytes = int(sessions), int(size)
         policy, _, key = map(unquote, user.partition(":"))
         if not re.fullmatch(r"[\w.-]+(:\d{1,5})?", self._authority) or path.strip("/") or (user and not (policy and key)):
-            raise ConfigError(f"{wrong}write servicebus://NAME.servicebus.windows.net, or put POLICY:KEY@ before the host, "
-                              f"with %2F for each / of the key")
-        (host, port), = addresses(self._authority)
+            raise ConfigError(
+                f"{wrong}write servicebus://NAME.servicebus.windows.net, or put POLICY:KEY@ before the host, "
+                f"with %2F for each / of the key"
+            )
+        ((host, port),) = addresses(self._authority)
         self.host = host.lower()
         if ";" in policy + key:
             raise ConfigError(f"{wrong}POLICY and KEY have no ';'; take them from SharedAccessKeyName and SharedAccessKey")
@@ -122,8 +128,10 @@ class Namespace:
             raise ConfigError(f"{wrong}the SDK knows only port 5671 with TLS; for an emulator, add tls=false")
         if not self._tls and not user:
             raise ConfigError(f"{wrong}tls=false is for emulators, and needs POLICY:KEY@ before the host")
-        self._secret = user and (f"Endpoint=sb://{self.host if self._tls else self._authority};SharedAccessKeyName={policy};"
-                                 f"SharedAccessKey={key};UseDevelopmentEmulator={str(not self._tls).lower()}")
+        self._secret = user and (
+            f"Endpoint=sb://{self.host if self._tls else self._authority};SharedAccessKeyName={policy};"
+            f"SharedAccessKey={key};UseDevelopmentEmulator={str(not self._tls).lower()}"
+        )
         self._credential: DefaultAzureCredential | None = None
         self._making = threading.Lock()
 
@@ -135,7 +143,10 @@ class Namespace:
     def client(self, opening_s: float) -> ServiceBusClient:
         """``opening_s`` limits the opening of each sender or receiver."""
         options: dict[str, Any] = {
-            "retry_total": 0, "try_timeout": opening_s, "ssl_context": tls_context() if self._tls else None}
+            "retry_total": 0,
+            "try_timeout": opening_s,
+            "ssl_context": tls_context() if self._tls else None,
+        }
         if self._secret:
             return ServiceBusClient.from_connection_string(self._secret, **options)
         return ServiceBusClient(self.host, self._chain(), **options)

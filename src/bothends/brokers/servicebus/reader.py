@@ -126,14 +126,22 @@ class SessionReader:
     # Threads
 
     def _wanted(self) -> bool:
-        return (not self._closed and self._lost is None and time.monotonic() < self._asked_s + _ASKING_S
-                and self._arrived_bytes < _ARRIVED_BYTES)
+        return (
+            not self._closed
+            and self._lost is None
+            and time.monotonic() < self._asked_s + _ASKING_S
+            and self._arrived_bytes < _ARRIVED_BYTES
+        )
 
     def _start(self, waiting: int) -> None:
         """Starts threads until so many wait. The caller has the lock."""
         most = self._namespace.sessions if self._source.has_sessions else 1
-        while (len(self._waiting) < waiting and len(self._working) < most and self._wanted()
-               and time.monotonic() >= self._not_before_s):
+        while (
+            len(self._waiting) < waiting
+            and len(self._working) < most
+            and self._wanted()
+            and time.monotonic() >= self._not_before_s
+        ):
             after_gap = bool(self._threads) and not self._working
             thread = threading.Thread(target=self._run, args=(after_gap,), name="bothends-receive", daemon=True)
             thread.start()
@@ -168,8 +176,11 @@ class SessionReader:
         """Only a connected receiver learns of a deletion. A new topic or queue uses the old one's sequence numbers again."""
         address = self._source.address
         with self._namespace.management() as admin:
-            counts = (admin.get_subscription_runtime_properties(*address) if address.subscription
-                      else admin.get_queue_runtime_properties(address.name))
+            counts = (
+                admin.get_subscription_runtime_properties(*address)
+                if address.subscription
+                else admin.get_queue_runtime_properties(address.name)
+            )
         if str(counts.created_at_utc or "") != self._source.id:
             raise PublishError(f"{address} was deleted and made anew", blame=Blame.TOPIC, reason="unknown_topic")
 
@@ -198,8 +209,11 @@ class SessionReader:
         if self._source.has_sessions:
             # Without prefetch, the SDK gives back a message that arrives between two calls, and the next could overtake it.
             options.update(session_id=NEXT_AVAILABLE_SESSION, max_wait_time=wait_s, prefetch_count=_AHEAD, keep_alive=0)
-        receiver = (client.get_subscription_receiver(*address, **options) if address.subscription
-                    else client.get_queue_receiver(address.name, **options))
+        receiver = (
+            client.get_subscription_receiver(*address, **options)
+            if address.subscription
+            else client.get_queue_receiver(address.name, **options)
+        )
         try:
             open_within(wait_s + ANSWER_S, receiver)
         except OperationTimeoutError:

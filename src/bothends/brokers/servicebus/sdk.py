@@ -39,6 +39,7 @@ def tls_context() -> ssl.SSLContext:
 
 def open_within(limit_s: float, handler: ServiceBusSender | ServiceBusReceiver) -> None:
     """The SDK waits for ever for a server that accepts a connection and then says nothing. Ending its socket stops that."""
+
     def end() -> None:
         with suppress(AttributeError, OSError):  # it has no socket, or has closed it meanwhile
             _socket_of(handler).shutdown(socket.SHUT_RDWR)

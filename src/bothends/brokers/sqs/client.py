@@ -27,13 +27,24 @@ QUICK_S, PATIENT_S = 2.0, 10.0
 """Seconds to wait for an answer: on the poll thread, and elsewhere."""
 _CONNECT_S = 2.0
 _LEAST_S = 0.1
-_CREDENTIALS = frozenset({
-    "InvalidClientTokenId", "SignatureDoesNotMatch", "UnrecognizedClient", "InvalidSecurity", "IncompleteSignature",
-    "InvalidSignature", "MissingAuthenticationToken", "ExpiredToken", "InvalidAccessKeyId"})
+_CREDENTIALS = frozenset(
+    {
+        "InvalidClientTokenId",
+        "SignatureDoesNotMatch",
+        "UnrecognizedClient",
+        "InvalidSecurity",
+        "IncompleteSignature",
+        "InvalidSignature",
+        "MissingAuthenticationToken",
+        "ExpiredToken",
+        "InvalidAccessKeyId",
+    }
+)
 _MISSING = frozenset({"NotFound", "NonExistentQueue", "QueueDoesNotExist"})
 _DENIED = frozenset({"AuthorizationError", "AccessDenied", "NotAuthorized", "OptInRequired"})
-_INVALID = frozenset({
-    "InvalidParameter", "InvalidParameterValue", "ParameterValueInvalid", "BatchRequestTooLong", "InvalidMessageContents"})
+_INVALID = frozenset(
+    {"InvalidParameter", "InvalidParameterValue", "ParameterValueInvalid", "BatchRequestTooLong", "InvalidMessageContents"}
+)
 
 
 def unavailable(why: object) -> PublishError:
@@ -70,8 +81,12 @@ class Account:
     def client(self, service: str, timeout_s: float) -> Any:
         """The SDK makes no second attempt: the callers do, with pauses of their own."""
         options = self.options
-        config = Config(connect_timeout=min(timeout_s, _CONNECT_S), read_timeout=timeout_s, tcp_keepalive=True,
-                        retries={"mode": "standard", "total_max_attempts": 1})
+        config = Config(
+            connect_timeout=min(timeout_s, _CONNECT_S),
+            read_timeout=timeout_s,
+            tcp_keepalive=True,
+            retries={"mode": "standard", "total_max_attempts": 1},
+        )
         if not self._using.acquire(timeout=time_left(PATIENT_S)):
             raise unavailable("the search for credentials has not ended")
         try:
@@ -119,8 +134,11 @@ class Clients:
             try:
                 self.account.id = str(self.call("sts.get_caller_identity", "the account")["Account"])
             except PublishError as error:
-                raise PublishError(f"{error}; account= in the URL spares this request to STS", blame=Blame.BROKER,
-                                   reason=error.reason if error.blame is Blame.BROKER else "unavailable") from error
+                raise PublishError(
+                    f"{error}; account= in the URL spares this request to STS",
+                    blame=Blame.BROKER,
+                    reason=error.reason if error.blame is Blame.BROKER else "unavailable",
+                ) from error
         return self.account.id
 
     def arn(self, service: str, name: str) -> str:

@@ -22,14 +22,19 @@ _HASHED = re.compile(r"-[0-9a-f]{12}$")
 _TOPIC_MAX, _GROUP_PART_MAX, _TOPIC_PART_MAX = 251, 36, 37
 """With ``--`` and ``.fifo`` a topic has at most 256 characters, and a queue 80."""
 _READING = (
-    "sqs:GetQueueUrl", "sqs:GetQueueAttributes", "sqs:ReceiveMessage", "sqs:ChangeMessageVisibility", "sqs:DeleteMessage")
+    "sqs:GetQueueUrl",
+    "sqs:GetQueueAttributes",
+    "sqs:ReceiveMessage",
+    "sqs:ChangeMessageVisibility",
+    "sqs:DeleteMessage",
+)
 
 
 def _part(name: str, most: int) -> str:
     """AWS allows no dots, so they become ``_``. A name that could then be taken for another one gets a hash."""
     if len(name) <= most and _PLAIN.fullmatch(name) and not _HASHED.search(name):
         return name.replace(".", "_")
-    return f"{re.sub('[^A-Za-z0-9]', '_', name)[:most - 13]}-{hashlib.sha256(name.encode()).hexdigest()[:12]}"
+    return f"{re.sub('[^A-Za-z0-9]', '_', name)[: most - 13]}-{hashlib.sha256(name.encode()).hexdigest()[:12]}"
 
 
 def topic_name(topic: str) -> str:
@@ -47,13 +52,20 @@ def queue_name(place: Place) -> str:
 
 def statement(topic_arn: str, queue_arn: str) -> dict[str, Any]:
     """Without this in the queue's policy, SNS confirms events and delivers none."""
-    return {"Effect": "Allow", "Principal": {"Service": "sns.amazonaws.com"}, "Action": "sqs:SendMessage",
-            "Resource": queue_arn, "Condition": {"ArnEquals": {"aws:SourceArn": topic_arn}}}
+    return {
+        "Effect": "Allow",
+        "Principal": {"Service": "sns.amazonaws.com"},
+        "Action": "sqs:SendMessage",
+        "Resource": queue_arn,
+        "Condition": {"ArnEquals": {"aws:SourceArn": topic_arn}},
+    }
 
 
 def queue_attributes(topic_arn: str, queue_arn: str) -> dict[str, str]:
     return {
-        "FifoQueue": "true", "DeduplicationScope": "messageGroup", "FifoThroughputLimit": "perMessageGroupId",
+        "FifoQueue": "true",
+        "DeduplicationScope": "messageGroup",
+        "FifoThroughputLimit": "perMessageGroupId",
         "MessageRetentionPeriod": str(KEEP_S),
         "Policy": json.dumps({"Version": "2012-10-17", "Statement": [statement(topic_arn, queue_arn)]}),
     }
@@ -65,8 +77,10 @@ def resources(topic: str, groups: Sequence[str], arn: Callable[[str, str], str])
         rights = dict.fromkeys(_READING, arn("sqs", foreign)) | age
         return [Resource("rights", f"worker of {group}", rights) for group in groups]
     topic_arn = arn("sns", topic_name(topic))
-    found = [Resource("SNS topic", topic_name(topic), dict(TOPIC)),
-             Resource("rights", "relay", dict.fromkeys(("sns:Publish", "sns:GetTopicAttributes"), topic_arn))]
+    found = [
+        Resource("SNS topic", topic_name(topic), dict(TOPIC)),
+        Resource("rights", "relay", dict.fromkeys(("sns:Publish", "sns:GetTopicAttributes"), topic_arn)),
+    ]
     for group in groups:
         name = queue_name(Place(group, topic))
         queue_arn = arn("sqs", name)
@@ -74,7 +88,12 @@ def resources(topic: str, groups: Sequence[str], arn: Callable[[str, str], str])
         found += [
             Resource("SQS queue", name, queue_attributes(topic_arn, queue_arn)),
             Resource("SNS subscription", name, {"TopicArn": topic_arn, "Protocol": "sqs", "Endpoint": queue_arn} | RAW),
-            Resource("rights", f"worker of {group}", dict.fromkeys((*_READING, "sqs:ListQueueTags", "sqs:TagQueue"), queue_arn)
-                     | dict.fromkeys(looking, topic_arn) | age),
+            Resource(
+                "rights",
+                f"worker of {group}",
+                dict.fromkeys((*_READING, "sqs:ListQueueTags", "sqs:TagQueue"), queue_arn)
+                | dict.fromkeys(looking, topic_arn)
+                | age,
+            ),
         ]
     return found

@@ -97,19 +97,31 @@ def encode(record: Outgoing) -> Encoded:
         body, packed["body"] = b64encode(record.value).decode(), "base64"
     else:
         body = text
-    attributes = {name: copy for name, value in record.headers
-                  if name in _COPIED and len(value) <= _COPY_MAX and (copy := _text(value)) and not copy.isspace()}
+    attributes = {
+        name: copy
+        for name, value in record.headers
+        if name in _COPIED and len(value) <= _COPY_MAX and (copy := _text(value)) and not copy.isspace()
+    }
     attributes[_PACKED] = _NO_TEXT.sub(
-        lambda match: f"\\u{ord(match[0]):04x}", json.dumps(packed, ensure_ascii=False, separators=(",", ":")))
+        lambda match: f"\\u{ord(match[0]):04x}", json.dumps(packed, ensure_ascii=False, separators=(",", ":"))
+    )
     size = len(body.encode()) + sum(len(name) + len("String") + len(value.encode()) for name, value in attributes.items())
     if size > BYTES_MAX:
-        raise PublishError(f"topic {record.topic!r}: body and attributes have {size} bytes, and SNS takes {BYTES_MAX}; store "
-                           f"the data elsewhere and send its address", blame=Blame.MESSAGE, reason="too_large")
-    return Encoded({
-        "Message": body, "MessageGroupId": digest if record.key is None else _group_id(record.key),
-        "MessageDeduplicationId": digest,
-        "MessageAttributes": {name: {"DataType": "String", "StringValue": value} for name, value in attributes.items()},
-    }, size)
+        raise PublishError(
+            f"topic {record.topic!r}: body and attributes have {size} bytes, and SNS takes {BYTES_MAX}; store "
+            f"the data elsewhere and send its address",
+            blame=Blame.MESSAGE,
+            reason="too_large",
+        )
+    return Encoded(
+        {
+            "Message": body,
+            "MessageGroupId": digest if record.key is None else _group_id(record.key),
+            "MessageDeduplicationId": digest,
+            "MessageAttributes": {name: {"DataType": "String", "StringValue": value} for name, value in attributes.items()},
+        },
+        size,
+    )
 
 
 def _group_id(key: bytes) -> str:
@@ -130,8 +142,10 @@ def record_of(partition: Partition, message: Mapping[str, Any]) -> Record:
     """Never raises for what a sender wrote: a message that is not understood arrives as it is."""
     system, body, message_id = message.get("Attributes", {}), _bytes(message.get("Body", "")), message["MessageId"]
     origin = RecordPosition(*partition, offset_of(message_id))
-    attributes = {name: _bytes(value.get("StringValue") or value.get("BinaryValue") or b"")
-                  for name, value in message.get("MessageAttributes", {}).items()}
+    attributes = {
+        name: _bytes(value.get("StringValue") or value.get("BinaryValue") or b"")
+        for name, value in message.get("MessageAttributes", {}).items()
+    }
     sent_ms = int(system.get("SentTimestamp", -1))
     if _PACKED not in attributes and (inner := _unwrapped(body)) is not None:
         message_id, body, attributes = inner
@@ -146,9 +160,14 @@ def _unwrapped(body: bytes) -> tuple[str, bytes, dict[str, bytes]] | None:
     """Returns id, body and attributes if ``body`` is a notification of SNS."""
     try:
         found = msgspec.json.decode(body, type=_Notification)
-        return found.message_id, _bytes(found.message), {
-            name: _from_base64(one.value) if one.type.startswith("Binary") else _bytes(one.value)
-            for name, one in found.message_attributes.items()}
+        return (
+            found.message_id,
+            _bytes(found.message),
+            {
+                name: _from_base64(one.value) if one.type.startswith("Binary") else _bytes(one.value)
+                for name, one in found.message_attributes.items()
+            },
+        )
     except _UNREADABLE:
         return None
 

@@ -53,8 +53,14 @@ def options_of(url: str, more: Mapping[str, Any]) -> Options:
     if plain and not host:
         raise ConfigError(f"{mask(url)}: tls=false is for an emulator; name its host and port, or leave the option out")
     return Options(
-        f"{'http' if plain else 'https'}://{host}" if host else None, given.get("region"), given.get("account"),
-        _seconds(url, given, "lease_s"), _seconds(url, given, "wait_s"), unquote(key) or None, unquote(secret) or None)
+        f"{'http' if plain else 'https'}://{host}" if host else None,
+        given.get("region"),
+        given.get("account"),
+        _seconds(url, given, "lease_s"),
+        _seconds(url, given, "wait_s"),
+        unquote(key) or None,
+        unquote(secret) or None,
+    )
 
 
 def _seconds(url: str, given: Mapping[str, str], name: str) -> int:

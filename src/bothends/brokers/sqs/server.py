@@ -86,8 +86,10 @@ class SqsServer:
             return False
         made = self._call("sns.create_topic", f"topic {name!r}", PATIENT_S, Name=topic_name(name), Attributes=layout.TOPIC)
         if made["TopicArn"] != self._topic_arn(name):
-            raise ConfigError(f"these credentials have made {made['TopicArn']}, and the URL names the account "
-                              f"{self._clients.account_id()}; delete that topic, and use credentials of this account")
+            raise ConfigError(
+                f"these credentials have made {made['TopicArn']}, and the URL names the account "
+                f"{self._clients.account_id()}; delete that topic, and use credentials of this account"
+            )
         return True
 
     def delete_topic(self, name: str) -> None:
@@ -98,8 +100,8 @@ class SqsServer:
     def _url(self, name: str) -> str:
         if name not in self._urls:
             self._urls[name] = self._call(
-                "sqs.get_queue_url", f"queue {name!r}", QueueName=name,
-                QueueOwnerAWSAccountId=self._clients.account_id())["QueueUrl"]
+                "sqs.get_queue_url", f"queue {name!r}", QueueName=name, QueueOwnerAWSAccountId=self._clients.account_id()
+            )["QueueUrl"]
         return self._urls[name]
 
     def _ask(self, action: str, name: str, **parameters: Any) -> dict[str, Any]:
@@ -119,9 +121,19 @@ class SqsServer:
 
     def _subscription(self, place: Place) -> str | None:
         queue_arn = self._clients.arn("sqs", queue_name(place))
-        return next((str(one["SubscriptionArn"]) for one in self._pages(
-            "sns.list_subscriptions_by_topic", f"topic {place.topic!r}", "Subscriptions", TopicArn=self._topic_arn(place.topic),
-        ) if one["Endpoint"] == queue_arn and one["SubscriptionArn"].startswith("arn:")), None)
+        return next(
+            (
+                str(one["SubscriptionArn"])
+                for one in self._pages(
+                    "sns.list_subscriptions_by_topic",
+                    f"topic {place.topic!r}",
+                    "Subscriptions",
+                    TopicArn=self._topic_arn(place.topic),
+                )
+                if one["Endpoint"] == queue_arn and one["SubscriptionArn"].startswith("arn:")
+            ),
+            None,
+        )
 
     def _settings_of(self, subscription: str) -> dict[str, str]:
         return dict(self._call("sns.get_subscription_attributes", subscription, SubscriptionArn=subscription)["Attributes"])
@@ -135,14 +147,29 @@ class SqsServer:
         waiting = sum(int(attributes.get(f"ApproximateNumberOfMessages{kind}", 0)) for kind in ("", "NotVisible", "Delayed"))
         limit = json.loads(attributes.get("RedrivePolicy") or "{}").get("maxReceiveCount")
         if limit is not None:
-            risks.append(Risk("warning", "sqs-redrive-policy", f"SQS moves a message out of {name!r} after {limit} deliveries, "
-                              f"and later ones of its key overtake it", "remove the queue's redrive policy"))
+            risks.append(
+                Risk(
+                    "warning",
+                    "sqs-redrive-policy",
+                    f"SQS moves a message out of {name!r} after {limit} deliveries, and later ones of its key overtake it",
+                    "remove the queue's redrive policy",
+                )
+            )
         broken = self._broken(place, attributes, risks) if own else ""
         oldest_s = self._oldest_s(name, risks) if waiting else None
         owner = DatabaseId(_untagged(tags[_OWNER]), _untagged(tags.get(_OWNER_NAME, ""))) if _OWNER in tags else None
         return QueueState(
-            name, attributes.get("FifoQueue") == "true", waiting, oldest_s, float(attributes["MessageRetentionPeriod"]),
-            None if limit is None else int(limit), attributes.get("CreatedTimestamp", ""), owner, broken, tuple(risks))
+            name,
+            attributes.get("FifoQueue") == "true",
+            waiting,
+            oldest_s,
+            float(attributes["MessageRetentionPeriod"]),
+            None if limit is None else int(limit),
+            attributes.get("CreatedTimestamp", ""),
+            owner,
+            broken,
+            tuple(risks),
+        )
 
     def _broken(self, place: Place, attributes: Mapping[str, str], risks: list[Risk]) -> str:
         """Returns why SNS would confirm events that never reach the queue. Adds what is only suspect to ``risks``."""
@@ -152,24 +179,48 @@ class SqsServer:
         if attributes.get("KmsMasterKeyId", "").endswith("alias/aws/sqs"):
             return "SNS cannot deliver to a queue with the key alias/aws/sqs; use SSE-SQS, or a key that SNS may use"
         if topic_arn not in attributes["Policy"]:
-            risks.append(Risk("warning", "sqs-queue-policy", f"the policy of {name!r} does not name {topic_arn}, and events "
-                              f"are lost unless it lets that topic send", _REPAIR))
+            risks.append(
+                Risk(
+                    "warning",
+                    "sqs-queue-policy",
+                    f"the policy of {name!r} does not name {topic_arn}, and events are lost unless it lets that topic send",
+                    _REPAIR,
+                )
+            )
         if (size := int(attributes.get("MaximumMessageSize", BYTES_MAX))) < BYTES_MAX:
-            risks.append(Risk("error", "sqs-message-size", f"SNS confirms events of more than {size} bytes, and {name!r} drops "
-                              f"them", f"set the queue's MaximumMessageSize to {BYTES_MAX} or more"))
+            risks.append(
+                Risk(
+                    "error",
+                    "sqs-message-size",
+                    f"SNS confirms events of more than {size} bytes, and {name!r} drops them",
+                    f"set the queue's MaximumMessageSize to {BYTES_MAX} or more",
+                )
+            )
         try:
             if (subscription := self._subscription(place)) is None:
                 return f"it is not subscribed to {topic_arn}; {_REPAIR}"
             settings = self._settings_of(subscription)
             if settings.get("FilterPolicy", "{}") not in ("", "{}"):
-                risks.append(Risk("warning", "sqs-filter", f"SNS drops events that the filter of {name!r} does not match",
-                                  "check that it lets every event pass that the consumer handles"))
+                risks.append(
+                    Risk(
+                        "warning",
+                        "sqs-filter",
+                        f"SNS drops events that the filter of {name!r} does not match",
+                        "check that it lets every event pass that the consumer handles",
+                    )
+                )
             return "" if _is_raw(settings) else f"its subscription has no raw delivery; {_REPAIR}"
         except PublishError as error:
             if error.blame is Blame.BROKER:
                 raise
-            risks.append(Risk("unknown", "sqs-subscription", f"whether {name!r} is subscribed is not known: {error}",
-                              "allow sns:ListSubscriptionsByTopic and sns:GetSubscriptionAttributes"))
+            risks.append(
+                Risk(
+                    "unknown",
+                    "sqs-subscription",
+                    f"whether {name!r} is subscribed is not known: {error}",
+                    "allow sns:ListSubscriptionsByTopic and sns:GetSubscriptionAttributes",
+                )
+            )
             return ""
 
     def _oldest_s(self, name: str, risks: list[Risk]) -> float | None:
@@ -179,12 +230,25 @@ class SqsServer:
         now = datetime.now(UTC)
         try:
             points = self._call(
-                "cloudwatch.get_metric_statistics", f"queue {name!r}", Namespace="AWS/SQS",
-                MetricName="ApproximateAgeOfOldestMessage", Dimensions=[{"Name": "QueueName", "Value": name}],
-                StartTime=now - timedelta(minutes=15), EndTime=now, Period=60, Statistics=["Maximum"]).get("Datapoints")
+                "cloudwatch.get_metric_statistics",
+                f"queue {name!r}",
+                Namespace="AWS/SQS",
+                MetricName="ApproximateAgeOfOldestMessage",
+                Dimensions=[{"Name": "QueueName", "Value": name}],
+                StartTime=now - timedelta(minutes=15),
+                EndTime=now,
+                Period=60,
+                Statistics=["Maximum"],
+            ).get("Datapoints")
         except PublishError as error:
-            risks.append(Risk("unknown", "sqs-oldest-age", f"health cannot warn before messages of {name!r} expire: {error}",
-                              "allow cloudwatch:GetMetricStatistics, or set an alarm on ApproximateAgeOfOldestMessage"))
+            risks.append(
+                Risk(
+                    "unknown",
+                    "sqs-oldest-age",
+                    f"health cannot warn before messages of {name!r} expire: {error}",
+                    "allow cloudwatch:GetMetricStatistics, or set an alarm on ApproximateAgeOfOldestMessage",
+                )
+            )
             return None
         return float(max(points, key=lambda point: point["Timestamp"])["Maximum"]) if points else None
 
@@ -195,7 +259,8 @@ class SqsServer:
         if (found := self._describe(name)) is None:
             found = layout.queue_attributes(topic_arn, queue_arn), {_TOPIC: place.topic, _UNFINISHED: "true"}
             self._urls[name] = self._call(
-                "sqs.create_queue", about, PATIENT_S, QueueName=name, Attributes=found[0], tags=found[1])["QueueUrl"]
+                "sqs.create_queue", about, PATIENT_S, QueueName=name, Attributes=found[0], tags=found[1]
+            )["QueueUrl"]
         attributes, tags = found
         if no_policy := topic_arn not in attributes.get("Policy", ""):
             policy = json.loads(attributes.get("Policy") or '{"Version": "2012-10-17"}')
@@ -205,18 +270,26 @@ class SqsServer:
         subscription = self._subscription(place)
         delivers = subscription is not None and _is_raw(self._settings_of(subscription))
         if subscription is None:
-            self._call("sns.subscribe", about, PATIENT_S, TopicArn=topic_arn, Protocol="sqs", Endpoint=queue_arn,
-                       Attributes=layout.RAW)
+            self._call(
+                "sns.subscribe", about, PATIENT_S, TopicArn=topic_arn, Protocol="sqs", Endpoint=queue_arn, Attributes=layout.RAW
+            )
         elif not delivers:
-            self._call("sns.set_subscription_attributes", about, PATIENT_S, SubscriptionArn=subscription,
-                       AttributeName="RawMessageDelivery", AttributeValue="true")
+            self._call(
+                "sns.set_subscription_attributes",
+                about,
+                PATIENT_S,
+                SubscriptionArn=subscription,
+                AttributeName="RawMessageDelivery",
+                AttributeValue="true",
+            )
         if _UNFINISHED in tags:
             self._ask("untag_queue", name, TagKeys=[_UNFINISHED])
         return no_policy or not delivers or _UNFINISHED in tags
 
     def places(self, group: str) -> list[Place]:
-        urls = self._pages("sqs.list_queues", f"group {group!r}", "QueueUrls", QueueNamePrefix=layout.group_prefix(group),
-                           MaxResults=1000)
+        urls = self._pages(
+            "sqs.list_queues", f"group {group!r}", "QueueUrls", QueueNamePrefix=layout.group_prefix(group), MaxResults=1000
+        )
         found = {name: self._describe(name) for name in sorted(url.rpartition("/")[2] for url in urls)}
         tagged = {name: Place(group, one[1][_TOPIC]) for name, one in found.items() if one is not None and _TOPIC in one[1]}
         return [place for name, place in tagged.items() if queue_name(place) == name]
@@ -229,8 +302,11 @@ class SqsServer:
             self._ask("delete_queue", name)
 
     def set_owner(self, place: Place, database: DatabaseId) -> None:
-        self._ask("tag_queue", queue_name(place),
-                  Tags={_TOPIC: place.topic, _OWNER: _tagged(database.id), _OWNER_NAME: _tagged(database.name)})
+        self._ask(
+            "tag_queue",
+            queue_name(place),
+            Tags={_TOPIC: place.topic, _OWNER: _tagged(database.id), _OWNER_NAME: _tagged(database.name)},
+        )
 
     def reader(self, place: Place, partition: Partition, wake: Callable[[], None]) -> Reader:
         account, url = self._clients.account, self._url(queue_name(place))

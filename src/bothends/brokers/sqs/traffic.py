@@ -25,8 +25,11 @@ def _unconfirmed(answer: Mapping[str, Any], count: int) -> dict[int, tuple[str, 
     """Returns code and text for each entry that is not among the successful ones, even if it is not among the failed."""
     confirmed = {entry["Id"] for entry in answer.get("Successful", ())}
     failed = {entry["Id"]: (entry.get("Code", ""), entry.get("Message", "")) for entry in answer.get("Failed", ())}
-    return {index: failed.get(str(index), ("NoAnswer", "the answer does not name this entry"))
-            for index in range(count) if str(index) not in confirmed}
+    return {
+        index: failed.get(str(index), ("NoAnswer", "the answer does not name this entry"))
+        for index in range(count)
+        if str(index) not in confirmed
+    }
 
 
 class SnsSender:
@@ -39,8 +42,12 @@ class SnsSender:
         about = f"topic {topic!r}"
         try:
             answer = self._clients.call(
-                "sns.publish_batch", about, PATIENT_S, TopicArn=self._clients.arn("sns", topic_name(topic)),
-                PublishBatchRequestEntries=[{"Id": str(index), **message} for index, message in enumerate(messages)])
+                "sns.publish_batch",
+                about,
+                PATIENT_S,
+                TopicArn=self._clients.arn("sns", topic_name(topic)),
+                PublishBatchRequestEntries=[{"Id": str(index), **message} for index, message in enumerate(messages)],
+            )
         except PublishError as error:
             if error.blame is not Blame.MESSAGE or len(messages) == 1:
                 raise
@@ -73,12 +80,24 @@ class SqsQueue:
 
     def take(self, most: int, wait_s: float) -> list[Taken]:
         answer = self._clients.call(
-            "sqs.receive_message", self._about, self._options.wait_s + _ANSWER_S, QueueUrl=self._url,
-            MaxNumberOfMessages=most, WaitTimeSeconds=math.ceil(wait_s), VisibilityTimeout=self._options.lease_s,
-            MessageAttributeNames=["All"], MessageSystemAttributeNames=["All"])
-        return [Taken(record_of(self._partition, message), message["ReceiptHandle"],
-                      message.get("Attributes", {}).get("ApproximateReceiveCount") != "1")
-                for message in answer.get("Messages", ())]
+            "sqs.receive_message",
+            self._about,
+            self._options.wait_s + _ANSWER_S,
+            QueueUrl=self._url,
+            MaxNumberOfMessages=most,
+            WaitTimeSeconds=math.ceil(wait_s),
+            VisibilityTimeout=self._options.lease_s,
+            MessageAttributeNames=["All"],
+            MessageSystemAttributeNames=["All"],
+        )
+        return [
+            Taken(
+                record_of(self._partition, message),
+                message["ReceiptHandle"],
+                message.get("Attributes", {}).get("ApproximateReceiveCount") != "1",
+            )
+            for message in answer.get("Messages", ())
+        ]
 
     def extend(self, tickets: Sequence[Ticket]) -> Sequence[Ticket]:
         expired, failed = self._batch("sqs.change_message_visibility_batch", tickets, VisibilityTimeout=self._options.lease_s)
@@ -96,8 +115,12 @@ class SqsQueue:
     def _batch(self, action: str, tickets: Sequence[Ticket], **more: int) -> tuple[list[Ticket], list[Ticket]]:
         """Returns the tickets that have expired, and those that have failed for now."""
         answer = self._clients.call(
-            action, self._about, _ANSWER_S, QueueUrl=self._url,
-            Entries=[{"Id": str(index), "ReceiptHandle": ticket, **more} for index, ticket in enumerate(tickets)])
+            action,
+            self._about,
+            _ANSWER_S,
+            QueueUrl=self._url,
+            Entries=[{"Id": str(index), "ReceiptHandle": ticket, **more} for index, ticket in enumerate(tickets)],
+        )
         expired, failed = list[Ticket](), list[Ticket]()
         for index, (code, _) in _unconfirmed(answer, len(tickets)).items():
             (expired if code.endswith(_EXPIRED) else failed).append(tickets[index])

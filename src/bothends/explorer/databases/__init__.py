@@ -83,7 +83,10 @@ class ExploredDatabase(Protocol):
         ...
 
     def saved_state(
-        self, consumers: Sequence[Consumer], broker: ExploredBroker, calls: Iterable[OutsideCall],
+        self,
+        consumers: Sequence[Consumer],
+        broker: ExploredBroker,
+        calls: Iterable[OutsideCall],
     ) -> SavedState: ...
 
 

@@ -26,8 +26,12 @@ def redrive_dead(database: ExploredDatabase, *, disturbed: bool) -> bool:
 
 
 def _redrive_dead_of(store: Store, database: ExploredDatabase, reason: str) -> bool:
-    found = database.ask(_open(f"select id from {table(store, 'dead_letters')} where state = 'open' "
-                               f"and reason {reason} order by id limit {LETTERS_MAX}"))
+    found = database.ask(
+        _open(
+            f"select id from {table(store, 'dead_letters')} where state = 'open' "
+            f"and reason {reason} order by id limit {LETTERS_MAX}"
+        )
+    )
     moved = False
     for letter in found:
         try:

@@ -25,8 +25,22 @@ from bothends.testing.stand_ins import Effect, OutsideCall
 if TYPE_CHECKING:
     from bothends.explorer.world.brokers import ExploredBroker
 
-__all__ = ["MASKED", "ROWS_MAX", "Difference", "Masks", "SavedState", "Row", "events_out", "keys_of_once", "letters",
-    "masks_of", "outside_calls", "quoted", "said_by", "texts"]
+__all__ = [
+    "MASKED",
+    "ROWS_MAX",
+    "Difference",
+    "Masks",
+    "SavedState",
+    "Row",
+    "events_out",
+    "keys_of_once",
+    "letters",
+    "masks_of",
+    "outside_calls",
+    "quoted",
+    "said_by",
+    "texts",
+]
 
 ROWS_MAX = 10_000
 """Largest number of rows of one table that are compared."""
@@ -65,7 +79,7 @@ class SavedState:
         if column not in self.columns.get(table, ()):
             return False
         place = self.columns[table].index(column)
-        self.rows[table] = [(*row[:place], "‹ignored›", *row[place + 1:]) for row in self.rows.get(table, ())]
+        self.rows[table] = [(*row[:place], "‹ignored›", *row[place + 1 :]) for row in self.rows.get(table, ())]
         return True
 
 
@@ -136,8 +150,10 @@ def masks_of(first: SavedState, second: SavedState, start: SavedState | None = N
         if all(a[id] == b[id] for id in ids):  # else chance or the clock chooses the row
             known[place] = ids
     steady = [
-        one for one in sorted(varying)
-        if not one[0].startswith(("call ", "event ")) and is_steady(first.column(*one), second.column(*one))]
+        one
+        for one in sorted(varying)
+        if not one[0].startswith(("call ", "event ")) and is_steady(first.column(*one), second.column(*one))
+    ]
     return Masks(frozenset(varying | given_out), frozenset(varying), known, steady)
 
 
@@ -172,11 +188,13 @@ def letters(saved_state: SavedState, stores: Sequence[Store]) -> Steps[None]:
         consumers = table(store, "consumers")
         found = yield Sql(
             f"select c.name, d.type, d.reason, d.key from {table(store, 'dead_letters')} d join {consumers} c "
-            f"on c.id = d.consumer where d.state = 'open' order by d.id limit {ROWS_MAX}")
+            f"on c.id = d.consumer where d.state = 'open' order by d.id limit {ROWS_MAX}"
+        )
         dead += (texts(row) for row in found.rows)
         found = yield Sql(
             f"select c.name, h.key, h.state from {table(store, 'blocked_keys')} h join {consumers} c "
-            f"on c.id = h.consumer limit {ROWS_MAX}")
+            f"on c.id = h.consumer limit {ROWS_MAX}"
+        )
         waiting += (texts(row) for row in found.rows)
     saved_state.put(DEAD, ("consumer", "type", "reason", "key"), dead)
     saved_state.put(WAITING, ("consumer", "key", "state"), waiting)

@@ -30,7 +30,8 @@ class Snapshot:
             except connection.Error as error:
                 if fault_of(error) is not StoreFault.OTHER:
                     raise StoreUnavailable(
-                        f"the check cannot write its copy of your database: {error}; mend that, and check again") from error
+                        f"the check cannot write its copy of your database: {error}; mend that, and check again"
+                    ) from error
                 raise ConfigError(f"the check cannot copy your database: {error}; give the code one without that") from error
 
 
@@ -38,4 +39,5 @@ def check_size(table: str, rows: Sized) -> None:
     if len(rows) > ROWS_MAX:
         raise ConfigError(
             f"the check copies and compares whole tables, and {table} has more than {ROWS_MAX:,} rows; give the code a "
-            f"database with a few sample rows")
+            f"database with a few sample rows"
+        )

@@ -30,7 +30,8 @@ def is_steady(first: Column, second: Column) -> bool:
     """Returns whether two undisturbed runs have dates as far ahead, and lists as long."""
     later = second.began - first.began
     return all(abs(b - a - later) <= _CALENDAR for a, b in _pairs(_date, first, second)) and all(
-        a == b for a, b in _pairs(_length, first, second))
+        a == b for a, b in _pairs(_length, first, second)
+    )
 
 
 def change(undisturbed: Column, disturbed: Column) -> tuple[str, str] | None:
@@ -46,7 +47,8 @@ def _pairs(measure: Callable[[str], T | None], first: Column, second: Column) ->
     """Pairs the measures of the values that only one run has, by size."""
     a, b = (
         sorted(found for found in map(measure, own.elements()) if found is not None)
-        for own in (first.values - second.values, second.values - first.values))
+        for own in (first.values - second.values, second.values - first.values)
+    )
     if len(a) == len(b):
         yield from zip(a, b, strict=True)
 

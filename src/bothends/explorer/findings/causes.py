@@ -29,7 +29,7 @@ class Cause(enum.Enum):
     )
     FAILS = (
         "the handler fails although nothing was disturbed, so nothing else of this case could be tried",
-        "fix the error; if the handler is meant to refuse this message, `raise Permanent(\"not for us\")`",
+        'fix the error; if the handler is meant to refuse this message, `raise Permanent("not for us")`',
     )
     NOTHING_RAN = (
         "the code has done nothing in this case, so nothing could be tried",
@@ -58,8 +58,7 @@ class Cause(enum.Enum):
     )
     KEY_REUSED = (
         "two different calls have one idempotency key, so the other side drops or refuses the second",
-        "add what tells the calls apart, and stays the same in a retry: "
-        "`idempotency_key=f\"refund-{ctx.message.id}-{number}\"`",
+        'add what tells the calls apart, and stays the same in a retry: `idempotency_key=f"refund-{ctx.message.id}-{number}"`',
     )
     BEFORE_COMMIT = (
         "a task is queued, or a cache entry or a file is deleted, ahead of a commit that may come late or never",
@@ -76,12 +75,12 @@ class Cause(enum.Enum):
     )
     MISSED_JOB = (
         "the work of a missed run is never done",
-        "declare the job with `missed=\"all\"`, or let each run do all that is still open; if a run may be left out, say what "
+        'declare the job with `missed="all"`, or let each run do all that is still open; if a run may be left out, say what '
         "must hold with invariant=",
     )
     VERSIONS = (
         "the result depends on the order in which versions of one key arrive",
-        "give the consumer `gap=\"wait\"`, and each event of that key a `sequence=`; \"pass\" drops older versions, so it only "
+        'give the consumer `gap="wait"`, and each event of that key a `sequence=`; "pass" drops older versions, so it only '
         "suits events that carry the whole state",
     )
     REAL_CALL = (
@@ -99,13 +98,13 @@ class Cause(enum.Enum):
     CALL_WITHOUT_KEY = (
         "an outside call without an idempotency key is made again when the message is run again",
         "register the handler with effects=True, and make the call first: "
-        "`receipt = ctx.once(\"charge\", lambda key: gateway.charge(order, idempotency_key=key), result=str)`, then "
+        '`receipt = ctx.once("charge", lambda key: gateway.charge(order, idempotency_key=key), result=str)`, then '
         "`db = ctx.begin()` (if the call returns nothing, pass `result=type(None)`); an event is not sent but emitted: "
         "`ctx.emit(event)`",
     )
     CALL_WITH_NEW_KEY = (
         "an outside call gets another idempotency key on each run, so the other side takes it for another one",
-        "derive the key from the event: `gateway.charge(order, idempotency_key=f\"charge-{ctx.message.id}\")`; in a loop, add "
+        'derive the key from the event: `gateway.charge(order, idempotency_key=f"charge-{ctx.message.id}")`; in a loop, add '
         "each item's number, since calls with one key count as one",
     )
     CALL_LOST = (
@@ -117,8 +116,7 @@ class Cause(enum.Enum):
         "emit it, `ctx.emit(event)`: it is written in the handler's transaction and published once that has committed",
     )
     NEW_IDENTITY = (
-        "an id, time or random number that changes on each run is used as identity, so the second run does not see "
-        "the first",
+        "an id, time or random number that changes on each run is used as identity, so the second run does not see the first",
         "derive it from the event (`ctx.message.id`, or a field), or keep the inbox (inbox=True)",
     )
     MEMORY = (
@@ -146,7 +144,7 @@ class Cause(enum.Enum):
     )
     SWALLOWED = (
         "the handler goes on after an error, and the message counts as done without its effect",
-        "let the error out, or `raise Transient(\"later\") from error`: the message is retried, its transaction rolled back",
+        'let the error out, or `raise Transient("later") from error`: the message is retried, its transaction rolled back',
     )
     ACKNOWLEDGED_FIRST = (
         "the sender is told that the work is done before its effect is committed",
@@ -158,7 +156,7 @@ class Cause(enum.Enum):
     )
     TIMER = (
         "offsets are committed by a timer, whether or not their messages are done",
-        "give the Consumer `\"enable.auto.commit\": False`, and call `consumer.commit(message)` after the database's commit",
+        'give the Consumer `"enable.auto.commit": False`, and call `consumer.commit(message)` after the database\'s commit',
     )
     BAD_MESSAGE = (
         "one bad message stops the loop, and the messages behind it wait",
@@ -307,7 +305,9 @@ def of_fault(evidence: Evidence) -> Cause | None:
 
 
 _OF_FAULT = {
-    Fault.CRASH_MEETS: Cause.CHANGED_BEFORE_RETRY, Fault.LATE: Cause.LATE_JOB, Fault.MISSED: Cause.MISSED_JOB,
+    Fault.CRASH_MEETS: Cause.CHANGED_BEFORE_RETRY,
+    Fault.LATE: Cause.LATE_JOB,
+    Fault.MISSED: Cause.MISSED_JOB,
     Fault.OVERTAKEN: Cause.VERSIONS,
 }
 
@@ -320,7 +320,7 @@ def of_attempts(evidence: Evidence) -> Cause | None:
     usual = [b for b in evidence.undisturbed.recording.boundaries if b.message == struck.message and is_effect(b)]
     if struck.kind is Kind.CALL and evidence.plan[struck.number] in (Fault.HAPPENED, Fault.STATUS_504, Fault.FAILS):
         ends = (one.after for one in recording.occurrences if one.after > struck.number and one.kind in _ENDS_AN_ATTEMPT)
-        rest = recording.boundaries[struck.number + 1: next(ends, None)]
+        rest = recording.boundaries[struck.number + 1 : next(ends, None)]
         if {effect_of(b) for b in rest if is_effect(b) and b.message == struck.message} - set(map(effect_of, usual)):
             return Cause.TIMEOUT_AS_FAILURE
     is_dead = any(d.table == DEAD and len(d.surplus) > len(d.missing) for d in evidence.verdict.differences)
@@ -339,8 +339,11 @@ def _shares_memory(evidence: Evidence) -> bool:
     assert struck is not None
     statements = [b for b in recording.boundaries if b.users and b.kind is Kind.SQL]
     read = {
-        table for b in statements if b.number <= struck.number and b.message == struck.message and not writes(b.text)
-        for table in tables_in(b.text)}
+        table
+        for b in statements
+        if b.number <= struck.number and b.message == struck.message and not writes(b.text)
+        for table in tables_in(b.text)
+    }
     is_stale = any(b.beside and writes(b.text) and read & tables_in(b.text) for b in statements)
     return not is_stale and any(one.kind == "shares" for one in recording.occurrences)
 

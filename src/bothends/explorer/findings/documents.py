@@ -26,28 +26,47 @@ def as_dict(name: str, reports: Sequence[Report]) -> dict[str, Any]:
 
 def _report(report: Report) -> dict[str, Any]:
     return {
-        "case": report.name, "ok": report.ok, "boundaries": report.boundaries, "runs": report.runs,
-        "failed_runs": report.failed, "depth": report.depth, "seed": report.seed, "complete": report.complete,
-        "notes": list(report.notes), "not_tried": list(report.not_tried),
+        "case": report.name,
+        "ok": report.ok,
+        "boundaries": report.boundaries,
+        "runs": report.runs,
+        "failed_runs": report.failed,
+        "depth": report.depth,
+        "seed": report.seed,
+        "complete": report.complete,
+        "notes": list(report.notes),
+        "not_tried": list(report.not_tried),
         "findings": [_finding(finding) for finding in report.findings],
     }
 
 
 def _finding(finding: Finding) -> dict[str, Any]:
     return {
-        "cause": finding.cause.name.lower(), "meaning": finding.cause.meaning, "remedy": finding.remedy,
+        "cause": finding.cause.name.lower(),
+        "meaning": finding.cause.meaning,
+        "remedy": finding.remedy,
         "consumer": finding.consumer,
-        "where": None if finding.where is None else {
-            "file": relative(finding.where).rpartition(":")[0], "line": finding.where.line,
+        "where": None
+        if finding.where is None
+        else {
+            "file": relative(finding.where).rpartition(":")[0],
+            "line": finding.where.line,
             "function": finding.where.function,
         },
         "faults": [
-            {"boundary": boundary.number, "fault": fault.value, "kind": boundary.kind.value, "process": boundary.process,
-             "consumer": boundary.consumer, "message": boundary.message}
+            {
+                "boundary": boundary.number,
+                "fault": fault.value,
+                "kind": boundary.kind.value,
+                "process": boundary.process,
+                "consumer": boundary.consumer,
+                "message": boundary.message,
+            }
             for fault, boundary in finding.faults
         ],
         "story": [_line(line) for line in finding.story],
-        "in_the_end": list(finding.ending), "runs": finding.runs,
+        "in_the_end": list(finding.ending),
+        "runs": finding.runs,
     }
 
 
@@ -60,16 +79,25 @@ def _line(line: Line) -> dict[str, Any]:
 
 def as_junit(name: str, reports: Sequence[Report]) -> str:
     """Formats each case as a JUnit test case, whose findings are its failure."""
-    suite = ElementTree.Element("testsuite", {
-        "name": f"bothends check {name}", "tests": str(len(reports)), "failures": str(sum(not r.ok for r in reports)),
-        "errors": "0", "skipped": "0",
-    })
+    suite = ElementTree.Element(
+        "testsuite",
+        {
+            "name": f"bothends check {name}",
+            "tests": str(len(reports)),
+            "failures": str(sum(not r.ok for r in reports)),
+            "errors": "0",
+            "skipped": "0",
+        },
+    )
     for report in reports:
         case = ElementTree.SubElement(suite, "testcase", {"classname": name, "name": report.name})
         text = _without_controls(as_text(report))
         if not report.ok:
-            failure = ElementTree.SubElement(case, "failure", {
-                "type": report.findings[0].cause.name.lower(), "message": _without_controls(report.findings[0].title)})
+            failure = ElementTree.SubElement(
+                case,
+                "failure",
+                {"type": report.findings[0].cause.name.lower(), "message": _without_controls(report.findings[0].title)},
+            )
             failure.text = text
         else:
             ElementTree.SubElement(case, "system-out").text = text

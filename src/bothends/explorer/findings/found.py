@@ -46,7 +46,8 @@ class Found:
         return any(
             (other.evidence.consumer == self.evidence.consumer and other.cause is _MENDED_WITH.get(self.cause))
             or (self.cause is Cause.OTHER is not other.cause and other.evidence.verdict == self.evidence.verdict)
-            for other in others)
+            for other in others
+        )
 
     def told(self, recording: Recording, undisturbed: Recording, own: OwnCode | None) -> Finding:
         """``recording`` is that of the same run once more. Both recordings have the user's lines."""
@@ -63,13 +64,19 @@ class Found:
             lines.append(f"changed in memory: {name}")
         once = any(
             b.consumer == evidence.consumer and said(b.text, users=b.users) == "notes that the outside call begins"
-            for b in undisturbed.boundaries)
+            for b in undisturbed.boundaries
+        )
         is_declared = self.cause is Cause.ACKNOWLEDGED_FIRST and own is not None and own.acknowledges_first  # by its decorator
         where = None if is_declared else self._guilty_line(recording, undisturbed)
         return Finding(
-            self.cause, evidence.consumer, tuple((plan[b.number], b) for b in recording.applied),
-            where or self._definition(own), tuple(story_of(recording, plan)), tuple(lines),
-            self.runs, remedy_for(self.cause, evidence.consumer, own, evidence.consumers, once=once),
+            self.cause,
+            evidence.consumer,
+            tuple((plan[b.number], b) for b in recording.applied),
+            where or self._definition(own),
+            tuple(story_of(recording, plan)),
+            tuple(lines),
+            self.runs,
+            remedy_for(self.cause, evidence.consumer, own, evidence.consumers, once=once),
         )
 
     def _guilty_line(self, recording: Recording, undisturbed: Recording) -> Where | None:

@@ -90,9 +90,7 @@ def _count(saved_state: SavedState, reason: str) -> int:
 
 
 def _surplus_only(differences: Sequence[Difference]) -> list[Difference]:
-    return [
-        d for d in differences if d.surplus and not d.missing and d.table not in (DEAD, WAITING)
-    ]
+    return [d for d in differences if d.surplus and not d.missing and d.table not in (DEAD, WAITING)]
 
 
 def processed(ending: Ending) -> Mapping[tuple[str, str], int]:

@@ -56,12 +56,20 @@ def closing_notes(simulation: Simulation) -> Iterator[str]:
     if simulation.littered:
         yield f"files that the code leaves in {listed(simulation.littered)} are removed, and not compared"
     if unrelated := simulation.guard.unrelated:
-        yield (f"refused in a library's thread that ran before the check began: {listed(unrelated)}. If a handler gives that "
-               f"library work, put recorded(...) around a stand-in for it")
+        yield (
+            f"refused in a library's thread that ran before the check began: {listed(unrelated)}. If a handler gives that "
+            f"library work, put recorded(...) around a stand-in for it"
+        )
 
 
 def not_tried(
-    simulation: Simulation, references: References, consumers: Mapping[str, Consumer], *, depth: int, met: int, moot: int,
+    simulation: Simulation,
+    references: References,
+    consumers: Mapping[str, Consumer],
+    *,
+    depth: int,
+    met: int,
+    moot: int,
     stalled: bool,
 ) -> Iterator[str]:
     """``met`` counts the runs in which two messages were handled at the same time, ``moot`` those in which one had to wait.
@@ -69,8 +77,12 @@ def not_tried(
     recording, own = references.undisturbed.recording, simulation.own
     ran = {(one.consumer, one.message.rpartition(" #")[0]) for one in recording.occurrences if one.kind == "ran"}
     idle = [
-        (consumer, kind) for consumer in consumers.values() if not consumer.built_in
-        for kind in consumer.handlers if (consumer.name, kind) not in ran]
+        (consumer, kind)
+        for consumer in consumers.values()
+        if not consumer.built_in
+        for kind in consumer.handlers
+        if (consumer.name, kind) not in ran
+    ]
     if handlers := [f"{kind} at {consumer.name}" for consumer, kind in idle if consumer.schedule is None]:
         yield f"handlers that got no message ({listed(handlers)})"
     if jobs := [consumer.name for consumer, _ in idle if consumer.schedule is not None]:

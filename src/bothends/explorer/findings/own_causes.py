@@ -97,7 +97,8 @@ def _skips(evidence: Evidence) -> bool:
     begins += [one.after for one in recording.occurrences if one.kind == "retries" and one.message == struck.message]
     last, usual = (
         sum(is_effect(b) and b.message == struck.message for b in boundaries)
-        for boundaries in (recording.boundaries[max(begins, default=0):], evidence.undisturbed.recording.boundaries))
+        for boundaries in (recording.boundaries[max(begins, default=0) :], evidence.undisturbed.recording.boundaries)
+    )
     return last < usual
 
 

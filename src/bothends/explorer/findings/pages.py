@@ -76,8 +76,10 @@ def _svg(story: Sequence[Line], title: str) -> Iterator[str]:
     left = 14 + len(actors) * _LANE + 6
     names = _TOP + len(actors) * 16
     height = names + len(story) * _ROW + 10
-    yield (f'<svg xmlns="http://www.w3.org/2000/svg" role="img" width="{_WIDTH}" height="{height}" '
-           f'viewBox="0 0 {_WIDTH} {height}"><title>{escape(title)}</title>')
+    yield (
+        f'<svg xmlns="http://www.w3.org/2000/svg" role="img" width="{_WIDTH}" height="{height}" '
+        f'viewBox="0 0 {_WIDTH} {height}"><title>{escape(title)}</title>'
+    )
     for n, (actor, x) in enumerate(lanes.items()):
         y = _TOP + n * 16
         yield f'<path class="lane" d="M{x} {y + 4}V{height - 8}"/>'

@@ -78,7 +78,8 @@ class References:
 
     def _is_doubled(self, difference: Difference) -> bool:
         return len(difference.surplus) > len(difference.missing) and bool(
-            self.undisturbed.saved_state.rows.get(difference.table))
+            self.undisturbed.saved_state.rows.get(difference.table)
+        )
 
     def _is_left_undone(self) -> Callable[[Difference], bool]:
         """Tells work that no run has done from work that a later run has done, with other dates in its rows."""

@@ -65,7 +65,8 @@ def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | No
     is a step that is wrong without a fault, and why."""
     about = _about(recording, plan)
     about |= {
-        (b.consumer, b.message) for b in recording.boundaries
+        (b.consumer, b.message)
+        for b in recording.boundaries
         if any((b.consumer, m) in about for m in recording.members(b.message))
     }
     sender = "sender" if any(b.kind is Kind.RECEIVE for b in recording.boundaries) else _BROKER
@@ -75,7 +76,7 @@ def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | No
     for item in recording.in_order():
         if not isinstance(item, Boundary):
             attempts.end_if(item.kind in ("starts", "outcome", "raises", "retries", "undone") and not item.beside)
-            is_the_end = sender != _BROKER and not any(b.kind in _GETS for b in recording.boundaries[item.after:])
+            is_the_end = sender != _BROKER and not any(b.kind in _GETS for b in recording.boundaries[item.after :])
             lines += _of_occurrence(item, about, sender, is_the_end)
             continue
         attempts.end_if(item.kind in _GETS and not item.beside)
@@ -89,7 +90,7 @@ def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | No
     while lines and lines[-1].actor == _CLOCK:
         lines.pop()
     if len(lines) > LINES_MAX:
-        lines[LINES_MAX // 2: -(LINES_MAX // 2)] = [Line("", f"... {len(lines) - LINES_MAX} lines ...")]
+        lines[LINES_MAX // 2 : -(LINES_MAX // 2)] = [Line("", f"... {len(lines) - LINES_MAX} lines ...")]
     return lines
 
 
@@ -126,7 +127,7 @@ def _about(recording: Recording, plan: Plan) -> set[tuple[str, str]]:
     if isinstance(plan, Meeting):
         about.add(plan.other)
     if recording.last_fault in (Fault.REORDER, Fault.OVERTAKEN, Fault.DELAYED_COPY):  # and those that overtake it
-        about |= {(b.consumer, b.message) for b in recording.boundaries[recording.applied[-1].number:] if b.kind in _GETS}
+        about |= {(b.consumer, b.message) for b in recording.boundaries[recording.applied[-1].number :] if b.kind in _GETS}
     if not about and not any(one.kind == "outcome" for one in recording.occurrences):
         return {(b.consumer, b.message) for b in recording.boundaries if b.users}
     seen: set[tuple[str, str]] = set()
@@ -171,10 +172,16 @@ def _is_told(boundary: Boundary, about: set[tuple[str, str]]) -> bool:
     return said(boundary.text, users=False) in _TOLD
 
 
-_TOLD = frozenset({
-    "writes the inbox row", "parks the message", "writes a dead letter", "notes that the outside call begins",
-    "keeps the result of the outside call", "notes how the outside call ended",
-})
+_TOLD = frozenset(
+    {
+        "writes the inbox row",
+        "parks the message",
+        "writes a dead letter",
+        "notes that the outside call begins",
+        "keeps the result of the outside call",
+        "notes how the outside call ended",
+    }
+)
 
 
 def _text(boundary: Boundary) -> str | None:
@@ -260,7 +267,8 @@ def _change(difference: Difference, changes: str, old: Row, new: Row) -> str:
     values = list(zip(difference.columns, old, new, strict=False))
     same = [f"{name}={shown(name, before)}" for name, before, after in values if before == after != MASKED]
     changed = [
-        changes.format(name, shown(name, after), shown(name, before)) for name, before, after in values if before != after]
+        changes.format(name, shown(name, after), shown(name, before)) for name, before, after in values if before != after
+    ]
     return f"{difference.table}{' (' + ', '.join(same[:3]) + ')' if same else ''}: {', '.join(changed)}"
 
 

@@ -25,7 +25,10 @@ _FAKE = (
     "fake in its place"
 )
 _PLAIN = {
-    Action.CALL: _FAKE, Action.WRITE: _FAKE, Action.LEFT: "wait for it before the function returns, or queue a task for it"}
+    Action.CALL: _FAKE,
+    Action.WRITE: _FAKE,
+    Action.LEFT: "wait for it before the function returns, or queue a task for it",
+}
 _EARLY = {
     Role.TASK: "the task can start before the commit, and not find its rows",
     Role.EVICTION: "a reader can fill the cache with the old value before the commit, and that value stays",
@@ -65,7 +68,8 @@ def failures(undisturbed: Ending, own: OwnCode | None) -> list[Finding]:
         return [Finding(Cause.NO_END, "", (), None, story, (undisturbed.runaway, *errors))]
     if (violation := undisturbed.violation) is not None:
         return [
-            Finding(Cause.INVARIANT, "", (), violation.where, story, (f"the invariant does not hold: {violation}", *errors))]
+            Finding(Cause.INVARIANT, "", (), violation.where, story, (f"the invariant does not hold: {violation}", *errors))
+        ]
     if own is None and not any(one.kind == "ran" for one in recording.occurrences) and not recording.given_up:
         return [Finding(Cause.NOTHING_RAN, "", (), None, story, ("no message was handled",))]
     return []

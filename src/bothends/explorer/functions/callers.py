@@ -32,8 +32,9 @@ def caller_of(code: Any, calls: Sequence[object]) -> Caller:
         raise ConfigError(f"the calls are a list; write [{calls!r}]")
     samples: list[object] = [sample_of(one) for one in calls or [()]]
     if isinstance(code, partial) and all(isinstance(one, Arguments) for one in samples):  # its arguments may be connections
-        calls = [Arguments((*code.args, *one.positional), {**code.keywords, **one.named}) for one in cast(
-            "list[Arguments]", samples)]
+        calls = [
+            Arguments((*code.args, *one.positional), {**code.keywords, **one.named}) for one in cast("list[Arguments]", samples)
+        ]
         return caller_of(code.func, calls)
     requests = [isinstance(one, Request) for one in samples]
     if any(requests) or _is(code, "starlette."):
@@ -44,7 +45,8 @@ def caller_of(code: Any, calls: Sequence[object]) -> Caller:
         if has_django():
             return DjangoView(code, samples)
         raise ConfigError(
-            "a request needs an application: name the FastAPI app that has this route, or set DJANGO_SETTINGS_MODULE")
+            "a request needs an application: name the FastAPI app that has this route, or set DJANGO_SETTINGS_MODULE"
+        )
     if _is(code, "celery.app.task"):
         return CeleryTask(code, samples)
     if _is(code, "faststream."):
@@ -62,12 +64,14 @@ class CeleryTask(Caller):
         self.acknowledges_first = not task.acks_late
         self.late_remedy = (
             "give the task `acks_late=True, reject_on_worker_lost=True`, so that it comes again after a crash; then check "
-            "again that it can run twice")
+            "again that it can run twice"
+        )
         if task.acks_late and not task.reject_on_worker_lost:
             self.notes.append("without reject_on_worker_lost=True, Celery drops a task if only its own process is killed")
         if not issubclass(Exception, tuple(getattr(task, "autoretry_for", None) or ())):
             self.notes.append(
-                "the check runs the task again after an error that leaves it; Celery would leave that to a person")
+                "the check runs the task again after an error that leaves it; Celery would leave that to a person"
+            )
 
     @property
     def written(self) -> Any:

@@ -25,5 +25,10 @@ def with_psycopg(engine: Any) -> Any:
         arguments["options"] = " ".join(as_option(f"{name}={value}") for name, value in settings.items())
     return create_engine(
         engine.url.set(drivername="postgresql+psycopg_async" if dialect.is_async else "postgresql+psycopg"),
-        poolclass=NullPool, isolation_level=dialect._on_connect_isolation_level, _is_async=dialect.is_async,
-        connect_args=arguments, json_serializer=dialect._json_serializer, json_deserializer=dialect._json_deserializer)
+        poolclass=NullPool,
+        isolation_level=dialect._on_connect_isolation_level,
+        _is_async=dialect.is_async,
+        connect_args=arguments,
+        json_serializer=dialect._json_serializer,
+        json_deserializer=dialect._json_deserializer,
+    )

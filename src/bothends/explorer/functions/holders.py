@@ -32,8 +32,11 @@ _UNSEEN = ("psycopg2._psycopg", "MySQLdb._mysql", "pyodbc", "oracledb", "cx_Orac
 """Drivers that connect in C, where the guard cannot refuse them."""
 _LATE = ("urllib3", "httpx", "celery", "sqlalchemy", "psycopg2", "MySQLdb", "pyodbc", "oracledb", "cx_Oracle")
 """Libraries that must be watched even if the code imports them only when it is called."""
-_COPIED = {id(value): (module, name) for module, name in ((sqlite3, "connect"), (time, "time"), (time, "sleep"))
-           if (value := getattr(module, name))}
+_COPIED = {
+    id(value): (module, name)
+    for module, name in ((sqlite3, "connect"), (time, "time"), (time, "sleep"))
+    if (value := getattr(module, name))
+}
 """Functions that the check replaces in their module, which misses a copy made by ``from ... import``."""
 
 
@@ -112,8 +115,13 @@ class Holders:
             return None if name is None else partial(_like_sqlite, value, name, _has_foreign_keys(value))
         if has_class(value, "psycopg", "Connection"):
             url = self._sources.name_of(value)
-            return None if url is None else lambda: kind.connect(
-                url, autocommit=value.autocommit, row_factory=value.row_factory, cursor_factory=value.cursor_factory)
+            return (
+                None
+                if url is None
+                else lambda: kind.connect(
+                    url, autocommit=value.autocommit, row_factory=value.row_factory, cursor_factory=value.cursor_factory
+                )
+            )
         if issubclass(kind, sqlite3.Cursor) or has_class(value, "psycopg", "Cursor"):
             return (lambda: self._twin_of(value.connection).cursor()) if self._maker(value.connection) else None
         if str(kind.__module__).startswith(tuple(name.partition(".")[0] for name in _UNSEEN)) and hasattr(kind, "close"):
@@ -122,8 +130,11 @@ class Holders:
             return lambda: value.engine.connect()
         if has_class(value, "sqlalchemy.orm", "Session"):
             return lambda: kind(
-                bind=value.bind and value.bind.engine, autoflush=value.autoflush, expire_on_commit=value.expire_on_commit,
-                binds={key: bind.engine for key, bind in _binds(value).items()})
+                bind=value.bind and value.bind.engine,
+                autoflush=value.autoflush,
+                expire_on_commit=value.expire_on_commit,
+                binds={key: bind.engine for key, bind in _binds(value).items()},
+            )
         if hasattr(kind, "_sa_class_manager") and (state := value._sa_instance_state).persistent:
             return partial(self._loaded, state.session, kind, state.identity)
         return None
@@ -177,8 +188,13 @@ class Holders:
             creator = partial(dialect.connect, name or f"bothends-memory-{id(engine)}")
         elif dialect.name not in ("sqlite", "postgresql"):
             creator = partial(self._refuse, dialect.driver)
-        put(engine, "pool", NullPool(
-            (lambda: creator()) if isinstance(creator, partial) else creator, dialect=pool._dialect, _dispatch=pool.dispatch))
+        put(
+            engine,
+            "pool",
+            NullPool(
+                (lambda: creator()) if isinstance(creator, partial) else creator, dialect=pool._dialect, _dispatch=pool.dispatch
+            ),
+        )
 
     def _django(self, stack: ExitStack) -> None:
         from django.db import connections
@@ -207,7 +223,8 @@ def _flush(session: Any) -> None:
     if is_pending and session.bind is not None and not session.bind.dialect.is_async:
         driver = session.connection().connection.dbapi_connection
         commits = getattr(driver, "autocommit", False) is True or (
-            isinstance(driver, sqlite3.Connection) and driver.isolation_level is None and not driver.in_transaction)
+            isinstance(driver, sqlite3.Connection) and driver.isolation_level is None and not driver.in_transaction
+        )
         if not commits:
             session.flush()
 

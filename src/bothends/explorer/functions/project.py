@@ -114,7 +114,8 @@ class Project:
             stack.enter_context(self._holders.aside())
             if self._snapshot is None:
                 stack.enter_context(
-                    self._sources.watched(url.removeprefix("sqlite:///"), self.scene.guard.is_own_thread, self._stop))
+                    self._sources.watched(url.removeprefix("sqlite:///"), self.scene.guard.is_own_thread, self._stop)
+                )
             stack.enter_context(self._sealed.refusing(self._refuse_the_old))
             stack.enter_context(mock.patch.dict(os.environ, self._snapshot.environment if self._snapshot else {}))
             stack.enter_context(warnings.catch_warnings())
@@ -138,17 +139,21 @@ class Project:
 
     def _refuse_the_old(self) -> NoReturn:
         self.scene.guard.refuse(
-            Action.WRITE, "a connection that was open before the check, and leads to your own database,",
+            Action.WRITE,
+            "a connection that was open before the check, and leads to your own database,",
             "the check replaces synchronous connections and sessions that are arguments, globals, or attributes of your own "
-            "classes; keep it there, or connect in the function")
+            "classes; keep it there, or connect in the function",
+        )
 
     def _stop(self) -> NoReturn:
         self.scene.recording.give_up()
 
     def _refuse(self, driver: str) -> NoReturn:
         self.scene.guard.refuse(
-            Action.CALL, f"a connection by {driver}",
-            "the check can copy SQLite, and PostgreSQL behind psycopg 3 or SQLAlchemy; give the code one of these")
+            Action.CALL,
+            f"a connection by {driver}",
+            "the check can copy SQLite, and PostgreSQL behind psycopg 3 or SQLAlchemy; give the code one of these",
+        )
 
     @contextmanager
     def session(self) -> Iterator[None]:
@@ -174,8 +179,9 @@ class Project:
     def notes(self, recording: Recording) -> Iterator[str]:
         used = self._sources.used
         if used is not None:
-            name = mask(used) if self._sources.is_postgresql else "the database in memory" if "memory" in used else relpath(
-                used)
+            name = (
+                mask(used) if self._sources.is_postgresql else "the database in memory" if "memory" in used else relpath(used)
+            )
             yield f"each run starts from a copy of {name}"
         if used is not None and (driver := self._sources.drivers.get(urlsplit(used).path[1:])):
             yield f"psycopg stands in for {driver}, whose uncommitted rows are not copied"

@@ -59,11 +59,13 @@ def parsed(text: str, user: str | None = None) -> Arguments | Request:
         if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name) or any(not one.arg for one in call.keywords):
             raise ValueError("these are no arguments")
         return Arguments(
-            tuple(map(ast.literal_eval, call.args)), {str(one.arg): ast.literal_eval(one.value) for one in call.keywords})
+            tuple(map(ast.literal_eval, call.args)), {str(one.arg): ast.literal_eval(one.value) for one in call.keywords}
+        )
     except (SyntaxError, TypeError, ValueError, RecursionError, MemoryError) as error:
         raise ConfigError(
             f"--call {text!r} is neither a request, such as 'POST /pay card=1', nor Python's literals, such as "
-            f"\"7, reason='late'\"; put text in quotes of its own") from error
+            f"\"7, reason='late'\"; put text in quotes of its own"
+        ) from error
 
 
 class _JsonWords(ast.NodeTransformer):

@@ -48,12 +48,14 @@ class Sealed:
         if any(not one.closed for one in unwatched):
             raise ConfigError(
                 "a connection of psycopg2 is open, and the check could not keep it from changing your database; connect with "
-                "psycopg 3 or through SQLAlchemy")
+                "psycopg 3 or through SQLAlchemy"
+            )
         lent = {id(one._connection) for one in found if has_class(one, "aiosqlite", "Connection")}
         if thread := next((name for one in self._sqlite if id(one) not in lent and (name := _other_thread(one))), None):
             raise ConfigError(
                 f"the thread {thread} has an SQLite connection open, and the check could not keep it from changing your "
-                f"database; close it first, or open it with check_same_thread=False")
+                f"database; close it first, or open it with check_same_thread=False"
+            )
 
     @contextmanager
     def refusing(self, refuse: Callable[[], NoReturn]) -> Iterator[None]:

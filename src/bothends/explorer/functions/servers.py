@@ -55,7 +55,8 @@ def given_answers(texts: Sequence[str]) -> list[Answering]:
     for text in texts:
         if (match := _ANSWER.fullmatch(text)) is None:
             raise ConfigError(
-                f"--answer {text!r}: write a URL, a status and a body, as in 'https://pay.example/charges 201 {{}}'")
+                f"--answer {text!r}: write a URL, a status and a body, as in 'https://pay.example/charges 201 {{}}'"
+            )
         server, path, status, body = match.groups()
         by_server.setdefault(server, []).append((path, (int(status or 200), body.encode())))
     return [Answering(server, partial(_answer, answers)) for server, answers in by_server.items()]

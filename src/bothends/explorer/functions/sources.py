@@ -45,8 +45,11 @@ class Sources:
     def name_of(self, connection: Any) -> str | None:
         """Returns the database of a driver's connection, or None if this thread cannot use that connection."""
         if not isinstance(connection, sqlite3.Connection):
-            return None if connection is None or connection.closed else _url(
-                connection.info.dsn, password=connection.info.password)
+            return (
+                None
+                if connection is None or connection.closed
+                else _url(connection.info.dsn, password=connection.info.password)
+            )
         try:
             cursor = sqlite3.Cursor(connection)
             cursor.row_factory = None
@@ -97,7 +100,8 @@ class Sources:
         """Returns the open connections to the database that is used."""
         driver = "psycopg" if self.is_postgresql else "sqlite3"
         return [
-            one for one in gc.get_objects() if has_class(one, driver, "Connection") and _is_same(self.name_of(one), self.used)]
+            one for one in gc.get_objects() if has_class(one, driver, "Connection") and _is_same(self.name_of(one), self.used)
+        ]
 
     def read(self, schemas: frozenset[str]) -> Snapshot:
         """Reads the database, with the rows that an open transaction has written, as a test's fixture does. The tables of

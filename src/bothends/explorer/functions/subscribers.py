@@ -37,12 +37,14 @@ class Subscriber(Caller):
         is_fleeting = not kinds.isdisjoint({"ChannelSubscriber", "_ListHandlerMixin", "ListSubscriber", "CoreSubscriber"})
         self.acknowledges_first = policy == "ACK_FIRST" or is_fleeting
         self.late_remedy = (
-            "read from a stream with a consumer group, since a channel or a list never delivers again" if is_fleeting else
-            "give the subscriber `ack_policy=AckPolicy.NACK_ON_ERROR`, or call `message.ack()` after the commit"
+            "read from a stream with a consumer group, since a channel or a list never delivers again"
+            if is_fleeting
+            else "give the subscriber `ack_policy=AckPolicy.NACK_ON_ERROR`, or call `message.ack()` after the commit"
         ) + "; then check again that it can run twice"
         if policy == "MANUAL" and not is_fleeting and version("faststream").startswith("0.6."):
             self.notes.append(
-                "FastStream 0.6 shows ACK_FIRST as MANUAL; the check assumes that this subscriber acknowledges late")
+                "FastStream 0.6 shows ACK_FIRST as MANUAL; the check assumes that this subscriber acknowledges late"
+            )
         if policy in ("REJECT_ON_ERROR", "ACK"):
             self.notes.append(f"after an error the check delivers again; with ack_policy {policy}, FastStream does not")
 

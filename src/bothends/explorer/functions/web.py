@@ -61,7 +61,8 @@ class DjangoView(Caller):
             headers = {name: value for name, value in message.headers.items() if name != "content-type"}
             try:
                 response = Client().generic(
-                    message.verb, message.path, message.body, message.headers["content-type"], secure=True, headers=headers)
+                    message.verb, message.path, message.body, message.headers["content-type"], secure=True, headers=headers
+                )
                 body = b"".join(response) if response.streaming else response.content  # a generator's code runs only now
             finally:
                 connections.close_all()
@@ -95,7 +96,8 @@ class Route(Caller):
         """Kept, since collecting one would run its end in the middle of a later run."""
         self.late_remedy = (
             "do the work and commit before `return`: a background task, and a dependency's code after `yield`, run later. Or "
-            "write a row for it in the transaction, which a periodic task handles; name that task with --then")
+            "write a row for it in the transaction, which a periodic task handles; name that task with --then"
+        )
 
     @property
     def name(self) -> str:
@@ -112,11 +114,19 @@ class Route(Caller):
         path, _, query = message.path.partition("?")
         headers = {"host": "localhost", "content-length": str(len(message.body)), **message.headers}
         scope = {
-            "type": "http", "asgi": {"version": "3.0", "spec_version": "2.4"}, "http_version": "1.1", "method": message.verb,
-            "scheme": "https", "path": unquote(path), "raw_path": path.encode(), "query_string": query.encode(),
+            "type": "http",
+            "asgi": {"version": "3.0", "spec_version": "2.4"},
+            "http_version": "1.1",
+            "method": message.verb,
+            "scheme": "https",
+            "path": unquote(path),
+            "raw_path": path.encode(),
+            "query_string": query.encode(),
             "root_path": "",
-            "headers": [(name.encode(), value.encode()) for name, value in headers.items()], "client": ("127.0.0.1", 1),
-            "server": ("localhost", 443), "state": dict(await self._started()),
+            "headers": [(name.encode(), value.encode()) for name, value in headers.items()],
+            "client": ("127.0.0.1", 1),
+            "server": ("localhost", 443),
+            "state": dict(await self._started()),
         }
         inbox: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
         inbox.put_nowait({"type": "http.request", "body": message.body})

@@ -31,12 +31,16 @@ _INSTEAD = "move the work for one message into a function, and check that one wi
 
 @contextmanager
 def standing_in(
-    code: OwnCode, modules: Sequence[ModuleType], guard: OutsideGuard, current: Callable[[], OwnRun | None],
+    code: OwnCode,
+    modules: Sequence[ModuleType],
+    guard: OutsideGuard,
+    current: Callable[[], OwnRun | None],
 ) -> Iterator[None]:
     """Replaces both classes, and Producers in globals, until the end of the block. ``guard`` must be ready.
 
     Raises ConfigError if a loop's module has made its Consumer already, since its settings cannot be read.
     """
+
     def running() -> OwnRun:
         run = current()
         if run is None or not run.is_running:
@@ -86,7 +90,8 @@ class _Consumer(_Client):
         self._loop: Loop = self._running()
         self._has_timer, self._stores = (
             str({**config, **more}.get(name, True)).lower() in ("true", "t", "1")
-            for name in ("enable.auto.commit", "enable.auto.offset.store"))
+            for name in ("enable.auto.commit", "enable.auto.offset.store")
+        )
         self._stored: dict[str, int] = {}
 
     def subscribe(self, topics: Sequence[str], on_assign: Any = None, on_revoke: Any = None, on_lost: Any = None) -> None:
@@ -108,9 +113,17 @@ class _Consumer(_Client):
         messages: list[Message] = []
         while len(messages) < num_messages and (found := loop.next()) is not None:
             topic, offset, entry = found
-            messages.append(Message(
-                topic=topic, partition=0, offset=offset, key=entry.key, value=entry.value, headers=list(entry.headers) or None,
-                timestamp=(confluent_kafka.TIMESTAMP_CREATE_TIME, int(EPOCH_S * 1e3))))
+            messages.append(
+                Message(
+                    topic=topic,
+                    partition=0,
+                    offset=offset,
+                    key=entry.key,
+                    value=entry.value,
+                    headers=list(entry.headers) or None,
+                    timestamp=(confluent_kafka.TIMESTAMP_CREATE_TIME, int(EPOCH_S * 1e3)),
+                )
+            )
             if self._stores:
                 self._store({topic: offset + 1})
         if not messages:

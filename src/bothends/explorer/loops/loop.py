@@ -89,7 +89,8 @@ class Loop(OwnRun):
         """Begins at the committed offsets. The case's plain messages are in the first topic."""
         if topics and not self._log:
             self._log[topics[0]] = [
-                Entry(f"message #{number}", None, _value(message)) for number, message in enumerate(self.code.messages, 1)]
+                Entry(f"message #{number}", None, _value(message)) for number, message in enumerate(self.code.messages, 1)
+            ]
         self.positions = {topic: self.committed.get(topic, 0) for topic in topics}
         self._fetch()
 
@@ -98,7 +99,8 @@ class Loop(OwnRun):
             records = self._broker.records(topic) if topic in self._broker.log.topics() else []
             self._log.setdefault(topic, []).extend(
                 Entry(name_of(self.recording, one), one.key, one.value, one.headers)
-                for one in records[self._taken.get(topic, 0):])
+                for one in records[self._taken.get(topic, 0) :]
+            )
             self._taken[topic] = len(records)
 
     def _next_topic(self) -> str | None:

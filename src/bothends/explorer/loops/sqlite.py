@@ -36,7 +36,8 @@ class OwnSqlite:
         if held := sorted(self._files.intersection(open_before)):
             raise ConfigError(
                 f"{held[0]} is open already, so the check would change it; connect in your function, not at import "
-                f"(after using an engine at import, call engine.dispose())")
+                f"(after using an engine at import, call engine.dispose())"
+            )
 
     @contextmanager
     def installed(self) -> Iterator[None]:

@@ -38,8 +38,9 @@ class ExploredLog(MemoryLog):
         return made
 
     def append(self, records: Sequence[Outgoing], timeout_s: float) -> dict[int, PublishError]:
-        names = ", ".join(name_of(self.recording, Record(RecordPosition(r.topic, 0, 0), r.key, r.value, tuple(r.headers), 0))
-                          for r in records)
+        names = ", ".join(
+            name_of(self.recording, Record(RecordPosition(r.topic, 0, 0), r.key, r.value, tuple(r.headers), 0)) for r in records
+        )
         fault = self.recording.arrive(Kind.PUBLISH, names, durable=True)
         if fault is Fault.FAILS:  # the client gives up and reports it
             return dict.fromkeys(range(len(records)), _unreachable())
@@ -57,8 +58,9 @@ class ExploredLog(MemoryLog):
 
 
 def _unreachable() -> PublishError:
-    return PublishError("the broker's answer does not come (made by the crash explorer)", blame=Blame.BROKER,
-                        reason="unreachable")
+    return PublishError(
+        "the broker's answer does not come (made by the crash explorer)", blame=Blame.BROKER, reason="unreachable"
+    )
 
 
 def name_of(recording: Recording, record: Record) -> str:
@@ -71,7 +73,6 @@ def name_of(recording: Recording, record: Record) -> str:
 
 
 class ExploredBroker(LogBroker):
-
     def __init__(self, log: ExploredLog) -> None:
         super().__init__("memory://explored")
         self.log = log

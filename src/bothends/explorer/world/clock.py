@@ -82,7 +82,10 @@ class Clock:
 
 @contextmanager
 def installed(
-    clock: Clock, chance: random.Random, modules: Iterable[ModuleType], takes_part: Callable[[], bool] = lambda: True,
+    clock: Clock,
+    chance: random.Random,
+    modules: Iterable[ModuleType],
+    takes_part: Callable[[], bool] = lambda: True,
     pause: Callable[[], None] = lambda: None,
 ) -> Iterator[None]:
     """Makes the process use ``clock`` and ``chance`` until the end of the block. Threads in which ``takes_part`` returns False
@@ -163,7 +166,10 @@ def _waiting(clock: Clock, plain: Callable[..., bool]) -> Callable[..., bool]:
 
 
 def _install_sleep(
-    clock: Clock, modules: Iterable[ModuleType], put: Callable[[Any, str, Any], None], takes_part: Callable[[], bool],
+    clock: Clock,
+    modules: Iterable[ModuleType],
+    put: Callable[[Any, str, Any], None],
+    takes_part: Callable[[], bool],
     pause: Callable[[], None],
 ) -> None:
     plain = asyncio.sleep

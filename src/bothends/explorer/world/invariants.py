@@ -68,12 +68,18 @@ def _values(frame: FrameType, line: int) -> Iterator[str]:
         if _SHOWN.repr(value) != (source := ast.unparse(part)):
             yield f"{source} is {_SHOWN.repr(value)}"
     if not parts:
-        yield from (f"{name} is {_SHOWN.repr(value)}" for name, value in frame.f_locals.items()
-                    if name not in given and name.isidentifier())
+        yield from (
+            f"{name} is {_SHOWN.repr(value)}"
+            for name, value in frame.f_locals.items()
+            if name not in given and name.isidentifier()
+        )
 
 
 def _compared(file: str, line: int) -> list[Any]:
     nodes = ast.walk(ast.parse("".join(linecache.getlines(file))))
     return [
-        part for node in nodes if isinstance(node, ast.Compare) and node.lineno <= line <= (node.end_lineno or line)
-        for part in (node.left, *node.comparators)]
+        part
+        for node in nodes
+        if isinstance(node, ast.Compare) and node.lineno <= line <= (node.end_lineno or line)
+        for part in (node.left, *node.comparators)
+    ]

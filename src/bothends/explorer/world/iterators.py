@@ -93,7 +93,8 @@ class Iterators:
             if not _any(parts) and not _any(named.values()):
                 return None
             return lambda: functools.partial(
-                value.func, *map(present, parts), **{name: present(part) for name, part in named.items()})
+                value.func, *map(present, parts), **{name: present(part) for name, part in named.items()}
+            )
         parts = self._parts(value)
         return (lambda: tuple(map(present, parts))) if type(value) is tuple and _any(parts) else None
 
@@ -104,7 +105,8 @@ class Iterators:
         """Creates the generator again, by its function and arguments. Also works if a first ``next`` has started it."""
         code, frame = value.gi_code, value.gi_frame
         function = next(
-            (part for part in gc.get_referents(value) if isinstance(part, FunctionType) and part.__code__ is code), None)
+            (part for part in gc.get_referents(value) if isinstance(part, FunctionType) and part.__code__ is code), None
+        )
         if frame is None or function is None:  # the generator has already ended
             return None
         begun = inspect.getgeneratorstate(value) != inspect.GEN_CREATED

@@ -29,13 +29,20 @@ class Timetable:
     """
 
     def __init__(
-        self, jobs: Sequence[Consumer], recording: Recording, clock: Clock, plan: Callable[[Consumer, int], None],
+        self,
+        jobs: Sequence[Consumer],
+        recording: Recording,
+        clock: Clock,
+        plan: Callable[[Consumer, int], None],
         after_s: float,
     ) -> None:
         self._recording, self._clock, self._plan, self._after_s = recording, clock, plan, after_s
         times = [
-            (time_s, job, place == 0) for job in jobs if job.schedule is not None
-            for place, time_s in enumerate(_around_midnight(job.schedule, int(clock.peek_s())))]
+            (time_s, job, place == 0)
+            for job in jobs
+            if job.schedule is not None
+            for place, time_s in enumerate(_around_midnight(job.schedule, int(clock.peek_s())))
+        ]
         self._times = deque(sorted(times, key=lambda one: one[0]))
 
     def advance(self) -> bool:

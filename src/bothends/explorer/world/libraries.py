@@ -70,12 +70,20 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
         shown = _shown({names[n] if n < len(names) else n: value for n, value in enumerate(args or ())} | dict(kwargs or {}))
         shown += _shown({how: options[how] for how in ("chain", "chord", "link") if options.get(how)})
         is_soon = task is not None and not options.get("eta") and (options.get("countdown") or 0) < _SOON_S
-        _made(OutsideCall(
-            f"{name.rpartition('.')[2]}.delay", None, shown, False, effect=Effect.ONCE,
-            role=Role.TASK if is_soon or not task else None,
-            task=run if is_soon else None))
+        _made(
+            OutsideCall(
+                f"{name.rpartition('.')[2]}.delay",
+                None,
+                shown,
+                False,
+                effect=Effect.ONCE,
+                role=Role.TASK if is_soon or not task else None,
+                task=run if is_soon else None,
+            )
+        )
         return EagerResult(
-            options.get("task_id") or hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32], None, "PENDING")
+            options.get("task_id") or hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32], None, "PENDING"
+        )
 
     def applying(task: Any, *arguments: Any, **options: Any) -> Any:
         if options.get("retries", 0) > _RETRIES_MAX:
@@ -87,8 +95,11 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
 
     put(Task, "apply", applying)
     put(Task, "apply_async", lambda task, args=None, kwargs=None, *_, **options: queue(task.name, task, args, kwargs, options))
-    put(Celery, "send_task", lambda app, name, args=None, kwargs=None, **options: queue(
-        name, app.tasks.get(name), args, kwargs, options))
+    put(
+        Celery,
+        "send_task",
+        lambda app, name, args=None, kwargs=None, **options: queue(name, app.tasks.get(name), args, kwargs, options),
+    )
     put(Celery, "backend", property(functools.cache(lambda app: CacheBackend(app=app, backend="memory"))))
 
 
@@ -124,16 +135,28 @@ def _django_cache(put: Put, recording: Callable[[], Recording]) -> None:
                 cache._markers.add(key)
             is_marker = key in cache._markers
             values = {"key": key} | ({"value": arguments[0]} if verb == "set" and arguments else {})
-            return _made(OutsideCall(
-                f"{cache._name}.{verb}", None, _shown(values), verb == "get", effect=Effect.NONE if is_marker else effect,
-                target=f"{cache._name} {key}" if effect is Effect.LAST else "",
-                role=Role.EVICTION if verb == "delete" and not is_marker else None,
-            ), lambda: getattr(LocMemCache, verb)(cache, key, *arguments, **options))
+            return _made(
+                OutsideCall(
+                    f"{cache._name}.{verb}",
+                    None,
+                    _shown(values),
+                    verb == "get",
+                    effect=Effect.NONE if is_marker else effect,
+                    target=f"{cache._name} {key}" if effect is Effect.LAST else "",
+                    role=Role.EVICTION if verb == "delete" and not is_marker else None,
+                ),
+                lambda: getattr(LocMemCache, verb)(cache, key, *arguments, **options),
+            )
 
         return method
 
-    for verb, effect in (("get", Effect.NONE), ("add", Effect.NONE), ("set", Effect.LAST), ("delete", Effect.LAST),
-                         ("incr", Effect.NONE)):
+    for verb, effect in (
+        ("get", Effect.NONE),
+        ("add", Effect.NONE),
+        ("set", Effect.LAST),
+        ("delete", Effect.LAST),
+        ("incr", Effect.NONE),
+    ):
         setattr(Cache, verb, recorded(verb, effect))
     made: WeakKeyDictionary[Recording, dict[str, Cache]] = WeakKeyDictionary()
     plain = CacheHandler.__getitem__

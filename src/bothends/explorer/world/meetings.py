@@ -59,7 +59,10 @@ class InOrder(dict[int, Fault]):
 
 
 def meetings(
-    recording: Recording, lossy: Set[str], closely: Set[str], only: Handling | None = None,
+    recording: Recording,
+    lossy: Set[str],
+    closely: Set[str],
+    only: Handling | None = None,
 ) -> Iterator[tuple[Meeting, Meeting]]:
     """Yields each meeting of a run, with the plan in which the two messages run one after the other.
 
@@ -88,7 +91,7 @@ def early_tasks(recording: Recording) -> Iterator[tuple[Meeting, Meeting]]:
     for b in recording.boundaries:
         if b.call is None or b.call.task is None or b.call.name in seen or b.message == AFTERWARDS:
             continue
-        rest = (one for one in recording.boundaries[b.number:] if (one.consumer, one.message) == (b.consumer, b.message))
+        rest = (one for one in recording.boundaries[b.number :] if (one.consumer, one.message) == (b.consumer, b.message))
         if any(one.durable and one.kind in (Kind.COMMIT, Kind.SQL) for one in rest):
             seen.add(b.call.name)
             other = Handling(b.call.name.removesuffix(".delay"), TASK)
@@ -96,7 +99,10 @@ def early_tasks(recording: Recording) -> Iterator[tuple[Meeting, Meeting]]:
 
 
 def _others(
-    recording: Recording, delivered: Mapping[Handling, Boundary], boundary: Boundary, only: Handling | None,
+    recording: Recording,
+    delivered: Mapping[Handling, Boundary],
+    boundary: Boundary,
+    only: Handling | None,
 ) -> Iterator[Handling]:
     one = Handling(boundary.consumer, boundary.message)
     is_call = delivered[one].kind is Kind.RECEIVE

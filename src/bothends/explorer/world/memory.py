@@ -50,8 +50,9 @@ def modules_of(services: Iterable[Service], named: Iterable[str] = ()) -> list[M
     """Returns the user's modules: those of the handlers, those in ``named``, and others that were imported from the same
     folders. Libraries are left out."""
     names = [*named, *(n for s in services for n in s.include)]
-    names += [h.function.__module__ for s in services for c in s.consumers.values() if not c.built_in
-              for h in c.handlers.values()]
+    names += [
+        h.function.__module__ for s in services for c in s.consumers.values() if not c.built_in for h in c.handlers.values()
+    ]
     first = [sys.modules[name] for name in dict.fromkeys(names) if name in sys.modules]
     folders = {str(Path(file).parent) for module in first if (file := getattr(module, "__file__", None))}
     found = dict.fromkeys(first)
@@ -150,8 +151,12 @@ class Memory:
     def replacing(self, other_for: Callable[[Any], Any]) -> Iterator[None]:
         """Within the block, each process finds ``other_for(value)`` in place of a value, unless that is None."""
         found = [
-            (note.held, key, value, other) for note in self._notes if isinstance(note.held, dict)
-            for key, value in note.held.items() if (other := other_for(value)) is not None]
+            (note.held, key, value, other)
+            for note in self._notes
+            if isinstance(note.held, dict)
+            for key, value in note.held.items()
+            if (other := other_for(value)) is not None
+        ]
         try:
             for held, key, _, other in found:
                 held[key] = other
@@ -206,7 +211,8 @@ class Memory:
 
     def _names(self, name: str, owner: Any, put: Callable[[Any, Any], None]) -> Iterator[tuple[str, Any]]:
         held = {
-            key: part for key, part in vars(owner).items()
+            key: part
+            for key, part in vars(owner).items()
             if not key.startswith("__") and not isinstance(part, property | staticmethod | classmethod)
         }
         self._hold(name, owner, held, put)
@@ -253,9 +259,7 @@ class Memory:
         if isinstance(attributes, dict):
             self._hold(name, attributes, attributes, _put_items)
             yield from ((f"{name}.{key}", part) for key, part in attributes.items())
-        slots = {
-            slot: getattr(value, slot) for kind in type(value).__mro__ for slot in _slots(kind) if hasattr(value, slot)
-        }
+        slots = {slot: getattr(value, slot) for kind in type(value).__mro__ for slot in _slots(kind) if hasattr(value, slot)}
         if slots:
             self._hold(name, value, slots, _put_attributes)
             yield from ((f"{name}.{key}", part) for key, part in slots.items())

@@ -61,9 +61,7 @@ class Recording:
     to the user.
     """
 
-    def __init__(
-        self, plan: Plan, *, detailed: bool = False, is_users: Callable[[str], bool] = lambda _: False
-    ) -> None:
+    def __init__(self, plan: Plan, *, detailed: bool = False, is_users: Callable[[str], bool] = lambda _: False) -> None:
         self.plan = plan
         self.most = BOUNDARIES_MAX
         self.boundaries: list[Boundary] = []
@@ -136,7 +134,13 @@ class Recording:
     # Boundaries
 
     def through(
-        self, kind: Kind, text: str, do: Callable[[], T], fail: Callable[[], BaseException], *, users: bool = False,
+        self,
+        kind: Kind,
+        text: str,
+        do: Callable[[], T],
+        fail: Callable[[], BaseException],
+        *,
+        users: bool = False,
         durable: bool = False,
     ) -> T:
         """Calls ``do()``, unless the plan has a fault here. ``fail()`` makes the error for a fault that makes the action
@@ -156,7 +160,13 @@ class Recording:
         return result
 
     def arrive(
-        self, kind: Kind, text: str, *, users: bool = False, durable: bool = False, call: OutsideCall | None = None,
+        self,
+        kind: Kind,
+        text: str,
+        *,
+        users: bool = False,
+        durable: bool = False,
+        call: OutsideCall | None = None,
     ) -> Fault | None:
         """Records that a boundary is reached. Returns the fault that the caller must carry out, or None. Raises Crash."""
         if self.dead or self.over:
@@ -167,8 +177,18 @@ class Recording:
             raise Runaway(f"a run of this case passes more than {self.most} boundaries; give it fewer events")
         where = self._where() if self._detailed and users else None
         boundary = Boundary(
-            number, kind, self.process, text, self.consumer, self.message, users, durable, where, call=call,
-            on_commit=users and self.handler is None, beside=self.is_beside,
+            number,
+            kind,
+            self.process,
+            text,
+            self.consumer,
+            self.message,
+            users,
+            durable,
+            where,
+            call=call,
+            on_commit=users and self.handler is None,
+            beside=self.is_beside,
         )
         self.boundaries.append(boundary)
         fault = self.plan.get(number)
@@ -231,7 +251,8 @@ class Recording:
 
     def note(self, kind: str, text: str) -> None:
         self.occurrences.append(
-            Occurrence(len(self.boundaries), self.process, kind, text, self.consumer, self.message, self.is_beside))
+            Occurrence(len(self.boundaries), self.process, kind, text, self.consumer, self.message, self.is_beside)
+        )
 
     def note_error(self, error: BaseException) -> None:
         """Records an error that leaves a function of the user's."""

@@ -12,21 +12,22 @@ __all__ = ["kind_of", "may_write", "said", "tables_in", "writes"]
 _KINDS = {"begin": Kind.BEGIN, "commit": Kind.COMMIT, "end": Kind.COMMIT, "rollback": Kind.ROLLBACK}
 _WRITING = re.compile(
     r"\b(insert|(?<!for )(?<!key )update|delete|replace(?!\s*\()|create|drop|alter|truncate|copy)\b|^\s*(call|do)\b",
-    re.IGNORECASE)
+    re.IGNORECASE,
+)
 _FUNCTION = re.compile(
-    r'\s*select\s+(\*\s+from\s+)?(?!pg_|current_|(set_config|version|now)\b)[\w."]+\((?!.*\bfrom\b)',
-    re.IGNORECASE | re.DOTALL)
+    r'\s*select\s+(\*\s+from\s+)?(?!pg_|current_|(set_config|version|now)\b)[\w."]+\((?!.*\bfrom\b)', re.IGNORECASE | re.DOTALL
+)
 _COMMENT = re.compile(r"\s*(--[^\n]*\n|/\*.*?\*/)\s*", re.DOTALL)
 _TABLE = re.compile(r'\b(?:from|join|into|update)\s+([\w."]+)', re.IGNORECASE)
 _TEXT_MAX = 100
 _COLUMNS = re.compile(r"^(select) [^()]{40,}? (from )", re.IGNORECASE)
 """The list of columns that an ORM writes, which would push the table and the condition out of a report."""
-_JOINED = re.compile(
-    r"""(\bbothends_|"?\bbothends"?\.)(inbox|outbox|consumer)|\.inbox \(consumer, source, id, hash\b""")
+_JOINED = re.compile(r"""(\bbothends_|"?\bbothends"?\.)(inbox|outbox|consumer)|\.inbox \(consumer, source, id, hash\b""")
 """Statements that ``inbox.add`` and ``outbox.add`` make on the user's connection."""
 
 _OURS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
-    (re.compile(pattern, re.IGNORECASE | re.DOTALL), words) for pattern, words in (
+    (re.compile(pattern, re.IGNORECASE | re.DOTALL), words)
+    for pattern, words in (
         (r"^insert into \S*inbox\b", "writes the inbox row"),
         (r"^insert into \S*runs\b", "notes that it begins with the message"),
         (r"^delete from \S*runs\b", "takes its start marker back"),

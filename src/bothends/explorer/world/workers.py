@@ -129,9 +129,19 @@ class ExploredIntake:
     """One consumer in one simulated worker process."""
 
     def __init__(
-        self, consumer: Consumer, store: Store, broker: ExploredBroker, recording: Recording, clock: Clock, life: int, *,
-        lease_s: float, resources: Any, run_async: Callable[[Coroutine[Any, Any, Any]], Any],
-        guard: OutsideGuard, changed: Callable[[], Sequence[str]],
+        self,
+        consumer: Consumer,
+        store: Store,
+        broker: ExploredBroker,
+        recording: Recording,
+        clock: Clock,
+        life: int,
+        *,
+        lease_s: float,
+        resources: Any,
+        run_async: Callable[[Coroutine[Any, Any, Any]], Any],
+        guard: OutsideGuard,
+        changed: Callable[[], Sequence[str]],
     ) -> None:
         self.consumer, self.store, self._broker, self._recording, self._clock = consumer, store, broker, recording, clock
         self._run_async, self._guard = run_async, guard
@@ -140,13 +150,24 @@ class ExploredIntake:
         self._remembered = set(changed())
         self._maintenance: Connection | None = None
         start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start
-        registered = self.ask(store.inbox.register(
-            name=consumer.name, service=consumer.service.name, owner=consumer.owner or "", start_at=start,
-            topics=consumer.topics,
-        ))
+        registered = self.ask(
+            store.inbox.register(
+                name=consumer.name,
+                service=consumer.service.name,
+                owner=consumer.owner or "",
+                start_at=start,
+                topics=consumer.topics,
+            )
+        )
         self.plan = ConsumerConfig(
-            consumer=consumer, number=registered.id, group=registered.group, store=store, worker=f"explored:{life}:{life}",
-            lease_s=lease_s, now=clock.now, random=lambda: 0.0,
+            consumer=consumer,
+            number=registered.id,
+            group=registered.group,
+            store=store,
+            worker=f"explored:{life}:{life}",
+            lease_s=lease_s,
+            now=clock.now,
+            random=lambda: 0.0,
         )
         self.ask(store.inbox.wake_schema(self.plan.number))
         self.plan.suspects.load(self.ask(store.inbox.open_runs(self.plan.number, self.plan.worker)))
@@ -163,8 +184,13 @@ class ExploredIntake:
         self._raised: dict[str, tuple[Where | None, bool]] = {}
         """The last error of each message: its line, and whether the handler raised it on purpose."""
         self._subscription: Subscription = broker.subscribe(
-            consumer.name, consumer.topics, start=StartAt(consumer.start), member="explored",
-            assigned=lambda partitions: None, revoked=lambda partitions, lost: None, at_most_once=consumer.at_most_once,
+            consumer.name,
+            consumer.topics,
+            start=StartAt(consumer.start),
+            member="explored",
+            assigned=lambda partitions: None,
+            revoked=lambda partitions, lost: None,
+            at_most_once=consumer.at_most_once,
         )
         self._subscription.poll(0, 0.0)
 
@@ -304,8 +330,9 @@ class ExploredIntake:
     def retry(self) -> bool:
         """Retries each key that is due. Returns whether there was any. Raises Crash."""
         self._recording.consumer, self._recording.message = self.consumer.name, ""
-        leases = self.ask(self.store.inbox.lease_due(
-            self.plan.number, self.plan.worker, lease_s=self.plan.lease_s, most=LEASES_MAX))
+        leases = self.ask(
+            self.store.inbox.lease_due(self.plan.number, self.plan.worker, lease_s=self.plan.lease_s, most=LEASES_MAX)
+        )
         for lease in leases:
             retry = KeyRetry(self.plan, lease)
             self._drive(retry)

@@ -17,7 +17,8 @@ __all__ = ["JUDGE", "is_write", "listen", "warn", "watch"]
 _WRITE = re.compile(
     r"(?:[\s(]|--[^\n]*\n|/\*(?>.*?\*/))*+"
     r"(?:insert|update|delete|merge|replace|truncate|create|alter|drop|call|with\b.*?[()]\s*+(?:insert|update|delete|merge))\b",
-    re.I | re.S)
+    re.I | re.S,
+)
 _READ_CHARS = 2_000
 _NOT_THE_CALLER = ("asgiref", "bothends", "contextlib", "django")
 
@@ -38,8 +39,10 @@ def warn(text: str) -> None:
 
 def _without_the_app(_alias: str, sql: object) -> None:
     if (run := RUNNING.get()) is not None and run.begun and is_write(sql):
-        warn("a handler writes through Django's own connection, outside the worker's transaction: these rows are written again "
-             "at each retry; add bothends.django to INSTALLED_APPS, and declare the consumer on bothends.django.service")
+        warn(
+            "a handler writes through Django's own connection, outside the worker's transaction: these rows are written again "
+            "at each retry; add bothends.django to INSTALLED_APPS, and declare the consumer on bothends.django.service"
+        )
 
 
 JUDGE: ContextVar[Callable[[str, object], None]] = ContextVar("bothends_django_judge", default=_without_the_app)

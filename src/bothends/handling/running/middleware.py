@@ -72,7 +72,8 @@ def _awaited(function: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
                 raise
             raise ConfigError(
                 f"{error}: the handler counts as a coroutine function; if its decorator runs the coroutine itself, annotate "
-                f"ctx as Context") from error
+                f"ctx as Context"
+            ) from error
         return await _waiting(result)
 
     return call
@@ -92,6 +93,7 @@ def _wrapped(middleware: Callable[..., Any], call_next: Callable[[Any, Any], Any
 def _wrapped_async(middleware: Callable[..., Any], call_next: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
     """Wraps ``call_next`` in a middleware. Raises ConfigError if the middleware ends before the handler has: the handler
     would then run without what the middleware sets up around it, or never."""
+
     async def call(event: Any, ctx: Any) -> Any:
         called: list[Any] = []
 

@@ -76,7 +76,13 @@ class Effects:
     _used: set[str] = field(default_factory=set)
 
     def once(
-        self, name: str, call: Callable[[str], Any], *, result: type[Any], key: str | None, if_unknown: IfUnknown,
+        self,
+        name: str,
+        call: Callable[[str], Any],
+        *,
+        result: type[Any],
+        key: str | None,
+        if_unknown: IfUnknown,
     ) -> _Script:
         """Makes the call, or returns its stored result. The connection must be in no transaction. Raises what ``call`` raises,
         EffectNotAllowed, and OutcomeUnknown (``if_unknown="hold"``)."""
@@ -121,9 +127,7 @@ class Effects:
             if move is EffectMove.WAIT:
                 yield Pause(_WAIT_S)
                 continue
-            claimed: int | None = yield from self.steps.claim(
-                effect, worker=self.worker, lease_s=self.lease_s, runs=row.runs
-            )
+            claimed: int | None = yield from self.steps.claim(effect, worker=self.worker, lease_s=self.lease_s, runs=row.runs)
             if claimed is None:
                 continue
             if move is EffectMove.HOLD:
@@ -198,7 +202,8 @@ def _check_call(name: str, call: Callable[[str], Any]) -> None:
     except TypeError as error:
         raise EffectNotAllowed(
             f"the function for ctx.once({name!r}) must take one argument, the idempotency key ({error}); no call was made: "
-            f"write `lambda key: ...`") from None
+            f"write `lambda key: ...`"
+        ) from None
 
 
 def _unknown(name: str, key: str, error: str | None = None) -> OutcomeUnknown:
@@ -207,11 +212,13 @@ def _unknown(name: str, key: str, error: str | None = None) -> OutcomeUnknown:
     if quoted.startswith(_UNFIT):
         return OutcomeUnknown(
             f"{name!r} (key {key}) has returned, but {quoted}. Correct the handler, look the result up, then "
-            f"`bothends dead redrive ID --effect {name}=done:JSON`")
+            f"`bothends dead redrive ID --effect {name}=done:JSON`"
+        )
     ending = f". The call ended with {quoted}" if quoted else ""
     return OutcomeUnknown(
         f"whether {name!r} (key {key}) has happened is not known: find out, then "
-        f"`bothends dead redrive ID --effect {name}=repeat|not-done|done:JSON`" + ending)
+        f"`bothends dead redrive ID --effect {name}=repeat|not-done|done:JSON`" + ending
+    )
 
 
 def _decoded(codec: Codec, stored: bytes, name: str) -> Any:
@@ -220,7 +227,8 @@ def _decoded(codec: Codec, stored: bytes, name: str) -> Any:
     except Undecodable as error:
         raise OutcomeUnknown(
             f"{name!r} has happened, but its stored result does not fit result= ({error}): correct the type and redrive; if "
-            f"an operator gave the result, `bothends dead redrive ID --effect {name}=done:JSON` replaces it") from error
+            f"an operator gave the result, `bothends dead redrive ID --effect {name}=done:JSON` replaces it"
+        ) from error
 
 
 def _encoded(codec: Codec, value: Any, name: str) -> bytes:

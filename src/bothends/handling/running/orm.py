@@ -1,7 +1,7 @@
 """Defines how an ORM works on the worker's connection, inside the worker's transaction.
 
-    connection_class ─▶ attach ─▶ BEGIN ─▶ enter ─▶ handler ─▶ finish ─▶ release ─▶ COMMIT or ROLLBACK ─▶ leave
-                                             └──────── for each handler ────────┘
+connection_class ─▶ attach ─▶ BEGIN ─▶ enter ─▶ handler ─▶ finish ─▶ release ─▶ COMMIT or ROLLBACK ─▶ leave
+                                         └──────── for each handler ────────┘
 """
 
 from __future__ import annotations

@@ -58,7 +58,12 @@ class RunnerCore(ABC, Generic[K]):
     """The context classes of ordinary handlers and of batch handlers."""
 
     def __init__(
-        self, config: ConsumerConfig, *, group: str | None = None, resources: object = None, permit: Permit | None = None,
+        self,
+        config: ConsumerConfig,
+        *,
+        group: str | None = None,
+        resources: object = None,
+        permit: Permit | None = None,
     ) -> None:
         self.config = config
         self.process = os.getpid()
@@ -167,7 +172,8 @@ class RunnerCore(ABC, Generic[K]):
         if batch:
             messages = [one.message for one in deliveries]
             return [one.event for one in deliveries], of_batch(
-                scope, messages=messages, attempt=first.attempts + 1, resources=resources)
+                scope, messages=messages, attempt=first.attempts + 1, resources=resources
+            )
         return first.event, of_one(scope, message=first.message, attempt=first.attempts + 1, resources=resources)
 
     def _restore(self, link: Link[K]) -> Calls[None]:
@@ -186,7 +192,8 @@ class RunnerCore(ABC, Generic[K]):
     def _log_about(self, deliveries: Sequence[Delivery]) -> logs.about:
         """Gives the handler's log lines the fields of its messages, and redacts them."""
         return logs.about(
-            partial(log_fields, self.group, deliveries), partial(hide_all, deliveries) if deliveries[0].redactor else None)
+            partial(log_fields, self.group, deliveries), partial(hide_all, deliveries) if deliveries[0].redactor else None
+        )
 
     def _handle_traced(self, command: HandlerCall, link: Link[K]) -> Calls[HandlerResult]:
         calls, spans = self._handle(command, link), traces.active()
@@ -259,8 +266,10 @@ class RunnerCore(ABC, Generic[K]):
         config, store = self.config, self.config.store
         orm = orm_of(config.consumer, store.dialect, is_async=self.is_async)
         connection: K = yield partial(
-            store.connect_async if self.is_async else store.connect, name=f"bothends {config.consumer.name}",
-            factory=orm.connection_class(store.guard_class(is_async=self.is_async)))
+            store.connect_async if self.is_async else store.connect,
+            name=f"bothends {config.consumer.name}",
+            factory=orm.connection_class(store.guard_class(is_async=self.is_async)),
+        )
         guard = guard_of(connection.driver)
         try:
             yield partial(self.ask, self.permit.connected(guard, connection.driver), connection)
@@ -309,4 +318,5 @@ def _facts(link: Link[Connection | AsyncConnection], error: BaseException | None
     transaction = guard.state()
     usable = transaction is TransactionIs.OPEN or link.connection.usable()
     return HandlerResult(
-        error, guard.emitted, transaction, usable, begun, guard.tripped, guard.rolled_back, guard.contended, guard.raised)
+        error, guard.emitted, transaction, usable, begun, guard.tripped, guard.rolled_back, guard.contended, guard.raised
+    )

@@ -84,7 +84,9 @@ class HandlerScope:
             raise too_late(
                 f"ctx.{what} after the handler has returned: its transaction is over, or another message's; wait in the "
                 f"handler for the tasks and threads that it starts",
-                consumer=self._runner.config.consumer.name, id=self._delivery.name[1])
+                consumer=self._runner.config.consumer.name,
+                id=self._delivery.name[1],
+            )
 
     def session(self) -> object:
         self._only_within("session")
@@ -117,9 +119,13 @@ class HandlerScope:
                 arguments[name] = inherited
         outbox = consumer.service.outbox
         made = outbox_row(
-            event, source=outbox.source, default_topic=f"{consumer.service.name}.events",
-            derived_id=derived_id(message.source, message.id, self._runner.config.id_name, ordinal), causation_id=message.id,
-            repeated_headers=outbox.repeated_headers, format=outbox.format,
+            event,
+            source=outbox.source,
+            default_topic=f"{consumer.service.name}.events",
+            derived_id=derived_id(message.source, message.id, self._runner.config.id_name, ordinal),
+            causation_id=message.id,
+            repeated_headers=outbox.repeated_headers,
+            format=outbox.format,
             **arguments,
         )
         outbox.check(made)
@@ -147,8 +153,13 @@ class HandlerScope:
     def has_recorded(self, consumer: str, source: str, id: str) -> bool:
         """Returns whether the worker has written this inbox row for the present run."""
         own = self._runner.config.consumer
-        return (own.name == consumer and own.inbox and self.begun and not self.over
-                and any(delivery.name == (source, id) for delivery in self._deliveries))
+        return (
+            own.name == consumer
+            and own.inbox
+            and self.begun
+            and not self.over
+            and any(delivery.name == (source, id) for delivery in self._deliveries)
+        )
 
 
 class BatchHandlerScope(HandlerScope):
@@ -171,7 +182,11 @@ class EffectsScope(HandlerScope):
     and ``once`` return coroutines."""
 
     def __init__(
-        self, runner: Waiter, link: Link[Connection | AsyncConnection], delivery: Delivery, enter: Callable[[], Calls[None]],
+        self,
+        runner: Waiter,
+        link: Link[Connection | AsyncConnection],
+        delivery: Delivery,
+        enter: Callable[[], Calls[None]],
     ) -> None:
         super().__init__(runner, link, delivery)
         self._enter = enter
@@ -179,8 +194,14 @@ class EffectsScope(HandlerScope):
         self._reading = False
         config = runner.config
         self._effects = Effects(
-            config.store.effects, consumer=config.number, consumer_name=config.id_name, source=delivery.name[0],
-            message_id=delivery.name[1], worker=config.worker, lease_s=config.lease_s, hide=delivery.hide,
+            config.store.effects,
+            consumer=config.number,
+            consumer_name=config.id_name,
+            source=delivery.name[0],
+            message_id=delivery.name[1],
+            worker=config.worker,
+            lease_s=config.lease_s,
+            hide=delivery.hide,
             calling=runner.permit.calling,
         )
         delivery.unknown = self._effects.unknown
@@ -224,7 +245,8 @@ class EffectsScope(HandlerScope):
         if not self._runner.is_async and inspect.iscoroutinefunction(call):
             raise EffectNotAllowed(
                 f"ctx.once({name!r}) got a coroutine function, which this handler cannot await; no call was made: give a plain "
-                f"function, or make the handler `async def`")
+                f"function, or make the handler `async def`"
+            )
         steps, spans = self._once(name, call, result=result, key=key, if_unknown=if_unknown), traces.active()
         return self._runner.ask(steps if spans is None else traced_once(spans, name, self._delivery, steps), self)
 

@@ -56,7 +56,8 @@ def check_factory(consumer: Consumer) -> None:
     if made is factory():
         raise ConfigError(
             f"service {consumer.service.name}: session_factory returns the same session each time, but each run needs its "
-            f"own: give it the sessionmaker, not a scoped_session")
+            f"own: give it the sessionmaker, not a scoped_session"
+        )
     is_async = isinstance(made, AsyncSession)
     if is_async and not consumer.is_async:
         raise ConfigError(f"consumer {consumer.name}: its handlers are not coroutines; give the service a sessionmaker()")
@@ -83,7 +84,8 @@ def _refuse_other_connections(session: Session, transaction: SessionTransaction,
     if session.info.get("bothends_handler", connection) is not connection:
         raise ConfigError(
             "ctx.session uses another connection than the worker's, where nothing would be committed: session_factory must "
-            "pass bind= on, and get_bind() must return that bind")
+            "pass bind= on, and get_bind() must return that bind"
+        )
 
 
 def _savepoint_at_once(session: Session, transaction: SessionTransaction) -> None:
@@ -105,8 +107,10 @@ def _warn_own_commit(_connection: Connection) -> None:
     if run is not None and run.begun:
         warnings.warn_explicit(
             "a handler commits a connection or session of its own, outside the worker's transaction: these rows are written "
-            "again at each retry; write with ctx.session, or to another database with ctx.once", RuntimeWarning,
-            *_line_of_caller(), registry=globals().setdefault("__warningregistry__", {}),
+            "again at each retry; write with ctx.session, or to another database with ctx.once",
+            RuntimeWarning,
+            *_line_of_caller(),
+            registry=globals().setdefault("__warningregistry__", {}),
         )
 
 
@@ -204,7 +208,9 @@ class _Sessions(Orm):
     def _refuse(self, *_: Any, **__: Any) -> NoReturn:
         raise too_late(
             "a session is used after the handler has returned, or after its block of ctx.reading(): take ctx.session anew in "
-            "each run, and wait in the handler for the tasks and threads that it starts", consumer=self._consumer)
+            "each run, and wait in the handler for the tasks and threads that it starts",
+            consumer=self._consumer,
+        )
 
     def _on_commit(self, session: Session) -> None:
         if not (self._warned or session.in_nested_transaction() or "bothends_finishing" in session.info):
@@ -212,7 +218,8 @@ class _Sessions(Orm):
             warnings.warn_explicit(
                 f"consumer {self._consumer}: a handler calls session.commit(), which only flushes here: the worker commits "
                 f"after the handler has returned; remove the call, or the `with session.begin()` that makes it",
-                RuntimeWarning, *_line_of_caller(),
+                RuntimeWarning,
+                *_line_of_caller(),
             )
 
 

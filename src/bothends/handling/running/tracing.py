@@ -20,7 +20,10 @@ _OPERATIONS = {Outcome.PARKED: "park", Outcome.DEAD: "dead_letter", Outcome.CONF
 
 
 def traced_call(
-    spans: Spans, consumer: str, deliveries: Sequence[Delivery], calls: Calls[HandlerResult],
+    spans: Spans,
+    consumer: str,
+    deliveries: Sequence[Delivery],
+    calls: Calls[HandlerResult],
 ) -> Calls[HandlerResult]:
     """Runs a handler within a ``process`` span."""
     first, hide = deliveries[0], partial(hide_all, deliveries)

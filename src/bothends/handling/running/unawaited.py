@@ -26,9 +26,34 @@ __all__ = ["WatchedContext", "forgotten", "watch", "watch_dropped"]
 T = TypeVar("T")
 
 _AWAITED = (
-    "execute", "executemany", "executescript", "execute_insert", "execute_fetchall", "exec_driver_sql", "fetchone", "fetchmany",
-    "fetchall", "scalar", "scalars", "stream", "stream_scalars", "get", "get_one", "flush", "delete", "delete_all", "merge",
-    "merge_all", "refresh", "run_sync", "connection", "execution_options", "commit", "rollback", "write", "write_row",
+    "execute",
+    "executemany",
+    "executescript",
+    "execute_insert",
+    "execute_fetchall",
+    "exec_driver_sql",
+    "fetchone",
+    "fetchmany",
+    "fetchall",
+    "scalar",
+    "scalars",
+    "stream",
+    "stream_scalars",
+    "get",
+    "get_one",
+    "flush",
+    "delete",
+    "delete_all",
+    "merge",
+    "merge_all",
+    "refresh",
+    "run_sync",
+    "connection",
+    "execution_options",
+    "commit",
+    "rollback",
+    "write",
+    "write_row",
 )
 """Methods in psycopg, aiosqlite and SQLAlchemy. No class has all."""
 _MOST = 128
@@ -99,7 +124,8 @@ def _has_part_of(run: object, coroutine: Any) -> bool:
     values += gc.get_referents(*values)
     values += gc.get_referents(*(one for one in values if type(one) is dict))
     return any(
-        one._scope is run if issubclass(type(one), _CONTEXTS) else "bothends_expects" in vars(type(one)) for one in values)
+        one._scope is run if issubclass(type(one), _CONTEXTS) else "bothends_expects" in vars(type(one)) for one in values
+    )
 
 
 class WatchedContext(AsyncContext[Any]):

@@ -105,7 +105,11 @@ class Batch(HandlerTransaction):
             delivery.outcome = outcome
 
     def _put_off(
-        self, part: Sequence[Delivery], left: Sequence[Delivery], fresh: set[tuple[str, str]], writes: PendingWrites,
+        self,
+        part: Sequence[Delivery],
+        left: Sequence[Delivery],
+        fresh: set[tuple[str, str]],
+        writes: PendingWrites,
     ) -> Commands[None]:
         """Ends a transaction that has used up its time. The messages in ``left``, and those after them, go back to the
         thread. Their inbox rows must be deleted before COMMIT, since they would say that the messages are done."""
@@ -122,7 +126,9 @@ class Batch(HandlerTransaction):
         self._over = True
 
     def _enter(
-        self, part: Sequence[Delivery], writes: PendingWrites,
+        self,
+        part: Sequence[Delivery],
+        writes: PendingWrites,
     ) -> Commands[tuple[str | None, set[tuple[str, str]], dict[OrderingKey, str]]]:
         """Begins the transaction and adds the inbox rows. Returns the transaction's id (None if there are only duplicates),
         the names of new messages, and the keys that wait. Adds the outcomes of duplicates to ``writes``."""
@@ -156,7 +162,10 @@ class Batch(HandlerTransaction):
         return admitted.transaction if fresh else None, fresh, waiting
 
     def _redrive(
-        self, part: Sequence[Delivery], known: dict[tuple[str, str], Known], writes: PendingWrites,
+        self,
+        part: Sequence[Delivery],
+        known: dict[tuple[str, str], Known],
+        writes: PendingWrites,
     ) -> Commands[set[OrderingKey]]:
         """Redrives dead letters that were published again. Returns the keys of those that wait for another run now."""
         keys: set[OrderingKey] = set()
@@ -170,8 +179,12 @@ class Batch(HandlerTransaction):
         return keys
 
     def _settle_copies(
-        self, part: Sequence[Delivery], first: dict[tuple[str, str], Delivery], fresh: set[tuple[str, str]],
-        hashes: dict[tuple[str, str], bytes], writes: PendingWrites,
+        self,
+        part: Sequence[Delivery],
+        first: dict[tuple[str, str], Delivery],
+        fresh: set[tuple[str, str]],
+        hashes: dict[tuple[str, str], bytes],
+        writes: PendingWrites,
     ) -> None:
         settled = {id(delivery) for delivery, _ in writes.outcomes}
         for delivery in part:
@@ -187,20 +200,33 @@ class Batch(HandlerTransaction):
                     writes.outcomes.append((delivery, Outcome.DUPLICATE))
                 else:
                     self._store(
-                        delivery, Outcome.CONFLICT, writes, reason="conflict",
+                        delivery,
+                        Outcome.CONFLICT,
+                        writes,
+                        reason="conflict",
                         error="the inbox has this id with another content",
-                        fingerprint=fingerprint_of_reason("conflict", delivery.message.type))
+                        fingerprint=fingerprint_of_reason("conflict", delivery.message.type),
+                    )
 
     def _settle_resent(self, part: Sequence[Delivery], fresh: set[tuple[str, str]], writes: PendingWrites) -> Commands[None]:
         """Makes dead letters of resent events that must not run. They hold no key, whose later events have come already."""
         yield from record_probes(self.config, part, fresh)
         settled = {id(delivery) for delivery, _ in writes.outcomes}
         for delivery in part:
-            if id(delivery) not in settled and delivery.message is not None and (
-                    found := (yield from objection(self.config, delivery, part, fresh))):
+            if (
+                id(delivery) not in settled
+                and delivery.message is not None
+                and (found := (yield from objection(self.config, delivery, part, fresh)))
+            ):
                 delivery.problem = Undecodable(found[1], reason=found[0])  # for the log
-                self._store(delivery, Outcome.DEAD, writes, reason=found[0], error=found[1],
-                            fingerprint=fingerprint_of_reason(found[0], delivery.message.type))
+                self._store(
+                    delivery,
+                    Outcome.DEAD,
+                    writes,
+                    reason=found[0],
+                    error=found[1],
+                    fingerprint=fingerprint_of_reason(found[0], delivery.message.type),
+                )
 
     def _settled_without_a_run(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> bool:
         """Parks or dead-letters a new message that must not run. Returns False if it is to run. Must be called for all
@@ -229,15 +255,25 @@ class Batch(HandlerTransaction):
     def _fail(self, delivery: Delivery, failure: Failure, waiting: dict[OrderingKey, str], writes: PendingWrites) -> None:
         retried = failure.fate == "retry"
         self._store(
-            delivery, Outcome.PARKED if retried else Outcome.DEAD, writes, reason=failure.reason, error=failure.error,
-            fingerprint=failure.fingerprint)
+            delivery,
+            Outcome.PARKED if retried else Outcome.DEAD,
+            writes,
+            reason=failure.reason,
+            error=failure.error,
+            fingerprint=failure.fingerprint,
+        )
         if retried:
             self._block(delivery, KeyState.RETRYING, failure.delay_s, waiting, writes)
         elif failure.hold and delivery.queue.keyed:
             self._block(delivery, KeyState.HELD, 0.0, waiting, writes)
 
     def _block(
-        self, delivery: Delivery, state: KeyState, delay_s: float, waiting: dict[OrderingKey, str], writes: PendingWrites,
+        self,
+        delivery: Delivery,
+        state: KeyState,
+        delay_s: float,
+        waiting: dict[OrderingKey, str],
+        writes: PendingWrites,
     ) -> None:
         """Makes later messages of the key wait."""
         waiting[delivery.queue] = state.value

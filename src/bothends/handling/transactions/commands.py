@@ -21,8 +21,23 @@ if TYPE_CHECKING:
     from bothends.handling.transactions.delivery import Delivery
 
 __all__ = [
-    "Abandoned", "Begin", "Command", "Commands", "Commit", "Control", "Exclusive", "HandlerCall", "HandlerResult", "Lapse",
-    "Pause", "Released", "SendPipeline", "Superseded", "Turn", "begin_with", "commit_with",
+    "Abandoned",
+    "Begin",
+    "Command",
+    "Commands",
+    "Commit",
+    "Control",
+    "Exclusive",
+    "HandlerCall",
+    "HandlerResult",
+    "Lapse",
+    "Pause",
+    "Released",
+    "SendPipeline",
+    "Superseded",
+    "Turn",
+    "begin_with",
+    "commit_with",
 ]
 
 T = TypeVar("T")
@@ -124,8 +139,12 @@ class HandlerResult(Struct):
     def is_good(self) -> bool:
         """Returns whether nothing at all went wrong, and the transaction is open."""
         return (
-            self.error is None and self.transaction is TransactionIs.OPEN and self.contended is None and self.usable
-            and not (self.ended_by_handler or self.rolled_back))
+            self.error is None
+            and self.transaction is TransactionIs.OPEN
+            and self.contended is None
+            and self.usable
+            and not (self.ended_by_handler or self.rolled_back)
+        )
 
 
 Command: TypeAlias = "Sql | Control | Pause | HandlerCall | SendPipeline | Begin | Commit | Exclusive | Lapse"

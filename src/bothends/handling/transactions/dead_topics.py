@@ -32,7 +32,12 @@ if TYPE_CHECKING:
 __all__ = ["HEADERS", "copy_of", "redriven", "wanted"]
 
 REASON, ATTEMPTS, ERROR, ORIGIN, REDRIVE, KEY = HEADERS = (
-    "bothends-reason", "bothends-attempts", "bothends-error", "bothends-origin", "bothends-redrive", "bothends-key",
+    "bothends-reason",
+    "bothends-attempts",
+    "bothends-error",
+    "bothends-origin",
+    "bothends-redrive",
+    "bothends-key",
 )
 _NUMBERED = re.compile(r"(\S+) ([0-9]{1,9})")
 _ANY = 1_000_000_000
@@ -46,8 +51,10 @@ def copy_of(config: ConsumerConfig, stored: StoredMessage) -> OutboxRow:
     record = stored.record()
     headers = [(_writable(name), value) for name, value in record.headers if name not in (*HEADERS, resent.HEADER)]
     headers += [
-        (REASON, stored.reason.encode()), (ATTEMPTS, str(stored.attempts).encode()),
-        (ERROR, stored.error.encode(errors="replace")), (ORIGIN, ":".join(map(str, record.origin)).encode()),
+        (REASON, stored.reason.encode()),
+        (ATTEMPTS, str(stored.attempts).encode()),
+        (ERROR, stored.error.encode(errors="replace")),
+        (ORIGIN, ":".join(map(str, record.origin)).encode()),
     ]
     if stored.reason != "conflict":  # another event with a known id, which can never be handled
         headers.append((REDRIVE, f"{config.group} {stored.redrives + 1}".encode()))
@@ -56,9 +63,21 @@ def copy_of(config: ConsumerConfig, stored: StoredMessage) -> OutboxRow:
         headers.append((KEY, key))
         key = None
     return OutboxRow(
-        id=uuid7(), source=config.consumer.service.outbox.source, type="", topic=topic, key=key, body=record.value,
-        content_type=None, time=config.now(),
-        version=1, attributes={}, headers=headers, deliver_at=None, delay_s=None, strict=False, given_id=False,
+        id=uuid7(),
+        source=config.consumer.service.outbox.source,
+        type="",
+        topic=topic,
+        key=key,
+        body=record.value,
+        content_type=None,
+        time=config.now(),
+        version=1,
+        attributes={},
+        headers=headers,
+        deliver_at=None,
+        delay_s=None,
+        strict=False,
+        given_id=False,
     )
 
 
@@ -91,11 +110,14 @@ def redriven(config: ConsumerConfig, delivery: Delivery, known: Known) -> Steps[
     where = "where consumer = :consumer and message_id = :id and source = :source"
     if known.state not in (InboxState.DEAD.value, InboxState.DISCARDED.value):
         edited = yield admin.sql(
-            f"select 1 from {{s}}.dead_letters {where} and edited_hash = :hash limit 1", **message, hash=content_hash(body))
+            f"select 1 from {{s}}.dead_letters {where} and edited_hash = :hash limit 1", **message, hash=content_hash(body)
+        )
         return Outcome.DUPLICATE if edited.rows or known.hash == delivery.hash else None
     found = yield admin.sql(
         f"select id, redrives from {{s}}.dead_letters {where} and state in ('open', 'discarded') and reason <> 'conflict' "
-        f"order by id desc limit 1 {{lock}}", **message)
+        f"order by id desc limit 1 {{lock}}",
+        **message,
+    )
     if not found.rows or number <= found.rows[0][1]:
         return Outcome.DUPLICATE
     dead_letter = found.rows[0][0]

@@ -29,7 +29,15 @@ if TYPE_CHECKING:
     from bothends.service import Consumer, Handler
 
 __all__ = [
-    "DecodeResult", "Delivery", "hide_all", "log_fields", "problem_with", "read", "read_envelope", "read_stored", "with_body",
+    "DecodeResult",
+    "Delivery",
+    "hide_all",
+    "log_fields",
+    "problem_with",
+    "read",
+    "read_envelope",
+    "read_stored",
+    "with_body",
 ]
 
 
@@ -137,16 +145,32 @@ class Delivery(msgspec.Struct, eq=False):
         """Returns the message as it is stored when it is parked or dead, with the position of its first delivery."""
         if (was := self.stored) is not None:
             return was._replace(
-                attempts=self.attempts, crashes=self.crashes, history=self.history, reason=reason, error=error,
+                attempts=self.attempts,
+                crashes=self.crashes,
+                history=self.history,
+                reason=reason,
+                error=error,
                 fingerprint=fingerprint,
             )
         origin = self.record.origin
         return StoredMessage(
-            queue=self.queue, source=self.name[0], id=self.name[1],
-            type=self.message.type if self.message is not None else "", hash=self.hash or None,
-            log=self.record.log, partition=origin.partition, offset=origin.offset, timestamp_ms=self.record.timestamp_ms,
-            record_key=self.record.key, body=self.record.value, headers=pack_headers(self.record.headers),
-            attempts=self.attempts, crashes=self.crashes, reason=reason, error=error, fingerprint=fingerprint,
+            queue=self.queue,
+            source=self.name[0],
+            id=self.name[1],
+            type=self.message.type if self.message is not None else "",
+            hash=self.hash or None,
+            log=self.record.log,
+            partition=origin.partition,
+            offset=origin.offset,
+            timestamp_ms=self.record.timestamp_ms,
+            record_key=self.record.key,
+            body=self.record.value,
+            headers=pack_headers(self.record.headers),
+            attempts=self.attempts,
+            crashes=self.crashes,
+            reason=reason,
+            error=error,
+            fingerprint=fingerprint,
             history=self.history,
         )
 
@@ -207,20 +231,27 @@ def _envelope(consumer: Consumer, record: Record) -> Delivery:
     if handler is None and queue_of(record.origin.topic) is not None:  # acknowledged, it would be gone for everybody
         problem = Undecodable(
             f"no handler for the type {message.type!r}, only for {', '.join(sorted(consumer.handlers))}; its type is its "
-            f"property type, or what format=ForeignJson(type=...) says", reason="no_handler")
+            f"property type, or what format=ForeignJson(type=...) says",
+            reason="no_handler",
+        )
         return Delivery(record, DecodeResult.BROKEN, message, hash=content_hash(message.body), problem=problem)
     if handler is None:
         return Delivery(record, DecodeResult.IGNORE, message)
     return Delivery(
-        record, DecodeResult.RUN, message, handler=handler, hash=content_hash(message.body), redactor=consumer.service.redactor)
+        record, DecodeResult.RUN, message, handler=handler, hash=content_hash(message.body), redactor=consumer.service.redactor
+    )
 
 
 def read_stored(consumer: Consumer, stored: StoredMessage) -> Delivery:
     """Decodes a parked message again, with the handlers and events that are declared now."""
     record = stored.record()
     kept: dict[str, Any] = {
-        "attempts": stored.attempts, "crashes": stored.crashes, "history": stored.history, "stored": stored,
-        "hash": stored.hash or b"", "redactor": consumer.service.redactor,
+        "attempts": stored.attempts,
+        "crashes": stored.crashes,
+        "history": stored.history,
+        "stored": stored,
+        "hash": stored.hash or b"",
+        "redactor": consumer.service.redactor,
     }
     try:
         message = hidden(_message(consumer, record))
@@ -288,9 +319,12 @@ def log_fields(consumer: str, deliveries: Sequence[Delivery], attempt: int | Non
     if len(deliveries) > 1:
         return shared | {"id": [delivery.name[1] for delivery in deliveries], "attempt": 1, **traces.log_fields(None)}
     return shared | {
-        "id": first.name[1], "source": first.name[0], "key": message.key if message is not None else first.record.key,
+        "id": first.name[1],
+        "source": first.name[0],
+        "key": message.key if message is not None else first.record.key,
         "attempt": first.attempts + 1 if attempt is None else attempt,
-        "correlation_id": message.correlation_id if message is not None else None, **traces.log_fields(message),
+        "correlation_id": message.correlation_id if message is not None else None,
+        **traces.log_fields(message),
     }
 
 
@@ -300,7 +334,13 @@ def problem_failure(delivery: Delivery, *, hold: bool) -> Failure:
     assert problem is not None
     detail = delivery.message.type if delivery.message is not None else delivery.record.origin.topic
     return Failure(
-        fate="dead", reason=problem.reason, error=describe_error(problem, delivery.hide),
-        fingerprint=fingerprint_of_reason(problem.reason, detail), attempts=delivery.attempts, crashes=delivery.crashes,
-        delay_s=0.0, history=delivery.history, hold=hold,
+        fate="dead",
+        reason=problem.reason,
+        error=describe_error(problem, delivery.hide),
+        fingerprint=fingerprint_of_reason(problem.reason, detail),
+        attempts=delivery.attempts,
+        crashes=delivery.crashes,
+        delay_s=0.0,
+        history=delivery.history,
+        hold=hold,
     )

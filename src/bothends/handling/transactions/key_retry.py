@@ -114,8 +114,13 @@ class KeyRetry(HandlerTransaction):
         stored = delivery.stored
         assert stored is not None
         return bool(
-            not self.done or delivery.decoded is not DecodeResult.RUN or delivery.failure is not None or stored.attempts
-            or stored.dead_letter is not None or delivery.sequence is not None)
+            not self.done
+            or delivery.decoded is not DecodeResult.RUN
+            or delivery.failure is not None
+            or stored.attempts
+            or stored.dead_letter is not None
+            or delivery.sequence is not None
+        )
 
     def _transaction(self, part: Sequence[Delivery]) -> Commands[None]:
         yield Control.FENCE
@@ -177,8 +182,13 @@ class KeyRetry(HandlerTransaction):
             known = yield from self.inbox.known(self.config.number, [delivery.name])
             if any(row.hash != delivery.hash for row in known.values()):
                 self._store(
-                    delivery, Outcome.DEAD, settled, reason="no_id", fingerprint=fingerprint_of_reason("no_id"),
-                    error=f"the inbox has the id {delivery.name[1]!r} with another content: give this message another id")
+                    delivery,
+                    Outcome.DEAD,
+                    settled,
+                    reason="no_id",
+                    fingerprint=fingerprint_of_reason("no_id"),
+                    error=f"the inbox has the id {delivery.name[1]!r} with another content: give this message another id",
+                )
                 return
             settled.redriven += _letters(delivery)
         settled.outcomes.append((delivery, Outcome.DUPLICATE))

@@ -28,7 +28,9 @@ class Pace:
     is ``time.monotonic`` as it is when this object is made. ``timed`` gets each call, for metrics: type, seconds, failed."""
 
     def __init__(
-        self, transaction_s: float = math.inf, clock: Callable[[], float] | None = None,
+        self,
+        transaction_s: float = math.inf,
+        clock: Callable[[], float] | None = None,
         timed: Callable[[str, float, bool], None] | None = None,
     ) -> None:
         self._timed = timed

@@ -47,16 +47,27 @@ def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = Non
     finally:
         connection.rollback()
     if last_s and (first_s := schedule.after(last_s)) != planned_s:
-        _log.warning("job_runs_missed", consumer=config.consumer.name, since=schedule.local(first_s).isoformat(),
-                     effect="they are skipped" if planned_s is None else "only the latest one runs")
+        _log.warning(
+            "job_runs_missed",
+            consumer=config.consumer.name,
+            since=schedule.local(first_s).isoformat(),
+            effect="they are skipped" if planned_s is None else "only the latest one runs",
+        )
 
 
 def _park(config: ConsumerConfig, planned: datetime) -> Steps[None]:
     inbox, planned_s = config.store.inbox, int(planned.timestamp())
     envelope = {"id": f"{planned.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}", "source": config.group, "type": describe(JobRun).type}
-    delivery = read(config.consumer, Record(
-        RecordPosition(JOB.topic, 0, planned_s), None, encode(JobRun(planned)),
-        [(f"ce_{name}", value.encode()) for name, value in envelope.items()], planned_s * 1000))
+    delivery = read(
+        config.consumer,
+        Record(
+            RecordPosition(JOB.topic, 0, planned_s),
+            None,
+            encode(JobRun(planned)),
+            [(f"ce_{name}", value.encode()) for name, value in envelope.items()],
+            planned_s * 1000,
+        ),
+    )
     yield from inbox.admit(config.number, [Entry(*delivery.name, delivery.hash)], lock_timeout_ms=None, lease_s=config.lease_s)
     stored = delivery.to_stored(reason="planned", error="", fingerprint="")._replace(queue=_RUNS)
     yield from inbox.park(config.number, [stored], [BlockedKey(_RUNS, KeyState.RETRYING.value, 0.0)])

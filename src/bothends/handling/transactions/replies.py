@@ -61,13 +61,17 @@ def store_replies(config: ConsumerConfig, rows: Sequence[OutboxRow]) -> Steps[li
     for row in rows:
         if isinstance(row, ReplyRow):
             yield config.store.admin.change(
-                f"update {{s}}.inbox set result = :result {_ROW}", **_where(config, (row.source, row.id)),
-                result=msgspec.msgpack.encode(Reply(row.type, row.version, row.body or b"", row.content_type)))
+                f"update {{s}}.inbox set result = :result {_ROW}",
+                **_where(config, (row.source, row.id)),
+                result=msgspec.msgpack.encode(Reply(row.type, row.version, row.body or b"", row.content_type)),
+            )
     return [row for row in rows if not isinstance(row, ReplyRow)]
 
 
 def send_replies(
-    config: ConsumerConfig, outcomes: Sequence[tuple[Delivery, Outcome]], letters: Mapping[Delivery, StoredMessage],
+    config: ConsumerConfig,
+    outcomes: Sequence[tuple[Delivery, Outcome]],
+    letters: Mapping[Delivery, StoredMessage],
 ) -> Steps[None]:
     """Adds a reply to the outbox for each request that this transaction settles. ``letters`` are its dead letters. Must run
     after its other writes."""
@@ -102,7 +106,8 @@ def _stored_reply(config: ConsumerConfig, delivery: Delivery) -> Steps[Reply | N
     if state != InboxState.PROCESSED.value:
         letters = yield admin.sql(
             f"select reason, error from {{s}}.dead_letters {_OF_MESSAGE} and reason <> 'conflict' order by id desc limit 1",
-            **where)
+            **where,
+        )
         return _failure(*letters.rows[0]) if letters.rows else failure("discarded", "an operator has discarded the request")
     try:
         return _NO_REPLY if result is None else msgspec.msgpack.decode(result, type=Reply)
@@ -113,8 +118,12 @@ def _stored_reply(config: ConsumerConfig, delivery: Delivery) -> Steps[Reply | N
 def _row(config: ConsumerConfig, delivery: Delivery, asked: dict[str, bytes], reply: Reply) -> OutboxRow | None:
     topic = asked[REPLY_TO].decode(errors="replace")
     if not any(fnmatchcase(topic, pattern) for pattern in config.consumer.reply_to):
-        _log.warning("reply_undeliverable", request=delivery.name[1], to=topic[:_AMQP_NAME_MAX],
-                     do="if this caller may get answers, add its address to the consumer's reply_to=")
+        _log.warning(
+            "reply_undeliverable",
+            request=delivery.name[1],
+            to=topic[:_AMQP_NAME_MAX],
+            do="if this caller may get answers, add its address to the consumer's reply_to=",
+        )
         return None
     request_id = asked.get(REQUEST_ID) or asked.get("ce_id") or delivery.name[1].encode()
     headers = [(REQUEST_ID, request_id), (REQUEST_SOURCE, asked.get("ce_source", b""))]
@@ -123,26 +132,48 @@ def _row(config: ConsumerConfig, delivery: Delivery, asked: dict[str, bytes], re
         topic = TO_QUEUES
         headers.append((REPLY_QUEUE, queue.encode()))
     elif not is_reply_topic(topic):
-        _log.warning("reply_undeliverable", request=delivery.name[1], to=topic[:_AMQP_NAME_MAX],
-                     do="let the caller name a topic or queue that ends with '.replies'")
+        _log.warning(
+            "reply_undeliverable",
+            request=delivery.name[1],
+            to=topic[:_AMQP_NAME_MAX],
+            do="let the caller name a topic or queue that ends with '.replies'",
+        )
         return None
     return OutboxRow(
-        id=uuid7(), source=config.consumer.service.source, type=reply.type, topic=topic, key=None, body=reply.body,
-        content_type=reply.content_type, time=config.now(), version=reply.version,
+        id=uuid7(),
+        source=config.consumer.service.source,
+        type=reply.type,
+        topic=topic,
+        key=None,
+        body=reply.body,
+        content_type=reply.content_type,
+        time=config.now(),
+        version=reply.version,
         attributes={"causationid": delivery.name[1]} if delivery.name[1] else {},
-        headers=[(name, value) for name, value in headers if len(value) <= _ID_MAX], deliver_at=None, delay_s=None,
-        strict=False, given_id=False)
+        headers=[(name, value) for name, value in headers if len(value) <= _ID_MAX],
+        deliver_at=None,
+        delay_s=None,
+        strict=False,
+        given_id=False,
+    )
 
 
 def _refuse(_: object, ctx: Any) -> None:
-    _log.warning("request_expired", effect="its caller has given up, so it is not carried out",
-                 do="if this consumer has no lag, compare the clocks of its database and the caller's")
+    _log.warning(
+        "request_expired",
+        effect="its caller has given up, so it is not carried out",
+        do="if this consumer has no lag, compare the clocks of its database and the caller's",
+    )
     ctx.reply(Failed("expired", "its deadline had passed by the clock of the receiver's database, so it was not carried out"))
 
 
 EXPIRED = Handler(
-    event=dataclasses.replace(describe(Failed), command=True), function=_refuse, is_async=False, takes_context=True,
-    effects=False)
+    event=dataclasses.replace(describe(Failed), command=True),
+    function=_refuse,
+    is_async=False,
+    takes_context=True,
+    effects=False,
+)
 
 
 def expire(config: ConsumerConfig, part: Sequence[Delivery]) -> None:
@@ -162,7 +193,9 @@ def expire_unless_begun(config: ConsumerConfig, delivery: Delivery) -> Steps[boo
         "values (:consumer, :source, :id, '(deadline)', 'completed', "
         f"case when exists (select 1 from {{s}}.effects {_OF_MESSAGE}) then 'met' else :verdict end) "
         "on conflict (consumer, message_id, source, name) do update set key = e.key returning key",
-        **_where(config, delivery.name), verdict="missed" if _is_over(config, delivery) else "met")
+        **_where(config, delivery.name),
+        verdict="missed" if _is_over(config, delivery) else "met",
+    )
     if verdict.rows[0][0] == "missed":
         delivery.handler, delivery.event = EXPIRED, None
     return delivery.handler is EXPIRED

@@ -47,12 +47,21 @@ def record_probes(config: ConsumerConfig, part: Sequence[Delivery], fresh: Colle
             come = yield from _come(config, delivery, part, fresh)
             newest = max((place for id, place in zip(resent.later, resent.places, strict=False) if id in come), default=0)
             yield from verifying.record_probe(
-                config.store.admin, config.number, resent.resend, delivery.record.origin.topic, queue_key(key), resent.probe,
-                newest)
+                config.store.admin,
+                config.number,
+                resent.resend,
+                delivery.record.origin.topic,
+                queue_key(key),
+                resent.probe,
+                newest,
+            )
 
 
 def objection(
-    config: ConsumerConfig, delivery: Delivery, part: Sequence[Delivery], fresh: Collection[Name],
+    config: ConsumerConfig,
+    delivery: Delivery,
+    part: Sequence[Delivery],
+    fresh: Collection[Name],
 ) -> Steps[tuple[str, str] | None]:
     """Returns reason and error of the dead letter that a resent event must become, or None if it may run. The inbox must not
     have had it. ``part`` are the messages of its transaction."""
@@ -69,7 +78,8 @@ def objection(
     probes = newest = 0
     if resent.probes:
         probes, newest = yield from verifying.probed(
-            config.store.admin, config.number, resent.resend, delivery.record.origin.topic, queue_key(key))
+            config.store.admin, config.number, resent.resend, delivery.record.origin.topic, queue_key(key)
+        )
     if newest > resent.place:
         return LATE, f"it was resent, and later events of its key came before it; {_LATE_FIX}"
     if resent.overtaken or resent.after is not None or probes < resent.probes:
@@ -107,5 +117,5 @@ def _come(config: ConsumerConfig, delivery: Delivery, part: Sequence[Delivery], 
     if not delivery.resent.later:
         return set()
     known = yield from config.store.inbox.known(config.number, [(delivery.name[0], id) for id in delivery.resent.later])
-    before = {one.name for one in part[:part.index(delivery)] if one.decoded is not DecodeResult.IGNORE} if known else set()
+    before = {one.name for one in part[: part.index(delivery)] if one.decoded is not DecodeResult.IGNORE} if known else set()
     return {name[1] for name in known if name not in fresh or name in before}

@@ -55,6 +55,10 @@ def fetch_schemas(registry: Registry | None, deliveries: Sequence[Delivery]) -> 
 
 @lru_cache(maxsize=1000)
 def _warn_once(type: str, schema: object) -> None:
-    _log.warning("protobuf_unchecked", type=type, schema=str(schema),
-                 effect="a message that has another place in the producer's .proto file is read as this type",
-                 do="set registry_url, so that its name is checked")
+    _log.warning(
+        "protobuf_unchecked",
+        type=type,
+        schema=str(schema),
+        effect="a message that has another place in the producer's .proto file is read as this type",
+        do="set registry_url, so that its name is checked",
+    )

@@ -55,7 +55,8 @@ def _gap(config: ConsumerConfig, delivery: Delivery, entity: Entity, version: in
     consumer, was = config.consumer, delivery.stored
     error = (
         f"{entity.key!r:.200} has version {version}, but version {applied + 1} has not been handled: redrive or resend it, or "
-        f"give it up with `bothends keys advance`")
+        f"give it up with `bothends keys advance`"
+    )
     stored = delivery.to_stored(reason=_GAP, error=error, fingerprint="")
     stored = stored._replace(queue=entity.gap_key(version, delivery.name), fingerprint=fingerprint_of_reason(_GAP, stored.type))
     wait_s = consumer.gap_patience.total_seconds() - (was.parked_s if was is not None and was.queue == stored.queue else 0.0)
@@ -70,5 +71,7 @@ def _gap(config: ConsumerConfig, delivery: Delivery, entity: Entity, version: in
 
 def record_versions(config: ConsumerConfig, outcomes: Sequence[tuple[Delivery, Outcome]]) -> Steps[None]:
     """Stores the versions that this transaction has applied. Must follow its parking, since it may wake those messages."""
-    return config.store.sequences.advance(config.number, dict(
-        one.sequence for one, outcome in outcomes if one.sequence is not None and outcome is Outcome.PROCESSED))
+    return config.store.sequences.advance(
+        config.number,
+        dict(one.sequence for one, outcome in outcomes if one.sequence is not None and outcome is Outcome.PROCESSED),
+    )

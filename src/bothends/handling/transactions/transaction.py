@@ -121,13 +121,15 @@ class HandlerTransaction(ABC):
 
     def _next_part(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
         """Returns the first of these messages that may share one transaction."""
-        part, suspects = list(deliveries[:self._most]), self.config.suspects
+        part, suspects = list(deliveries[: self._most]), self.config.suspects
         for number, delivery in enumerate(part):
             if (
-                delivery.effects or delivery.company or suspects.get(delivery.name) is not None
+                delivery.effects
+                or delivery.company
+                or suspects.get(delivery.name) is not None
                 or (delivery.stored is not None and self._retried_alone(delivery))
             ):
-                return part[:number or 1]
+                return part[: number or 1]
         return part
 
     def _retried_alone(self, delivery: Delivery) -> bool:
@@ -140,8 +142,12 @@ class HandlerTransaction(ABC):
             return
         suspect = self._suspect
         self.run = yield from self.inbox.mark_start(
-            self.config.number, self.config.worker, msgspec.json.encode([d.name for d in deliveries]).decode(),
-            alone=alone, crashes=suspect.crashes if suspect else 0, replaces=suspect.alone if suspect else (),
+            self.config.number,
+            self.config.worker,
+            msgspec.json.encode([d.name for d in deliveries]).decode(),
+            alone=alone,
+            crashes=suspect.crashes if suspect else 0,
+            replaces=suspect.alone if suspect else (),
         )
         if suspect is not None:
             suspect.alone.clear()
@@ -209,7 +215,9 @@ class HandlerTransaction(ABC):
         return list(grouped((d, d.in_order_with, d.batch) for d in deliveries))
 
     def _call(
-        self, deliveries: Sequence[Delivery], enter: Callable[[Delivery], Commands[None]] | None = None,
+        self,
+        deliveries: Sequence[Delivery],
+        enter: Callable[[Delivery], Commands[None]] | None = None,
     ) -> Commands[HandlerResult]:
         """Runs the handler. Raises the error that a failure means for the transaction."""
         try:
@@ -279,7 +287,14 @@ class HandlerTransaction(ABC):
         writes.outcomes += zip(deliveries, _PROCESSED)  # noqa: B905 - it is endless
 
     def _store(
-        self, delivery: Delivery, outcome: Outcome, writes: PendingWrites, *, reason: str, error: str, fingerprint: str = "",
+        self,
+        delivery: Delivery,
+        outcome: Outcome,
+        writes: PendingWrites,
+        *,
+        reason: str,
+        error: str,
+        fingerprint: str = "",
     ) -> None:
         """Parks or dead-letters a message."""
         stored = delivery.to_stored(reason=reason, error=error, fingerprint=fingerprint)
@@ -361,8 +376,13 @@ class HandlerTransaction(ABC):
             yield Control.ROLLBACK
             # The text of any other error may quote any of the messages.
             reason = failed.error.why if isinstance(failed.error, PipelineGivenUp) else type(failed.error).__name__
-            _log.warning("pipeline_failed", consumer=self.config.consumer.name, messages=len(part), reason=reason,
-                         effect="these messages run again without a pipeline; no attempt is counted")
+            _log.warning(
+                "pipeline_failed",
+                consumer=self.config.consumer.name,
+                messages=len(part),
+                reason=reason,
+                effect="these messages run again without a pipeline; no attempt is counted",
+            )
             for delivery in part:
                 delivery.by_itself |= delivery.pipelined
         except Contended as contended:
@@ -399,8 +419,15 @@ class HandlerTransaction(ABC):
 
     def _charge(self, delivery: Delivery, error: BaseException) -> None:
         judged = partial(
-            judge, self.config.retry, attempts=delivery.attempts, crashes=delivery.crashes, history=delivery.history,
-            at=self.config.now(), jitter=self.config.random(), hide=delivery.hide)
+            judge,
+            self.config.retry,
+            attempts=delivery.attempts,
+            crashes=delivery.crashes,
+            history=delivery.history,
+            at=self.config.now(),
+            jitter=self.config.random(),
+            hide=delivery.hide,
+        )
         failure = judged(error)
         if failure.fate == "dead" and (unknown := list((delivery.unknown or {}).values())):  # no later run will notice it
             failure = judged(caused(unknown[0], error))
@@ -413,7 +440,10 @@ class HandlerTransaction(ABC):
             return
         delivery.crashes = max(delivery.crashes, suspect.crashes)
         failure = judge_crash(
-            self.config.retry, attempts=delivery.attempts, crashes=delivery.crashes, history=delivery.history,
+            self.config.retry,
+            attempts=delivery.attempts,
+            crashes=delivery.crashes,
+            history=delivery.history,
             at=self.config.now(),
         )
         if failure is not None:

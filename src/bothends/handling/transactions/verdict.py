@@ -21,8 +21,17 @@ from bothends.stores.connection import NoAnswer, PipelineGivenUp, TransactionIs
 from bothends.stores.faults import StoreFault, cannot_work, fault_of, fault_within, is_full, sqlstate_of, within
 
 __all__ = [
-    "TRANSACTION_ENDED", "Contended", "HandlerFailed", "PipelineFailed", "Silence", "Unattributed", "caused", "may_be_excused",
-    "verdict", "verdict_at_commit", "verdict_at_end",
+    "TRANSACTION_ENDED",
+    "Contended",
+    "HandlerFailed",
+    "PipelineFailed",
+    "Silence",
+    "Unattributed",
+    "caused",
+    "may_be_excused",
+    "verdict",
+    "verdict_at_commit",
+    "verdict_at_end",
 ]
 
 E = TypeVar("E", bound=BaseException)
@@ -71,7 +80,12 @@ class Unattributed(NotCommitted):
 
 
 def verdict(
-    run: HandlerResult, deliveries: Sequence[Delivery], *, together: bool, pipelined: bool, silence: Silence,
+    run: HandlerResult,
+    deliveries: Sequence[Delivery],
+    *,
+    together: bool,
+    pipelined: bool,
+    silence: Silence,
 ) -> BaseException | None:
     """Returns the error that ends the transaction after this run, or None if it goes on. ``together`` says that the
     transaction has several messages, ``pipelined`` that writes may still wait in its pipeline."""
@@ -106,9 +120,12 @@ def verdict(
             return caused(StoreUnavailable(f"the database cannot do its work: {_said(error)}"), error)
         return failed(error)
     if run.begun and run.transaction is TransactionIs.FAILED:
-        return failed(SwallowedError(
-            "the handler went on after a database error, which had failed its transaction; let the error out, or use a "
-            "savepoint"))
+        return failed(
+            SwallowedError(
+                "the handler went on after a database error, which had failed its transaction; let the error out, or use a "
+                "savepoint"
+            )
+        )
     if run.begun and run.transaction is TransactionIs.ENDED:
         return failed(_ended_by_handler(None))
     return None
@@ -177,12 +194,20 @@ def _says_over(error: BaseException) -> bool:
 
 
 def _went_on(error: BaseException | None) -> HandlerEndedTransaction:
-    return caused(HandlerEndedTransaction(
-        "the handler went on after a rollback, which undoes the worker's whole transaction (SQLAlchemy rolls back when a flush "
-        "fails): wrap what may fail in session.begin_nested(), a savepoint, or let the error out"), error)
+    return caused(
+        HandlerEndedTransaction(
+            "the handler went on after a rollback, which undoes the worker's whole transaction (SQLAlchemy rolls back when a "
+            "flush fails): wrap what may fail in session.begin_nested(), a savepoint, or let the error out"
+        ),
+        error,
+    )
 
 
 def _ended_by_handler(error: BaseException | None) -> HandlerEndedTransaction:
-    return caused(HandlerEndedTransaction(
-        "the handler ended the worker's transaction; remove its COMMIT or ROLLBACK: the worker commits after it has returned"),
-        error)
+    return caused(
+        HandlerEndedTransaction(
+            "the handler ended the worker's transaction; remove its COMMIT or ROLLBACK: "
+            "the worker commits after it has returned"
+        ),
+        error,
+    )

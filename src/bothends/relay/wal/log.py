@@ -290,8 +290,14 @@ class WalSource(Polling):
                 _log.warning("publication_missing", error=error)
         if todo.reason and facts.position is not None:
             after, until = facts.position, facts.slot.confirmed
-            _log.error("events_lost", slot=self._slot, reason=todo.reason, after=lsn_text(after), until=lsn_text(until),
-                       effect="events added between these positions of the log and not yet published are lost")
+            _log.error(
+                "events_lost",
+                slot=self._slot,
+                reason=todo.reason,
+                after=lsn_text(after),
+                until=lsn_text(until),
+                effect="events added between these positions of the log and not yet published are lost",
+            )
             self._run(self._steps.record_loss(self._slot, after, until, todo.reason))
         done = 0 if facts.ahead else facts.position or 0
         self._position, self._seam, self._under = max(done, facts.slot.confirmed), None, facts.published
@@ -303,8 +309,13 @@ class WalSource(Polling):
         slots = self._steps.slots
         if facts.position is not None and self._messages:
             self._gap = (facts.position, todo.reason or "there was no slot")
-            _log.error("events_lost", slot=self._slot, reason=self._gap[1], after=lsn_text(facts.position),
-                       effect="events added after this position of the log and not yet published are lost; a new slot is made")
+            _log.error(
+                "events_lost",
+                slot=self._slot,
+                reason=self._gap[1],
+                after=lsn_text(facts.position),
+                effect="events added after this position of the log and not yet published are lost; a new slot is made",
+            )
         if todo.action == "recreate":
             _log.warning("slot_recreated", slot=self._slot, reason=todo.reason)
             self._run(slots.free(self._slot))
@@ -316,8 +327,10 @@ class WalSource(Polling):
             return
         under = self._run(slots.published())
         if under is None:
-            self._lost(f"the publication {slots.publication} does not publish the outbox's inserts by its root table: drop it, "
-                       "and a new one is made. Or a child table of the outbox is unlogged: set it to logged")
+            self._lost(
+                f"the publication {slots.publication} does not publish the outbox's inserts by its root table: drop it, "
+                "and a new one is made. Or a child table of the outbox is unlogged: set it to logged"
+            )
             return
         self._under, self._distrusted = under, ""
         self._connection = self._replicate()
@@ -422,16 +435,25 @@ class WalSource(Polling):
 
 def drop(run: Run, slots: SlotSteps, slot: str, retained: int) -> bool:
     """Drops a slot whose events are in the outbox table too. Returns False if the server refuses."""
-    _log.error("slot_over_budget", slot=slot, retained_mb=round(retained / 1e6),
-               effect="the slot is dropped, and relays poll the outbox table", do="raise wal_budget_mb if the disk has room")
+    _log.error(
+        "slot_over_budget",
+        slot=slot,
+        retained_mb=round(retained / 1e6),
+        effect="the slot is dropped, and relays poll the outbox table",
+        do="raise wal_budget_mb if the disk has room",
+    )
     try:
         run(slots.free(slot))
         run(slots.drop(slot))
     except Exception as error:
         if fault_of(error) is not StoreFault.OTHER:
             raise
-        _log.error("slot_not_dropped", slot=slot, error=str(error).partition("\n")[0],
-                   do="give the relay's role REPLICATION, or drop the slot yourself")
+        _log.error(
+            "slot_not_dropped",
+            slot=slot,
+            error=str(error).partition("\n")[0],
+            do="give the relay's role REPLICATION, or drop the slot yourself",
+        )
         return False
     return True
 

@@ -68,8 +68,9 @@ class Reading:
             marker = uuid.uuid4().hex  # unique, so that an older marker that is still to come is not taken for it
         published = pipeline.log_published
         pipeline.keeper.flush()
-        found = pipeline.run(self._steps.store(
-            pipeline.me, position, pipeline.log_cursor, published, marker, under=self._under))
+        found = pipeline.run(
+            self._steps.store(pipeline.me, position, pipeline.log_cursor, published, marker, under=self._under)
+        )
         if not found.mine:
             raise FencedOff
         if not found.done:

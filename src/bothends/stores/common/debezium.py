@@ -30,8 +30,12 @@ def debezium_status(texts: SqlTexts, count_max: int) -> Steps[tuple[dict[str, An
         numbers["unconfirmed"] = counted.rows[0][0]
     if (age_s := now_s - float(value.partition(" ")[0])) <= LATE_S:
         return numbers, []
-    return numbers, [Trouble(
-        "debezium_late", f"Debezium is {age_s:.0f} s behind, or does not run",
-        "see the connector's status and log in Kafka Connect, and that its topics exist; events wait in the table "
-        "debezium_outbox, and its slot holds back the write-ahead log. If the slot was lost, run again.sql of the guide to "
-        "Debezium before you start the connector")._asdict()]
+    return numbers, [
+        Trouble(
+            "debezium_late",
+            f"Debezium is {age_s:.0f} s behind, or does not run",
+            "see the connector's status and log in Kafka Connect, and that its topics exist; events wait in the table "
+            "debezium_outbox, and its slot holds back the write-ahead log. If the slot was lost, run again.sql of the guide to "
+            "Debezium before you start the connector",
+        )._asdict()
+    ]

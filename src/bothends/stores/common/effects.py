@@ -32,7 +32,12 @@ class EffectSteps:
         result = yield self._sql(
             "insert into {s}.effects (consumer, source, message_id, name, state, key, worker, lease_until) "
             "values (:consumer, :source, :message_id, :name, 'in_progress', :key, :worker, {lease:lease_s}) "
-            "on conflict do nothing returning runs", effect, key=key, worker=worker, lease_s=lease_s)
+            "on conflict do nothing returning runs",
+            effect,
+            key=key,
+            worker=worker,
+            lease_s=lease_s,
+        )
         return int(result.rows[0][0]) if result.rows else None
 
     def read(self, effect: EffectKey, *, worker: str, lease_s: float) -> Steps[EffectRow | None]:
@@ -41,7 +46,10 @@ class EffectSteps:
         result = yield self._sql(
             "select state, key, result, error, runs, state = 'in_progress' and worker <> :worker and "
             f"lease_until > {{leaseclock}} and lease_until <= {{lease:lease_s}} from {{s}}.effects where {_ROW}",
-            effect, worker=worker, lease_s=lease_s)
+            effect,
+            worker=worker,
+            lease_s=lease_s,
+        )
         if not result.rows:
             return None
         state, key, value, error, runs, leased = result.rows[0]
@@ -53,21 +61,32 @@ class EffectSteps:
         result = yield self._sql(
             "update {s}.effects set state = 'in_progress', worker = :worker, runs = runs + 1, lease_until = {lease:lease_s}, "
             f"changed_at = {{now}} where {_ROW} and runs = :runs and state <> 'completed' returning runs",
-            effect, worker=worker, lease_s=lease_s, runs=runs)
+            effect,
+            worker=worker,
+            lease_s=lease_s,
+            runs=runs,
+        )
         return int(result.rows[0][0]) if result.rows else None
 
     def renew(self, effect: EffectKey, *, worker: str, lease_s: float) -> Steps[None]:
         """Extends the lease of this worker's call. Called each third of the lease. May be repeated."""
         yield self._sql(
             f"update {{s}}.effects set lease_until = {{lease:lease_s}} where {_ROW} and worker = :worker "
-            "and state = 'in_progress'", effect, worker=worker, lease_s=lease_s)
+            "and state = 'in_progress'",
+            effect,
+            worker=worker,
+            lease_s=lease_s,
+        )
 
     def complete(self, effect: EffectKey, *, result: bytes) -> Steps[bool]:
         """Writes ``completed`` with the result, whichever run made the call. The first result stays: returns False if there
         is one."""
         done = yield self._sql(
             "update {s}.effects set state = 'completed', result = :result, error = '', lease_until = null, "
-            f"changed_at = {{now}} where {_ROW} and state <> 'completed'", effect, result=result)
+            f"changed_at = {{now}} where {_ROW} and state <> 'completed'",
+            effect,
+            result=result,
+        )
         return done.count == 1
 
     def fail(self, effect: EffectKey, *, worker: str, runs: int, state: str, error: str) -> Steps[None]:
@@ -76,4 +95,9 @@ class EffectSteps:
         yield self._sql(
             "update {s}.effects set state = :state, error = :error, lease_until = null, changed_at = {now} "
             f"where {_ROW} and worker = :worker and runs = :runs and state = 'in_progress'",
-            effect, worker=worker, runs=runs, state=state, error=error)
+            effect,
+            worker=worker,
+            runs=runs,
+            state=state,
+            error=error,
+        )

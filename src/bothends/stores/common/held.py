@@ -50,14 +50,16 @@ def held_rows(table: str, lane: str = "o.lane", fence: str = "") -> str:
         f"insert into {{s}}.held (seq, lane, {FIELDS}, state, passed, reason, error) select o.seq, {lane}, {_COPIED}, "
         "case holds.state when 'passed' then 'dead' else holds.state end, holds.state = 'passed', holds.reason, holds.error "
         "from {rows:holds seq bigint, state text, reason text, error text} "
-        f"join {{s}}.{table} o on o.seq = holds.seq where o.seq {{any:held}}{fence} on conflict (seq) do nothing")
+        f"join {{s}}.{table} o on o.seq = holds.seq where o.seq {{any:held}}{fence} on conflict (seq) do nothing"
+    )
 
 
 def holding(texts: SqlTexts, holds: Sequence[tuple[int, str, str, str]]) -> dict[str, Any]:
     """Returns the parameters of ``held_rows`` for these rows: (seq, state, reason, error)."""
     return {
         "holds": json.dumps(
-            [dict(zip(("seq", "state", "reason", "error"), hold, strict=True)) for hold in holds], ensure_ascii=False),
+            [dict(zip(("seq", "state", "reason", "error"), hold, strict=True)) for hold in holds], ensure_ascii=False
+        ),
         "held": texts.values(hold[0] for hold in holds),
     }
 
@@ -66,7 +68,8 @@ def delayed_rows(lane: str = "o.lane", fence: str = "") -> str:
     """Returns the text that copies the outbox rows ``:delays`` to ``delayed``."""
     return (
         f"insert into {{s}}.delayed (seq, lane, {FIELDS}, deliver_at) select o.seq, {lane}, {_COPIED}, o.deliver_at "
-        f"from {{s}}.outbox o where o.seq {{any:delays}}{fence} on conflict (seq) do nothing")
+        f"from {{s}}.outbox o where o.seq {{any:delays}}{fence} on conflict (seq) do nothing"
+    )
 
 
 def _of_lanes(row: str) -> str:
@@ -120,11 +123,15 @@ class HeldSteps(ABC):
             f"where h.deliver_at < {{in:day_s}} and {_of_lanes('h')} order by h.deliver_at limit 1) d union all "
             f"select 2, r.seq from (select h.seq from {{s}}.held h where h.owner_request is not null and {_of_lanes('h')} "
             "order by h.seq limit 1) r",
-            lanes=signed(lanes), day_s=_DAY_S)
+            lanes=signed(lanes),
+            day_s=_DAY_S,
+        )
         delayed = [value for kind, value in found.rows if kind == 1]
         return HeldWork(
-            mask_of(int(value) for kind, value in found.rows if kind == 0), delayed[0] if delayed else None,
-            any(kind == 2 for kind, _ in found.rows))
+            mask_of(int(value) for kind, value in found.rows if kind == 0),
+            delayed[0] if delayed else None,
+            any(kind == 2 for kind, _ in found.rows),
+        )
 
     def unavailable_topics(self, lanes: int, limit: int) -> Steps[list[str]]:
         """Returns topics that have rows in state ``unavailable``, in alphabetical order."""
@@ -133,7 +140,9 @@ class HeldSteps(ABC):
             "(select min(h.topic) from {s}.held h where h.state = 'unavailable' and h.topic > t.topic) "
             "from t where t.topic is not null) select topic from t where topic is not null and exists (select 1 "
             f"from {{s}}.held h where h.state = 'unavailable' and h.topic = t.topic and {_of_lanes('h')}) limit :limit",
-            lanes=signed(lanes), limit=limit)
+            lanes=signed(lanes),
+            limit=limit,
+        )
         return [row[0] for row in found.rows]
 
     @abstractmethod
@@ -146,14 +155,24 @@ class HeldSteps(ABC):
         found = yield self._texts.sql(
             f"{self._rows} from {{s}}.held h where h.next_at <= {_NOW} and h.state in ('retrying', 'behind') and "
             f"{_of_lanes('h')} and not (h.topic {{text:away}}) order by h.next_at limit :limit",
-            lanes=signed(lanes), away=self._texts.values(away), limit=limit)
+            lanes=signed(lanes),
+            away=self._texts.values(away),
+            limit=limit,
+        )
         return found.rows
 
     def run(self, lane: int, topic: str, key: bytes, limit: int) -> Steps[list[Row]]:
         """Returns the first held rows of one key that are not passed, by number, whatever their state."""
-        return (yield self._texts.sql(
-            f"{self._rows} from {{s}}.held h where h.lane = :lane and h.topic = :topic and h.key = :key and "
-            "not h.passed order by h.seq limit :limit", lane=lane, topic=topic, key=key, limit=limit)).rows
+        return (
+            yield self._texts.sql(
+                f"{self._rows} from {{s}}.held h where h.lane = :lane and h.topic = :topic and h.key = :key and "
+                "not h.passed order by h.seq limit :limit",
+                lane=lane,
+                topic=topic,
+                key=key,
+                limit=limit,
+            )
+        ).rows
 
     def waiting(self, lanes: int, topic: str, limit: int) -> Steps[list[tuple[Row, bool]]]:
         """Returns the first rows in state ``unavailable`` of this topic, by number. True with a row: an earlier row of its
@@ -162,14 +181,19 @@ class HeldSteps(ABC):
             f"{self._rows}, exists (select 1 from {{s}}.held b where b.lane = h.lane and b.topic = h.topic and b.key = h.key "
             "and not b.passed and b.seq < h.seq and b.state <> 'unavailable') from {s}.held h where h.state = 'unavailable' "
             f"and h.topic = :topic and {_of_lanes('h')} order by h.seq limit :limit",
-            lanes=signed(lanes), topic=topic, limit=limit)
+            lanes=signed(lanes),
+            topic=topic,
+            limit=limit,
+        )
         return [(row[:-1], bool(row[-1])) for row in found.rows]
 
     def get_behind(self, me: int, seqs: Sequence[int]) -> Steps[bool]:
         """Changes rows from ``unavailable`` to ``behind``."""
         return self._change(
-            me, "update {s}.held set state = 'behind' where seq {any:seqs} and state = 'unavailable'",
-            seqs=self._texts.values(seqs))
+            me,
+            "update {s}.held set state = 'behind' where seq {any:seqs} and state = 'unavailable'",
+            seqs=self._texts.values(seqs),
+        )
 
     def release(self, me: int, seqs: Sequence[int]) -> Steps[bool]:
         """Deletes rows that were published."""
@@ -178,24 +202,47 @@ class HeldSteps(ABC):
     def suspect(self, me: int, seqs: Sequence[int], reason: str, error: str) -> Steps[bool]:
         """Changes rows to ``retrying``: they were refused together with others, and are published alone next."""
         return self._change(
-            me, "update {s}.held set state = 'retrying', reason = :reason, error = :error where seq {any:seqs}",
-            seqs=self._texts.values(seqs), reason=reason, error=error)
+            me,
+            "update {s}.held set state = 'retrying', reason = :reason, error = :error where seq {any:seqs}",
+            seqs=self._texts.values(seqs),
+            reason=reason,
+            error=error,
+        )
 
     def retry(
-        self, me: int, seq: int, *, attempts: int, delay_s: float | None, passed: bool, reason: str, error: str,
+        self,
+        me: int,
+        seq: int,
+        *,
+        attempts: int,
+        delay_s: float | None,
+        passed: bool,
+        reason: str,
+        error: str,
     ) -> Steps[bool]:
         """Records that a row was refused for the ``attempts``-th time. It is due in ``delay_s`` seconds; None makes it
         ``dead``, and with ``passed`` its key goes on without it."""
         return self._change(
-            me, "update {s}.held set attempts = :attempts, state = :state, passed = :passed, reason = :reason, error = :error, "
-            "next_at = {in:delay_s} where seq = :seq", seq=seq, attempts=attempts, delay_s=delay_s,
-            state="dead" if delay_s is None else "retrying", passed=passed, reason=reason, error=error)
+            me,
+            "update {s}.held set attempts = :attempts, state = :state, passed = :passed, reason = :reason, error = :error, "
+            "next_at = {in:delay_s} where seq = :seq",
+            seq=seq,
+            attempts=attempts,
+            delay_s=delay_s,
+            state="dead" if delay_s is None else "retrying",
+            passed=passed,
+            reason=reason,
+            error=error,
+        )
 
     def requests(self, lanes: int, limit: int) -> Steps[list[tuple[int, str]]]:
         """Returns what operators have asked for, by number: (seq, ``retry``, ``skip`` or ``discard``)."""
         found = yield self._texts.sql(
             f"select h.seq, h.owner_request from {{s}}.held h where h.owner_request is not null and {_of_lanes('h')} "
-            "order by h.seq limit :limit", lanes=signed(lanes), limit=limit)
+            "order by h.seq limit :limit",
+            lanes=signed(lanes),
+            limit=limit,
+        )
         return [(row[0], row[1]) for row in found.rows]
 
     def grant(self, me: int, seq: int, request: str) -> Steps[bool]:
@@ -205,9 +252,9 @@ class HeldSteps(ABC):
             "discard": "delete from {s}.held where seq = :seq",
             "skip": "update {s}.held set owner_request = null, state = 'dead', passed = true, next_at = null where seq = :seq",
             "retry": "update {s}.held set owner_request = null, passed = passed and state <> 'dead', "
-                     "next_at = case when state in ('dead', 'retrying') then {now} else next_at end, "
-                     "attempts = case when state in ('dead', 'retrying') then 0 else attempts end, "
-                     "state = case when state = 'dead' then 'retrying' else state end where seq = :seq",
+            "next_at = case when state in ('dead', 'retrying') then {now} else next_at end, "
+            "attempts = case when state in ('dead', 'retrying') then 0 else attempts end, "
+            "state = case when state = 'dead' then 'retrying' else state end where seq = :seq",
         }
         return self._change(me, changes[request], seq=seq)
 
@@ -215,11 +262,15 @@ class HeldSteps(ABC):
         """Returns delayed rows whose time has come, the earliest first, as ``RowSteps.fetch`` does. The flag is TOO_LARGE as
         there, or BLOCKED if the row's key has held rows that are not passed."""
         blocked = (  # not EXISTS: PostgreSQL might read all held rows for a few keys
-            "(select 1 from {s}.held b where b.lane = h.lane and b.topic = h.topic and b.key = h.key and not b.passed limit 1)")
+            "(select 1 from {s}.held b where b.lane = h.lane and b.topic = h.topic and b.key = h.key and not b.passed limit 1)"
+        )
         found = yield self._texts.sql(
             f"select 0, h.seq, {flag_of('h', f'case when {blocked} = 1 then {BLOCKED} else 0 end')}, {columns_of('h')} "
             f"from {{s}}.delayed h where h.deliver_at <= {_NOW} and {_of_lanes('h')} order by h.deliver_at, h.seq "
-            "limit :limit", lanes=signed(lanes), limit=limit)
+            "limit :limit",
+            lanes=signed(lanes),
+            limit=limit,
+        )
         return found.rows
 
     def delayed_done(self, me: int, seqs: Sequence[int], holds: Sequence[tuple[int, str, str, str]]) -> Steps[bool]:

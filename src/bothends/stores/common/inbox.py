@@ -39,8 +39,17 @@ class InboxSteps(ParkingSteps):
         yield from ()
 
     def register(
-        self, *, name: str, service: str, owner: str, start_at: str, topics: Sequence[str], former: Sequence[str] = (),
-        database: str = "", adopt: bool = False, find: Callable[[list[Recorded]], Recorded | None] | None = None,
+        self,
+        *,
+        name: str,
+        service: str,
+        owner: str,
+        start_at: str,
+        topics: Sequence[str],
+        former: Sequence[str] = (),
+        database: str = "",
+        adopt: bool = False,
+        find: Callable[[list[Recorded]], Recorded | None] | None = None,
     ) -> Steps[RegisteredConsumer]:
         """Inside. Makes the consumer's row at its first start, and finds it again at each later one. Two workers that register
         at the same time must get the same row.
@@ -58,16 +67,23 @@ class InboxSteps(ParkingSteps):
             result = yield self._texts.sql(
                 "insert into {s}.consumers (name, group_name, service, former, owner, start_at, topics, database, seen_at) "
                 f"values (:name, :name, :service, :former, :owner, :start_at, :topics, :database, {{now}}) {answer}",
-                **values, start_at=start_at, former=_names(former, name))
+                **values,
+                start_at=start_at,
+                former=_names(former, name),
+            )
         else:
             group = known.group_for(name, database, adopt=adopt)
             same = group == known.group
             result = yield self._texts.sql(
                 "update {s}.consumers set name = :name, group_name = :group, service = :service, former = :former, "
                 "owner = :owner, topics = :topics, database = :database, "
-                f"start_at = coalesce(nullif(start_at, ''), :start_at) where id = :id {answer}", start_at=start_at,
+                f"start_at = coalesce(nullif(start_at, ''), :start_at) where id = :id {answer}",
+                start_at=start_at,
                 **values | {"database": known.database if same and not adopt and known.database else database},
-                id=known.id, group=group, former=_names((*known.former, known.name) if same else former, name))
+                id=known.id,
+                group=group,
+                former=_names((*known.former, known.name) if same else former, name),
+            )
         id, start, paused, processed, group, topic_ids, broker = result.rows[0]
         for topic in sorted(set(topics) - set(known.topics)) if known is not None else ():
             yield from note_start(self._texts, id, topic)
@@ -79,7 +95,8 @@ class InboxSteps(ParkingSteps):
         whose id has changed, and writes an audit row for each: such a topic was deleted and created again, and events that the
         consumer had not handled are lost. May be repeated."""
         found = yield self._texts.sql(
-            "update {s}.consumers set topic_ids = topic_ids where id = :id returning topic_ids, name, broker", id=consumer)
+            "update {s}.consumers set topic_ids = topic_ids where id = :id returning topic_ids, name, broker", id=consumer
+        )
         text, name, where = found.rows[0]
         before: dict[str, str] = json.loads(text) if where == broker else {}
         before = {topic: "" for topic, id in topic_ids.items() if id.startswith(QUEUE_DELETED)} | before
@@ -90,10 +107,15 @@ class InboxSteps(ParkingSteps):
             yield self._texts.change(
                 "insert into {s}.audit (by, reason, verb, target, detail) "
                 f"values ('worker', 'the topic was deleted and made anew', '{LOST_TOPIC}', :name, :detail)",
-                name=name, detail=json.dumps({"topic": topic, "before": before[topic], "now": topic_ids[topic]}))
+                name=name,
+                detail=json.dumps({"topic": topic, "before": before[topic], "now": topic_ids[topic]}),
+            )
         yield self._texts.change(
             "update {s}.consumers set topic_ids = :ids, broker = :broker where id = :id",
-            id=consumer, broker=broker, ids=json.dumps(before | dict(topic_ids)))
+            id=consumer,
+            broker=broker,
+            ids=json.dumps(before | dict(topic_ids)),
+        )
         return anew
 
     def add_hourly_counts(self, consumer: int, hour: int, *, handled: int, copies: int, redelivered: int) -> Steps[None]:
@@ -103,9 +125,15 @@ class InboxSteps(ParkingSteps):
             "values (:consumer, :hour, :handled, :copies, :redelivered) on conflict (consumer, hour) do update set "
             "handled = h.handled + excluded.handled, copies = h.copies + excluded.copies, "
             "redelivered = h.redelivered + excluded.redelivered",
-            consumer=consumer, hour=hour, handled=handled, copies=copies, redelivered=redelivered)
+            consumer=consumer,
+            hour=hour,
+            handled=handled,
+            copies=copies,
+            redelivered=redelivered,
+        )
         yield self._texts.change(
-            "delete from {s}.consumer_hours where consumer = :consumer and hour < :hour - 24", consumer=consumer, hour=hour)
+            "delete from {s}.consumer_hours where consumer = :consumer and hour < :hour - 24", consumer=consumer, hour=hour
+        )
 
     @abstractmethod
     def consumed(self, consumer: int, processed: int, *, joined: bool = False) -> Steps[Consumed]:
@@ -124,9 +152,13 @@ class InboxSteps(ParkingSteps):
     def leaves(self, consumer: int, application: str, worker: str | None = None) -> Steps[None]:
         """Alone. Takes back ``works_for``, so that the next release does not meet this one. Other workers of ``application``
         record it again with their next report."""
-        yield from self._write_heartbeat(self._texts.change(
-            "delete from {s}.meta where name in (:application, :worker)",
-            application=seen_row("application", consumer, application), worker=seen_row("worker", consumer, worker or "")))
+        yield from self._write_heartbeat(
+            self._texts.change(
+                "delete from {s}.meta where name in (:application, :worker)",
+                application=seen_row("application", consumer, application),
+                worker=seen_row("worker", consumer, worker or ""),
+            )
+        )
 
     def saw(self, consumer: int, kind: Seen, types: Iterable[str]) -> Steps[None]:
         """Alone. Records that events of these types have come now. Keeps the latest SEEN_MAX types. May be repeated."""
@@ -137,11 +169,14 @@ class InboxSteps(ParkingSteps):
         yield self._texts.change(
             "insert into {s}.meta (name, value) select name, cast({unix} as text) from {rows:seen name text} where true "
             "order by name on conflict (name) do update set value = excluded.value",
-            seen=json.dumps([{"name": seen_row(kind, consumer, name)} for name in set(names)]))
+            seen=json.dumps([{"name": seen_row(kind, consumer, name)} for name in set(names)]),
+        )
         yield self._texts.change(
             "delete from {s}.meta where name in (select name from {s}.meta where name like :rows and name not in "
             "(select name from {s}.meta where name like :rows order by value desc, name limit :most) {skip})",
-            rows=seen_row(kind, consumer, "%"), most=SEEN_MAX)
+            rows=seen_row(kind, consumer, "%"),
+            most=SEEN_MAX,
+        )
 
     def _write_heartbeat(self, change: Sql) -> Steps[None]:
         """Writes a heartbeat."""
@@ -151,7 +186,14 @@ class InboxSteps(ParkingSteps):
 
     @abstractmethod
     def mark_start(
-        self, consumer: int, worker: str, messages: str, *, alone: bool = False, crashes: int = 0, replaces: Sequence[int] = (),
+        self,
+        consumer: int,
+        worker: str,
+        messages: str,
+        *,
+        alone: bool = False,
+        crashes: int = 0,
+        replaces: Sequence[int] = (),
     ) -> Steps[int]:
         """Alone. Writes a start marker: the process ``worker`` is about to run these messages (JSON: [[source, id], ...]) on
         this connection. Deletes the markers in ``replaces``. Returns the marker's number. It must survive the death of the
@@ -164,7 +206,10 @@ class InboxSteps(ParkingSteps):
         changed = yield self._texts.sql(
             "update {s}.runs set lapses = :lapses, alone = :alone "
             "where id = (select id from {s}.runs where id = :run and not voided {skip}) returning id",
-            run=run, lapses=lapses, alone=alone)
+            run=run,
+            lapses=lapses,
+            alone=alone,
+        )
         return bool(changed.rows)
 
     def unmark_start(self, runs: Sequence[int]) -> Steps[None]:
@@ -176,7 +221,9 @@ class InboxSteps(ParkingSteps):
         after a crash. May be repeated."""
         yield self._texts.change(
             "update {s}.runs set voided = true where worker = :worker and id {any:runs}",
-            worker=worker, runs=self._texts.values(runs))
+            worker=worker,
+            runs=self._texts.values(runs),
+        )
 
     _connected = "false"
     """Whether the connection that wrote the marker ``r`` is open. Without a server all workers are on this host."""
@@ -191,11 +238,16 @@ class InboxSteps(ParkingSteps):
             "or (not r.alone or r.voided) and not exists (select 1 from {pairs:r.messages} m where not exists ("
             "select 1 from {s}.inbox i where i.consumer = r.consumer and i.source = m.source and i.id = m.id "
             "and i.state <> 'k'))) {skip})",
-            consumer=consumer, worker=worker, week_s=7 * 86_400.0)
+            consumer=consumer,
+            worker=worker,
+            week_s=7 * 86_400.0,
+        )
         result = yield self._texts.sql(
             f"select r.id, r.worker, r.messages, r.alone, r.crashes, r.lapses, {self._connected} from {{s}}.runs r "
             f"where r.consumer = :consumer and r.worker <> :worker and not r.voided order by r.id limit {_OPEN_RUNS_MAX}",
-            consumer=consumer, worker=worker)
+            consumer=consumer,
+            worker=worker,
+        )
         found = []
         for id, name, messages, alone, crashes, lapses, connected in result.rows:
             here = lives(name)  # of another host only the connection is known, which may stay open longer than the process
@@ -221,13 +273,18 @@ class InboxSteps(ParkingSteps):
         """Inside, after ``admit``. Deletes rows that this transaction has written: their handlers did not run in it."""
         yield self._texts.change(
             "delete from {s}.inbox where consumer = :consumer and (id, source) in {names}",
-            consumer=consumer, **self._texts.names(names))
+            consumer=consumer,
+            **self._texts.names(names),
+        )
 
     def known(self, consumer: int, names: Sequence[Name]) -> Steps[dict[Name, Known]]:
         """Alone or inside. Returns state and hash of those messages that are in the inbox."""
         result = yield self._texts.sql(
             "select source, id, cast(state as text), hash from {s}.inbox where consumer = :consumer "
-            "and (id, source) in {names}", consumer=consumer, **self._texts.names(names))
+            "and (id, source) in {names}",
+            consumer=consumer,
+            **self._texts.names(names),
+        )
         return {(source, id): Known(state, bytes(hash)) for source, id, state, hash in result.rows}
 
     @abstractmethod

@@ -39,43 +39,80 @@ class LeaseSteps(ABC):
         named = ("name", "pid", "host", "process", "wants", "source", "lease_s")
         self._register = texts.write(
             f"insert into {{s}}.relays ({', '.join((*named, *self._until))}) "
-            f"values ({', '.join((*(f':{name}' for name in named), *self._until.values()))}) returning id")
+            f"values ({', '.join((*(f':{name}' for name in named), *self._until.values()))}) returning id"
+        )
         self._renew = texts.write(
             f"update {{s}}.relays set {', '.join(f'{name} = {value}' for name, value in self._until.items())}, state = :state, "
-            "detail = :detail, wants = :wants, source = :source, reason = :reason where id = :me" + self._renewed)
+            "detail = :detail, wants = :wants, source = :source, reason = :reason where id = :me" + self._renewed
+        )
 
     def register(
-        self, *, name: str, pid: int, host: str, lease_s: float, former: int | None, process: str = "", wants: str = "poll",
+        self,
+        *,
+        name: str,
+        pid: int,
+        host: str,
+        lease_s: float,
+        former: int | None,
+        process: str = "",
+        wants: str = "poll",
         source: str = "poll",
     ) -> Steps[int]:
         """Makes a registration that lasts ``lease_s`` seconds, and returns its number. Ends ``former``, an earlier one of the
         same relay. ``process`` names the process for ``others``; ``wants`` and ``source`` are as in ``renew``."""
         if former is not None:
             yield from self.leave(former)
-        made = yield Sql(self._register, {
-            "name": name, "pid": pid, "host": host, "process": process, "wants": wants, "source": source,
-            "lease_s": float(lease_s),
-        } | self._texts.lease_clock())
+        made = yield Sql(
+            self._register,
+            {
+                "name": name,
+                "pid": pid,
+                "host": host,
+                "process": process,
+                "wants": wants,
+                "source": source,
+                "lease_s": float(lease_s),
+            }
+            | self._texts.lease_clock(),
+        )
         return int(made.rows[0][0])
 
     def others(self, me: int) -> Steps[list[tuple[int, str]]]:
         """Returns up to 256 other registrations: number, and name of the process."""
         found = yield self._texts.sql(
-            f"select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {_OTHERS_MAX}", me=me)
+            f"select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {_OTHERS_MAX}", me=me
+        )
         return [(id, process) for id, process in found.rows]
 
     def renew(
-        self, me: int, *, lease_s: float, state: str, detail: str, wants: str = "poll", source: str = "poll", reason: str = "",
+        self,
+        me: int,
+        *,
+        lease_s: float,
+        state: str,
+        detail: str,
+        wants: str = "poll",
+        source: str = "poll",
+        reason: str = "",
     ) -> Steps[bool]:
         """Extends the lease to ``lease_s`` seconds from now. Returns False if the registration has ended: its lanes belong to
         others. May be repeated.
 
         The rest is shown to operators: ``state`` (ok, paused) with its ``detail``, the source that the relay was told to read
         (``wants``), the one that it reads (``source``: poll, wal, message or standby), and the ``reason`` if they differ."""
-        done = yield Sql(self._renew, {
-            "me": me, "lease_s": float(lease_s), "state": state, "detail": detail, "wants": wants, "source": source,
-            "reason": reason,
-        } | self._texts.lease_clock())
+        done = yield Sql(
+            self._renew,
+            {
+                "me": me,
+                "lease_s": float(lease_s),
+                "state": state,
+                "detail": detail,
+                "wants": wants,
+                "source": source,
+                "reason": reason,
+            }
+            | self._texts.lease_clock(),
+        )
         return done.count == 1
 
     @abstractmethod
@@ -92,7 +129,9 @@ class LeaseSteps(ABC):
         """Frees those of these lanes that belong to ``me``. May be repeated."""
         yield self._texts.change(
             "update {s}.relay_lanes set relay = null where relay = :me and lane {any:lanes}",
-            me=me, lanes=self._texts.values(lanes))
+            me=me,
+            lanes=self._texts.values(lanes),
+        )
 
     @abstractmethod
     def leave(self, me: int) -> Steps[None]:
@@ -112,7 +151,8 @@ class LeaseSteps(ABC):
     def stamp(self, name: str, value: str) -> Steps[str]:
         """Records ``value`` under ``name`` if there is none yet. Returns the recorded value. May be repeated."""
         yield self._texts.change(
-            "insert into {s}.meta (name, value) values (:name, :value) on conflict (name) do nothing", name=name, value=value)
+            "insert into {s}.meta (name, value) values (:name, :value) on conflict (name) do nothing", name=name, value=value
+        )
         return (yield from self.recorded(name)) or ""
 
     def recorded(self, name: str) -> Steps[str | None]:

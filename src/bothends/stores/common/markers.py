@@ -57,7 +57,12 @@ class MarkerSteps:
             written = yield self._admin.sql(
                 "insert into {s}.inbox (consumer, source, id, hash, result, expires) "
                 "select c.id, :source, :id, :hash, :result, {unix} + :keep_s from {s}.consumers c where c.group_name = :group "
-                "on conflict do nothing returning 1", **self._where(key), hash=hash, result=result, keep_s=keep_s)
+                "on conflict do nothing returning 1",
+                **self._where(key),
+                hash=hash,
+                result=result,
+                keep_s=keep_s,
+            )
             if written.rows:
                 return None
             if (found := (yield from self._row(key))) is not None:
@@ -77,7 +82,10 @@ class MarkerSteps:
         """Inside, after ``add``. Stores the result. Returns False if the row is missing or has a result already."""
         changed = yield self._admin.sql(
             "update {s}.inbox set result = :result where consumer = (select id from {s}.consumers where group_name = :group) "
-            "and id = :id and source = :source and result is null returning 1", **self._where(key), result=result)
+            "and id = :id and source = :source and result is null returning 1",
+            **self._where(key),
+            result=result,
+        )
         return bool(changed.rows)
 
     def lock_consumer(self, name: str) -> Steps[None]:
@@ -90,7 +98,9 @@ class MarkerSteps:
     def _row(self, key: MarkerKey) -> Steps[Marker | None]:
         found = yield self._admin.sql(
             "select cast(state as text), hash, result from {s}.inbox where id = :id and source = :source "
-            "and consumer = (select id from {s}.consumers where group_name = :group)", **self._where(key))
+            "and consumer = (select id from {s}.consumers where group_name = :group)",
+            **self._where(key),
+        )
         if not found.rows:
             return None
         state, hash, result = found.rows[0]
@@ -111,11 +121,18 @@ class MarkerSteps:
         (service, _, short), rows = key.consumer.partition("."), (yield from recorded(self._admin.table))
         alike = [one.name for one in rows if one.loop and (one.service == service or one.name.endswith(f".{short}"))]
         if alike:
-            _log.warning("inbox_begins_empty", consumer=key.consumer, known=alike[-10:],
-                         do="nothing if it is new; a renamed one needs inbox.alias, or copies take effect again")
+            _log.warning(
+                "inbox_begins_empty",
+                consumer=key.consumer,
+                known=alike[-10:],
+                do="nothing if it is new; a renamed one needs inbox.alias, or copies take effect again",
+            )
         yield self._admin.change(
             "insert into {s}.consumers (name, group_name, service, seen_at) values (:name, :name, :service, {now}) "
-            "on conflict do nothing", name=key.consumer, service=service)
+            "on conflict do nothing",
+            name=key.consumer,
+            service=service,
+        )
 
 
 def _with_prefix(row: Recorded, name: str) -> bool:
@@ -123,4 +140,5 @@ def _with_prefix(row: Recorded, name: str) -> bool:
     server that lacks the setting must not begin an empty inbox."""
     service = name.partition(".")[0]
     return row.service == service and any(
-        one.endswith(name) and f"{service}." not in one.removesuffix(name) for one in row.names)
+        one.endswith(name) and f"{service}." not in one.removesuffix(name) for one in row.names
+    )

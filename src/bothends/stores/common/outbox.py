@@ -24,4 +24,5 @@ def columns(row: OutboxRow) -> dict[str, Any]:
 def duplicate(row: OutboxRow) -> DuplicateEventId:
     return DuplicateEventId(
         f"source {row.source!r} has an event with id {row.id!r} already; nothing was written and the transaction is usable: if "
-        "it is the same fact, go on, else give it an id of its own")
+        "it is the same fact, go on, else give it an id of its own"
+    )

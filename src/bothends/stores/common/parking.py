@@ -18,10 +18,29 @@ Name = tuple[str, str]
 KEY = "consumer = :consumer and topic = :topic and keyed = :keyed and key = :key"
 _LEASE = f"where {KEY} and epoch = :epoch"
 MESSAGE = {
-    "topic": "text", "keyed": "boolean", "key": "bytea", "source": "text", "id": "text", "type": "text", "hash": "bytea",
-    "record_log": "text", "record_partition": "int", "record_offset": "bigint", "timestamp_ms": "bigint",
-    "record_key": "bytea", "body": "bytea", "headers": "bytea", "attempts": "int", "crashes": "int", "redrives": "int",
-    "dead_letter": "bigint", "reason": "text", "error": "text", "fingerprint": "text", "history": "text", "position": "bigint",
+    "topic": "text",
+    "keyed": "boolean",
+    "key": "bytea",
+    "source": "text",
+    "id": "text",
+    "type": "text",
+    "hash": "bytea",
+    "record_log": "text",
+    "record_partition": "int",
+    "record_offset": "bigint",
+    "timestamp_ms": "bigint",
+    "record_key": "bytea",
+    "body": "bytea",
+    "headers": "bytea",
+    "attempts": "int",
+    "crashes": "int",
+    "redrives": "int",
+    "dead_letter": "bigint",
+    "reason": "text",
+    "error": "text",
+    "fingerprint": "text",
+    "history": "text",
+    "position": "bigint",
 }
 """The columns of a stored message, in the order of ``StoredMessage``, with their types on PostgreSQL."""
 PARKED = ", ".join(name for name in MESSAGE if name not in ("fingerprint", "position"))
@@ -50,7 +69,8 @@ class ParkingSteps(ABC):
 
     _due: ClassVar[str] = (
         "consumer = :consumer and state <> 'held' and next_at <= (select {now}) and "
-        "(lease_until is null or lease_until < {leaseclock} or lease_until > {lease:twice_s})")
+        "(lease_until is null or lease_until < {leaseclock} or lease_until > {lease:twice_s})"
+    )
     """The condition for a key that can be leased."""
 
     def __init__(self, texts: SqlTexts) -> None:
@@ -85,10 +105,16 @@ class ParkingSteps(ABC):
             "{skip}) select * from chosen) due "
             "where b.consumer = :consumer and b.topic = due.t and b.keyed = due.w and b.key = due.k "
             "returning topic, keyed, key, state, epoch",
-            consumer=consumer, worker=worker, lease_s=float(lease_s), twice_s=2.0 * lease_s, most=most,
-            **self._texts.lease_clock())
+            consumer=consumer,
+            worker=worker,
+            lease_s=float(lease_s),
+            twice_s=2.0 * lease_s,
+            most=most,
+            **self._texts.lease_clock(),
+        )
         return [
-            Lease(OrderingKey(topic, bool(keyed), bytes(key)), state, epoch) for topic, keyed, key, state, epoch in result.rows]
+            Lease(OrderingKey(topic, bool(keyed), bytes(key)), state, epoch) for topic, keyed, key, state, epoch in result.rows
+        ]
 
     @abstractmethod
     def renew(self, consumer: int, leases: Sequence[Lease], *, lease_s: float) -> Steps[None]:
@@ -107,7 +133,11 @@ class ParkingSteps(ABC):
         result = yield self._of(
             f"select {columns}, {{age:parked_at}} from (select p.*, sum(coalesce(length(body), 0)) over (order by position) - "
             f"coalesce(length(body), 0) as ahead from {{s}}.parked p where {KEY} order by position limit :most) p "
-            f"where ahead < {HEADS_BYTES_MAX} order by position", consumer, key, most=most)
+            f"where ahead < {HEADS_BYTES_MAX} order by position",
+            consumer,
+            key,
+            most=most,
+        )
         return [StoredMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]
 
     def take(self, consumer: int, names: Sequence[Name]) -> Steps[set[Name]]:
@@ -115,14 +145,19 @@ class ParkingSteps(ABC):
         it changed: the others were handled meanwhile."""
         result = yield self._texts.sql(
             "update {s}.inbox set state = 'p', changed_at = {now} where consumer = :consumer and state = 'k' and "
-            "(id, source) in {names} returning source, id", consumer=consumer, **self._texts.names(names))
+            "(id, source) in {names} returning source, id",
+            consumer=consumer,
+            **self._texts.names(names),
+        )
         return {(source, id) for source, id in result.rows}
 
     def put_back(self, consumer: int, names: Sequence[Name]) -> Steps[None]:
         """Inside, after ``take``. Sets the rows back to ``k``: their handlers did not run in this transaction."""
         yield self._texts.change(
             "update {s}.inbox set state = 'k' where consumer = :consumer and (id, source) in {names}",
-            consumer=consumer, **self._texts.names(names))
+            consumer=consumer,
+            **self._texts.names(names),
+        )
 
     def hold(self, consumer: int, lease: Lease) -> Steps[bool]:
         """Inside, at the end. Locks the key's row until the end of the transaction. Returns False if another worker has the
@@ -136,32 +171,50 @@ class ParkingSteps(ABC):
         if redriven:
             yield self._texts.change(
                 "update {s}.dead_letters set state = 'done', changed_at = {now} where id {any:redriven}",
-                redriven=self._texts.values(redriven))
+                redriven=self._texts.values(redriven),
+            )
         yield self._of(
-            f"delete from {{s}}.parked where {KEY} and position {{any:positions}}", consumer, key,
-            positions=self._texts.values(positions))
+            f"delete from {{s}}.parked where {KEY} and position {{any:positions}}",
+            consumer,
+            key,
+            positions=self._texts.values(positions),
+        )
 
     def free(self, consumer: int, key: OrderingKey) -> Steps[bool]:
         """Inside, after ``hold``. Ends the key's waiting if none of its messages are parked, and returns whether it did. If
         another transaction parks a message of the key at this moment, the key must go on waiting."""
         result = yield self._of(
             f"delete from {{s}}.blocked_keys where {KEY} and not exists (select 1 from {{s}}.parked where {KEY}) returning 1",
-            consumer, key)
+            consumer,
+            key,
+        )
         return bool(result.rows)
 
     def postpone(self, consumer: int, message: StoredMessage) -> Steps[None]:
         """Inside, after ``hold``. Writes attempts, crashes, reason, error and history of a message that stays parked."""
         yield self._of(
             "update {s}.parked set attempts = :attempts, crashes = :crashes, reason = :reason, error = :error, "
-            f"history = :history where {KEY} and position = :position", consumer, message.queue,
-            attempts=message.attempts, crashes=message.crashes, reason=message.reason, error=message.error,
-            history=message.history, position=message.position)
+            f"history = :history where {KEY} and position = :position",
+            consumer,
+            message.queue,
+            attempts=message.attempts,
+            crashes=message.crashes,
+            reason=message.reason,
+            error=message.error,
+            history=message.history,
+            position=message.position,
+        )
 
     def reset(self, consumer: int, lease: Lease, *, state: str, delay_s: float) -> Steps[None]:
         """Inside, after ``hold``. Ends the lease, and sets the key's state and the time of its next run."""
         yield self._of(
             f"update {{s}}.blocked_keys set state = :state, lease_until = null, next_at = {{in:delay_s}} {_LEASE}",
-            consumer, lease.key, epoch=lease.epoch, state=state, delay_s=delay_s)
+            consumer,
+            lease.key,
+            epoch=lease.epoch,
+            state=state,
+            delay_s=delay_s,
+        )
 
     def wake_schema(self, consumer: int) -> Steps[None]:
         """Alone. Makes keys in state ``schema`` due: a worker runs that may know the newer version. Skips keys that
@@ -171,7 +224,9 @@ class ParkingSteps(ABC):
         if (yield self._texts.sql(f"select 1 from {{s}}.blocked_keys {where} limit 1", consumer=consumer)).rows:
             yield self._texts.change(
                 f"update {{s}}.blocked_keys set state = 'retrying', next_at = {{now}} {where} and (topic, keyed, key) in "
-                f"(select topic, keyed, key from {{s}}.blocked_keys {where} {{skip}})", consumer=consumer)
+                f"(select topic, keyed, key from {{s}}.blocked_keys {where} {{skip}})",
+                consumer=consumer,
+            )
 
     def measure(self, consumer: int, most: int) -> Steps[Parked]:
         """Alone. Returns number and bytes of parked messages, counting up to ``most``."""
@@ -179,11 +234,15 @@ class ParkingSteps(ABC):
             "select count(*), cast(coalesce(sum(size), 0) as bigint), "
             "(select parked_full from {s}.consumers where id = :consumer) from ("
             "select length(headers) + coalesce(length(body), 0) + coalesce(length(record_key), 0) as size "
-            "from {s}.parked where consumer = :consumer limit :most) counted", consumer=consumer, most=most)
+            "from {s}.parked where consumer = :consumer limit :most) counted",
+            consumer=consumer,
+            most=most,
+        )
         messages, size, full = result.rows[0]
         return Parked(messages, size, bool(full))
 
     def set_full(self, consumer: int, full: bool) -> Steps[None]:
         """Alone. Records whether the consumer is paused because too much is parked. May be repeated."""
         yield self._texts.change(
-            "update {s}.consumers set parked_full = :full where id = :consumer", consumer=consumer, full=full)
+            "update {s}.consumers set parked_full = :full where id = :consumer", consumer=consumer, full=full
+        )

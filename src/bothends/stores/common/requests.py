@@ -19,7 +19,12 @@ def add_request(texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes
     added = yield texts.sql(
         "insert into {s}.requests (id, source, type, hash, asked_at, deadline) "
         "values (:id, :source, :type, :hash, {now}, {in:timeout_s}) on conflict do nothing returning {at:deadline}",
-        id=id, source=source, type=type, hash=hash, timeout_s=timeout_s)
+        id=id,
+        source=source,
+        type=type,
+        hash=hash,
+        timeout_s=timeout_s,
+    )
     return str(added.rows[0][0]) if added.rows else None
 
 
@@ -29,7 +34,12 @@ def ask_again(texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes, 
     found = yield texts.sql(
         "update {s}.requests set deadline = case when replied_at is null and deadline < {in:timeout_s} then {in:timeout_s} "
         f"else deadline end {_ONE} and type = :type and hash = :hash returning reply_type, reply_version, reply",
-        id=id, source=source, type=type, hash=hash, timeout_s=timeout_s)
+        id=id,
+        source=source,
+        type=type,
+        hash=hash,
+        timeout_s=timeout_s,
+    )
     if not found.rows:
         raise PayloadConflict(f"{source} has sent another request with the id {id!r}; give each request an id of its own")
     kind, version, body = found.rows[0]
@@ -41,7 +51,9 @@ def ended_requests(texts: SqlTexts, source: str, ids: Sequence[str]) -> Steps[di
     found = yield texts.sql(
         "select id, replied_at <= deadline, reply_type, reply_version, reply from {s}.requests "
         "where id {text:ids} and source = :source and (replied_at is not null or deadline < {now})",
-        source=source, ids=texts.values(ids))
+        source=source,
+        ids=texts.values(ids),
+    )
     return {id: Reply(kind, version, bytes(body)) if in_time else None for id, in_time, kind, version, body in found.rows}
 
 
@@ -49,9 +61,16 @@ def record_reply(texts: SqlTexts, source: str, id: str, reply: Reply) -> Steps[b
     """Inside. Counts a reply, and stores the first one. Only a failure is ever replaced, by the answer that comes after an
     operator has redriven the request. Returns False if there is no such request."""
     found = yield texts.sql(
-        f"update {{s}}.requests set replies = replies + 1 {_ONE} returning reply_type", id=id, source=source)
+        f"update {{s}}.requests set replies = replies + 1 {_ONE} returning reply_type", id=id, source=source
+    )
     if found.rows and (found.rows[0][0] is None or found.rows[0][0] == FAILED != reply.type):
         yield texts.change(
             f"update {{s}}.requests set replied_at = {{now}}, reply_type = :type, reply_version = :version, reply = :body "
-            f"{_ONE}", id=id, source=source, type=reply.type, version=reply.version, body=reply.body)
+            f"{_ONE}",
+            id=id,
+            source=source,
+            type=reply.type,
+            version=reply.version,
+            body=reply.body,
+        )
     return bool(found.rows)

@@ -41,8 +41,12 @@ def may_be_parked(texts: SqlTexts, consumer: int, entity: Entity, version: int) 
     parked = "exists (select 1 from {s}.parked where consumer = :consumer and topic = :topic"
     found = yield texts.sql(
         f"select {parked} and key > :low and key < :high and not keyed) or {parked} and key = :key and keyed)",
-        consumer=consumer, topic=entity.topic, key=entity.key.encode(), low=_prefix(entity, version).encode(),
-        high=f"{_prefix(entity, version)}$".encode())
+        consumer=consumer,
+        topic=entity.topic,
+        key=entity.key.encode(),
+        low=_prefix(entity, version).encode(),
+        high=f"{_prefix(entity, version)}$".encode(),
+    )
     return bool(found.rows[0][0])
 
 
@@ -52,7 +56,11 @@ def wait_longer(texts: SqlTexts, consumer: int, seconds: float, most_s: float) -
     yield texts.change(
         "update {s}.blocked_keys set next_at = case when {earlier:next_at} < {in:most_s} then {earlier:next_at} "
         f"else {{in:most_s}} end {where} and (topic, keyed, key) in "
-        f"(select topic, keyed, key from {{s}}.blocked_keys {where} {{skip}})", consumer=consumer, by=-seconds, most_s=most_s)
+        f"(select topic, keyed, key from {{s}}.blocked_keys {where} {{skip}})",
+        consumer=consumer,
+        by=-seconds,
+        most_s=most_s,
+    )
 
 
 def after_absence(texts: SqlTexts, consumer: int, patience_s: float) -> Steps[None]:
@@ -75,7 +83,9 @@ class SequenceSteps:
             "insert into {s}.sequences as q (consumer, topic, key) select :consumer, t, k from {rows:given t text, k text} "
             "where true order by t, k on conflict (consumer, topic, key) do update set reached = q.reached "
             "returning topic, key, reached",
-            consumer=consumer, given=json.dumps([{"t": topic, "k": key} for topic, key in sorted(set(entities))]))
+            consumer=consumer,
+            given=json.dumps([{"t": topic, "k": key} for topic, key in sorted(set(entities))]),
+        )
         return {Entity(topic, key): reached for topic, key, reached in found.rows}
 
     def advance(self, consumer: int, entities: Mapping[Entity, int]) -> Steps[None]:
@@ -83,18 +93,28 @@ class SequenceSteps:
         for entity, reached in entities.items():
             yield self._texts.change(
                 "update {s}.sequences set reached = :reached where consumer = :consumer and topic = :topic and key = :key",
-                consumer=consumer, topic=entity.topic, key=entity.key, reached=reached)
+                consumer=consumer,
+                topic=entity.topic,
+                key=entity.key,
+                reached=reached,
+            )
             yield self._texts.change(
                 "update {s}.blocked_keys set state = 'retrying', next_at = {now} where consumer = :consumer "
                 "and topic = :topic and key > :low and key < :high and state = 'gap'",
-                consumer=consumer, topic=entity.topic, low=_prefix(entity, 0).encode(),
-                high=_prefix(entity, reached + 2).encode())
+                consumer=consumer,
+                topic=entity.topic,
+                low=_prefix(entity, 0).encode(),
+                high=_prefix(entity, reached + 2).encode(),
+            )
 
     def job(self, consumer: int) -> Steps[tuple[int, bool, int]]:
         """Alone, without a lock. Returns the time up to which a job is planned (0: never), whether one of its runs is open,
         and the database's time. Times are Unix seconds."""
         found = yield self._texts.sql(
             "select (select reached from {s}.sequences where consumer = :consumer and topic = :topic and key = :key), "
-            "exists (select 1 from {s}.blocked_keys where consumer = :consumer), {unix}", consumer=consumer, **JOB._asdict())
+            "exists (select 1 from {s}.blocked_keys where consumer = :consumer), {unix}",
+            consumer=consumer,
+            **JOB._asdict(),
+        )
         reached, is_open, now_s = found.rows[0]
         return reached or 0, bool(is_open), int(now_s)

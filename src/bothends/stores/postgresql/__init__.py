@@ -40,7 +40,8 @@ class PostgresqlStore(Store):
         if "replication" in dict(parse_qsl(parts_of(url)[3], keep_blank_values=True)):
             raise ConfigError(
                 f"the database URL {mask(url)!r} has the parameter replication=, with which PostgreSQL takes no ordinary "
-                "statements; leave it out: relays open their replication connection by themselves, where relay_source says so")
+                "statements; leave it out: relays open their replication connection by themselves, where relay_source says so"
+            )
         admin = PostgresqlAdmin(schema)
         super().__init__(url, schema, admin)
         self.outbox = PostgresqlOutbox(schema)

@@ -33,8 +33,18 @@ except ImportError as error:  # pragma: no cover - the extras are installed in o
     raise MissingExtra("PostgreSQL", "postgresql") from error
 
 __all__ = [
-    "BEGIN", "COMMIT", "CONNECT_TIMEOUT_S", "UNANSWERED", "PostgresqlAsyncConnection", "PostgresqlConnection", "as_text",
-    "connect", "connect_async", "dsn", "login", "result_of",
+    "BEGIN",
+    "COMMIT",
+    "CONNECT_TIMEOUT_S",
+    "UNANSWERED",
+    "PostgresqlAsyncConnection",
+    "PostgresqlConnection",
+    "as_text",
+    "connect",
+    "connect_async",
+    "dsn",
+    "login",
+    "result_of",
 ]
 
 CONNECT_TIMEOUT_S = 5
@@ -315,7 +325,11 @@ def _explained(url: str) -> Iterator[None]:
 
 
 def connect(
-    url: str, *, name: str = "bothends", factory: type[psycopg.Connection[Any]] | None = None, options: Mapping[str, Any] = {},
+    url: str,
+    *,
+    name: str = "bothends",
+    factory: type[psycopg.Connection[Any]] | None = None,
+    options: Mapping[str, Any] = {},
 ) -> PostgresqlConnection:
     """Opens a connection of class ``factory``; ``options`` are libpq's. Raises StoreUnavailable within ``CONNECT_TIMEOUT_S``
     per address. Raises ConfigError for a URL that libpq cannot read, and for a role for which triggers do not fire."""
@@ -331,7 +345,10 @@ def connect(
 
 
 async def connect_async(
-    url: str, *, name: str = "bothends", factory: type[psycopg.AsyncConnection[Any]] | None = None,
+    url: str,
+    *,
+    name: str = "bothends",
+    factory: type[psycopg.AsyncConnection[Any]] | None = None,
 ) -> PostgresqlAsyncConnection:
     """Does the same as ``connect`` for coroutines."""
     with _explained(url):
@@ -359,7 +376,8 @@ def _without_triggers() -> ConfigError:
     return ConfigError(
         "session_replication_role is replica here, with which PostgreSQL fires no trigger and checks no foreign key, "
         "and the role may not change it; let an administrator run: alter role ... reset session_replication_role (or alter "
-        "database; or take it out of the URL's options, PGOPTIONS or the server's configuration)")
+        "database; or take it out of the URL's options, PGOPTIONS or the server's configuration)"
+    )
 
 
 def _unreadable(url: str) -> ConfigError:
@@ -367,7 +385,9 @@ def _unreadable(url: str) -> ConfigError:
     if foreign := [name for name, _ in parse_qsl(parts_of(dsn(url))[3]) if name not in known]:
         return ConfigError(
             f"the database URL {mask(url)!r} cannot be read: libpq has no parameter {foreign[0]!r}; leave it out, and give it "
-            "to your own driver in code")
+            "to your own driver in code"
+        )
     return ConfigError(
         f"the database URL {mask(url)!r} cannot be read: give postgresql://user@host:port[,host:port]/name[?parameter=value] "
-        "with libpq's parameters, and special characters of names and passwords as %XX")
+        "with libpq's parameters, and special characters of names and passwords as %XX"
+    )

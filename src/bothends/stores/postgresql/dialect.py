@@ -15,8 +15,15 @@ from bothends.stores.steps import Result, Sql, Steps
 __all__ = ["POSTGRESQL", "PostgresqlAdmin", "booleans", "byteas", "put_right", "texts"]
 
 POSTGRESQL = Dialect(
-    name="postgresql", many_writers=True, has_server=True, has_schemas=True, has_log=True, check_with_commit=True,
-    keeps_published=True, pipelines=True, begin_reading=(Sql("begin read only", rows=False),),
+    name="postgresql",
+    many_writers=True,
+    has_server=True,
+    has_schemas=True,
+    has_log=True,
+    check_with_commit=True,
+    keeps_published=True,
+    pipelines=True,
+    begin_reading=(Sql("begin read only", rows=False),),
 )
 
 
@@ -75,7 +82,8 @@ class PostgresqlAdmin(AdminSteps):
     def give_way(self, lock_s: float, silent_s: float) -> Steps[None]:
         yield Sql(
             "select set_config('lock_timeout', :lock, true), set_config('idle_in_transaction_session_timeout', :silent, true)",
-            {"lock": f"{lock_s}s", "silent": f"{silent_s}s"})
+            {"lock": f"{lock_s}s", "silent": f"{silent_s}s"},
+        )
 
     def try_lock(self, name: str) -> Steps[bool]:
         found = yield Sql("select pg_try_advisory_xact_lock(hashtextextended(:name, 0))", {"name": f"{self.quoted}.{name}"})
@@ -91,7 +99,9 @@ class PostgresqlAdmin(AdminSteps):
         return Sql(
             "select relname::text, 'column ' || attname from pg_class t join pg_attribute on attrelid = t.oid "
             "where relnamespace = (select oid from pg_namespace where nspname = :schema) and relkind in ('r', 'p') "
-            "and not relispartition and attnum > 0 and not attisdropped", {"schema": self.schema})
+            "and not relispartition and attnum > 0 and not attisdropped",
+            {"schema": self.schema},
+        )
 
     def waiting(self, rows_max: int, scan_max: int) -> Sql:
         """The relays' cursors tell which events in the outbox are still waiting."""
@@ -117,7 +127,10 @@ class PostgresqlAdmin(AdminSteps):
                 from (select * from late union all select * from fresh) r join cursors c using (lane)
                 where c.hwm is null or r.seq > c.hwm or not pg_visible_in_snapshot(r.xid, c.snapshot) limit :rows_max)
             select topic, count(*), min(time), (select count(*) from fresh) < :scan_max from found group by topic
-            """, rows_max=rows_max, scan_max=scan_max)
+            """,
+            rows_max=rows_max,
+            scan_max=scan_max,
+        )
 
     def backlog(self) -> Sql:
         return self.sql(
@@ -126,15 +139,17 @@ class PostgresqlAdmin(AdminSteps):
             from {s}.outbox_seq q, generate_series(0, 63) g (lane) left join lateral (
                 select hwm from {s}.relay_progress where (lanes >> g.lane) & 1 = 1 order by id desc limit 1) p on true
             where q.is_called
-            """)
+            """
+        )
 
     def slots(self) -> Steps[Result]:
         """Returns the recorded slots, and the temporary slot that a relay reads rows from instead: (name, carries messages,
         done up to, in use, wal_status, bytes of log that it keeps, temporary). Values that the server does not know are
         null."""
         kept = yield from SlotSteps(self.schema).name()
-        return (yield self.sql(
-            """
+        return (
+            yield self.sql(
+                """
             with ours as (
                 select slot, messages, position, false as temporary from {s}.relay_log where slot <> '' union all
                 select s.slot_name, false, s.confirmed_flush_lsn, true from {s}.relay_log l
@@ -145,7 +160,10 @@ class PostgresqlAdmin(AdminSteps):
                 s.restart_lsn)::bigint, o.temporary
             from ours o left join pg_replication_slots s on s.slot_name = o.slot
             order by o.messages, o.temporary
-            """, kept=kept))
+            """,
+                kept=kept,
+            )
+        )
 
 
 def _need_text() -> Steps[None]:
@@ -168,11 +186,13 @@ def put_right() -> Steps[None]:
     """
     found = yield Sql(
         "select current_setting('session_replication_role'), current_setting('default_transaction_isolation'), "
-        "current_setting('server_version_num')::int")
+        "current_setting('server_version_num')::int"
+    )
     ((triggers, isolation, version),) = found.rows
     if version < SERVER_MIN:
         raise ConfigError(
-            f"the server is PostgreSQL {version // 10_000}, and bothends needs {SERVER_MIN // 10_000} or newer; upgrade it")
+            f"the server is PostgreSQL {version // 10_000}, and bothends needs {SERVER_MIN // 10_000} or newer; upgrade it"
+        )
     if triggers == "replica":
         yield Sql("set session_replication_role = origin", rows=False)
     if isolation != "read committed":

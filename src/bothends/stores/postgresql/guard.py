@@ -150,8 +150,11 @@ class _Psycopg(Guard):
     def _pipeline_for(self, query: Any) -> Pipeline | None:
         """Returns the pipeline, if this statement may wait there. The connection must be as handlers find it."""
         if not (
-            type(query) is str and len(query) <= _READ_CHARS and _is_plain_write(query)
-            and not (self.altered or self.adapters.changed) and self._read(self) == self._values
+            type(query) is str
+            and len(query) <= _READ_CHARS
+            and _is_plain_write(query)
+            and not (self.altered or self.adapters.changed)
+            and self._read(self) == self._values
         ):
             return None
         self.admit()

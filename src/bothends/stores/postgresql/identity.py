@@ -23,7 +23,8 @@ def identity() -> Steps[Identity]:
     does without logical replication."""
     found = yield Sql(
         "select (select system_identifier from pg_control_system())::text, oid::text, pg_is_in_recovery() "
-        "from pg_database where datname = current_database()")
+        "from pg_database where datname = current_database()"
+    )
     [(system, database, is_standby)] = found.rows
     current = True
     try:

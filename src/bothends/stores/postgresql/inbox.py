@@ -25,7 +25,8 @@ _START_MARKER_GONE = "BE002"
 _AS_NEW = ("reset session authorization", "reset role", "reset all", "discard temp")
 _GIVEN = (
     f"given as (select * from unnest({', '.join(f':{name}::{kind}[]' for name, kind in MESSAGE.items())}) with ordinality "
-    f"as g ({', '.join(MESSAGE)}, number))")
+    f"as g ({', '.join(MESSAGE)}, number))"
+)
 """The messages of ``_columns``."""
 
 
@@ -36,7 +37,8 @@ def _columns(messages: Sequence[StoredMessage]) -> dict[str, Any]:
 class PostgresqlInbox(InboxSteps):
     _connected = (
         "exists (select 1 from pg_stat_activity a where a.pid = r.backend_pid and a.datname = current_database() "
-        "and a.backend_start <= r.opened)")
+        "and a.backend_start <= r.opened)"
+    )
 
     def __init__(self, texts: PostgresqlAdmin) -> None:
         super().__init__(texts)
@@ -52,7 +54,8 @@ class PostgresqlInbox(InboxSteps):
         upgraded server have another one."""
         found = yield self._texts.sql(
             "select (select system_identifier from pg_control_system())::text || '/' || oid || coalesce((select '/' || value "
-            "from {s}.meta where name = 'id'), '') from pg_database where datname = current_database()")
+            "from {s}.meta where name = 'id'), '') from pg_database where datname = current_database()"
+        )
         return f"{found.rows[0][0]}/{self._schema}"
 
     def _lock_registration(self) -> Steps[None]:
@@ -62,11 +65,21 @@ class PostgresqlInbox(InboxSteps):
         result = yield self._texts.sql(
             "update {s}.consumers set processed = processed + :processed, seen_at = case when :joined then clock_timestamp() "
             "else seen_at end where id = :consumer returning paused, extract(epoch from clock_timestamp())::float8",
-            consumer=consumer, processed=processed, joined=joined)
+            consumer=consumer,
+            processed=processed,
+            joined=joined,
+        )
         return Consumed(*result.rows[0])
 
     def mark_start(
-        self, consumer: int, worker: str, messages: str, *, alone: bool = False, crashes: int = 0, replaces: Sequence[int] = (),
+        self,
+        consumer: int,
+        worker: str,
+        messages: str,
+        *,
+        alone: bool = False,
+        crashes: int = 0,
+        replaces: Sequence[int] = (),
     ) -> Steps[int]:
         result = yield self._texts.sql(
             """
@@ -74,17 +87,30 @@ class PostgresqlInbox(InboxSteps):
                  replaced as (delete from {s}.runs where id = any(:replaces::bigint[]))
             insert into {s}.runs (consumer, worker, backend_pid, messages, alone, crashes)
             select :consumer, :worker, pg_backend_pid(), :messages, :alone, :crashes from quick returning id""",
-            consumer=consumer, worker=worker, messages=messages, alone=alone, crashes=crashes, replaces=list(replaces))
+            consumer=consumer,
+            worker=worker,
+            messages=messages,
+            alone=alone,
+            crashes=crashes,
+            replaces=list(replaces),
+        )
         return int(result.rows[0][0])
 
     def admit(self, consumer: int, entries: Sequence[Entry], *, lock_timeout_ms: int | None, lease_s: float) -> Steps[Admitted]:
         """Writes rows in the order of their key, so that two batches never wait for each other in a circle."""
         ordered = sorted(entries, key=attrgetter("id", "source"))
         sources, ids = [entry.source for entry in ordered], [entry.id for entry in ordered]
-        result = yield Sql(self._admit, {
-            "consumer": consumer, "sources": texts(sources), "ids": texts(ids), "hashes": byteas([e.hash for e in ordered]),
-            "lock_timeout": None if lock_timeout_ms is None else f"{lock_timeout_ms}ms", "lease": f"{int(lease_s * 1000)}ms",
-        })
+        result = yield Sql(
+            self._admit,
+            {
+                "consumer": consumer,
+                "sources": texts(sources),
+                "ids": texts(ids),
+                "hashes": byteas([e.hash for e in ordered]),
+                "lock_timeout": None if lock_timeout_ms is None else f"{lock_timeout_ms}ms",
+                "lease": f"{int(lease_s * 1000)}ms",
+            },
+        )
         transaction, new_sources, new_ids, topics, keyed, keys = result.rows[0]
         fresh = zip(sources, ids, strict=True) if new_ids is None else zip(new_sources, new_ids, strict=True)
         waiting = frozenset(map(OrderingKey, topics, keyed, keys)) if keys is not None else None
@@ -105,8 +131,11 @@ class PostgresqlInbox(InboxSteps):
         result = yield self._texts.sql(
             "select topic, keyed, key, state from {s}.blocked_keys where consumer = :consumer and (topic, keyed, key) in "
             "(select * from unnest(:topics::text[], :keyed::boolean[], :keys::bytea[])) order by topic, key, keyed for update",
-            consumer=consumer, topics=texts(k.topic for k in keys), keyed=booleans(k.keyed for k in keys),
-            keys=byteas(k.key for k in keys))
+            consumer=consumer,
+            topics=texts(k.topic for k in keys),
+            keyed=booleans(k.keyed for k in keys),
+            keys=byteas(k.key for k in keys),
+        )
         return {OrderingKey(topic, keyed, bytes(key)): state for topic, keyed, key, state in result.rows}
 
     def check_commit(self, run: int | None, transaction: str, *, last: bool) -> Steps[None]:
@@ -129,8 +158,13 @@ class PostgresqlInbox(InboxSteps):
                 from unnest(:topics::text[], :keyed::boolean[], :keys::bytea[], :states::text[], :delays::float8[])
                      as n (topic, keyed, key, state, delay_s)
                 on conflict do nothing""",
-                consumer=consumer, topics=[b.key.topic for b in blocks], keyed=[b.key.keyed for b in blocks],
-                keys=[b.key.key for b in blocks], states=[b.state for b in blocks], delays=[float(b.delay_s) for b in blocks])
+                consumer=consumer,
+                topics=[b.key.topic for b in blocks],
+                keyed=[b.key.keyed for b in blocks],
+                keys=[b.key.key for b in blocks],
+                states=[b.state for b in blocks],
+                delays=[float(b.delay_s) for b in blocks],
+            )
         if messages:
             yield self._texts.change(
                 f"""
@@ -139,7 +173,9 @@ class PostgresqlInbox(InboxSteps):
                     where i.consumer = :consumer and i.id = g.id and i.source = g.source)
                 insert into {{s}}.parked (consumer, {PARKED}, position)
                 select :consumer, {PARKED}, coalesce(position, nextval('{{s}}.parked_seq')) from given order by number""",
-                consumer=consumer, **_columns(messages))
+                consumer=consumer,
+                **_columns(messages),
+            )
 
     def dead_letter(self, consumer: int, owner: str, messages: Sequence[StoredMessage]) -> Steps[None]:
         if messages:
@@ -161,7 +197,10 @@ class PostgresqlInbox(InboxSteps):
                     and d.reason = 'conflict' and d.topic = g.topic and d.record_log = g.record_log
                     and d.record_partition = g.record_partition and d.record_offset = g.record_offset))
                 order by g.number on conflict do nothing""",
-                consumer=consumer, owner=owner, **_columns(messages))
+                consumer=consumer,
+                owner=owner,
+                **_columns(messages),
+            )
 
     def renew(self, consumer: int, leases: Sequence[Lease], *, lease_s: float) -> Steps[None]:
         yield self._texts.change(
@@ -172,5 +211,10 @@ class PostgresqlInbox(InboxSteps):
                 join unnest(:topics::text[], :keyed::boolean[], :keys::bytea[], :epochs::bigint[]) n (topic, keyed, key, epoch)
                 using (topic, keyed, key, epoch)
                 where k.consumer = :consumer and k.lease_until is not null for update of k skip locked)""",
-            consumer=consumer, topics=[x.key.topic for x in leases], keyed=[x.key.keyed for x in leases],
-            keys=[x.key.key for x in leases], epochs=[x.epoch for x in leases], lease_s=float(lease_s))
+            consumer=consumer,
+            topics=[x.key.topic for x in leases],
+            keyed=[x.key.keyed for x in leases],
+            keys=[x.key.key for x in leases],
+            epochs=[x.epoch for x in leases],
+            lease_s=float(lease_s),
+        )

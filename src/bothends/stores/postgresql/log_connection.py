@@ -46,15 +46,18 @@ class LogConnection:
         """What the server has warned of during the latest statement, about its wait for a standby."""
         warnings = self.warnings
         self._driver.add_notice_handler(
-            lambda notice: warnings.append(notice.message_primary or "") if _is_about_standby(notice) else None)
+            lambda notice: warnings.append(notice.message_primary or "") if _is_about_standby(notice) else None
+        )
 
     def ask(self, statement: str, values: Sequence[Value], timeout_s: float) -> list[Any]:
         """Returns the rows of one statement."""
         self.warnings.clear()
         self._pgconn.send_query_params(
-            statement.encode(), [value.data if isinstance(value, Binary) else as_text(value) for value in values],
+            statement.encode(),
+            [value.data if isinstance(value, Binary) else as_text(value) for value in values],
             param_formats=[Format.BINARY if isinstance(value, Binary) else Format.TEXT for value in values],
-            result_format=Format.BINARY)
+            result_format=Format.BINARY,
+        )
         return self._answer(timeout_s)
 
     def run_script(self, script: str, timeout_s: float) -> None:

@@ -29,9 +29,12 @@ _NO_TABLES = ("3F000", "42883")
 """There is no such schema, or it has no such function."""
 _MADE_MEANWHILE = ("23505", "42P06", "42P07")
 _TROUBLES = {
-    "42501": ("denied", "let its owner run: grant usage on schema bothends_broker to ROLE; grant execute on all routines in "
-                        "schema bothends_broker to ROLE (the first `bothends topics create` needs a role that may create "
-                        "this schema, or owns it)"),
+    "42501": (
+        "denied",
+        "let its owner run: grant usage on schema bothends_broker to ROLE; grant execute on all routines in "
+        "schema bothends_broker to ROLE (the first `bothends topics create` needs a role that may create "
+        "this schema, or owns it)",
+    ),
     "53100": ("disk_full", "free some space"),
     "55P03": ("locked", "this goes on by itself when the other transaction ends"),
     "25006": ("unavailable", "use the URL of the primary"),
@@ -42,8 +45,12 @@ _SERVER = """select current_setting('fsync') = 'off' and coalesce(current_settin
 _RISKS = (
     Risk("error", "broker-fsync", "fsync is off, so a crash of the server can lose confirmed events", "set fsync = on"),
     Risk("error", "broker-standby", "this server is a standby, and takes no events", "use the URL of the primary"),
-    Risk("warning", "broker-asynchronous-standby", "commits wait for no standby, so a failover can lose confirmed events",
-         "set synchronous_standby_names, or never promote that standby"),
+    Risk(
+        "warning",
+        "broker-asynchronous-standby",
+        "commits wait for no standby, so a failover can lose confirmed events",
+        "set synchronous_standby_names, or never promote that standby",
+    ),
 )
 
 
@@ -86,8 +93,11 @@ class PostgresqlLogTables:
         code, said = sqlstate_of(error) or "", str(error).partition("\n")[0]
         if code in ("BE001", "BE002"):
             topic = error.diag.message_detail
-            reason, act = ("unknown_topic", "create it") if code == "BE001" else (
-                "storage", f"run `select bothends_broker.delete_topic('{topic}')`, and create it again")
+            reason, act = (
+                ("unknown_topic", "create it")
+                if code == "BE001"
+                else ("storage", f"run `select bothends_broker.delete_topic('{topic}')`, and create it again")
+            )
             return TopicUnusable(topic, f"topic {topic!r}: {said}; {act} with: bothends topics create", reason=reason)
         reason, act = _TROUBLES.get(code, ("unavailable", ""))
         return PublishError(f"the broker {mask(self._url)}: {said}{act and '; '}{act}", blame=Blame.BROKER, reason=reason)
@@ -97,8 +107,10 @@ class PostgresqlLogTables:
             if not self._format_known:
                 [(found,)] = connection.ask("select format from bothends_broker.about()", (), self._time_left(ANSWER_S))
                 if found != FORMAT:
-                    raise ConfigError(f"the broker {mask(self._url)} has tables of format {found}, and this version of "
-                                      f"bothends knows only format {FORMAT}; upgrade bothends")
+                    raise ConfigError(
+                        f"the broker {mask(self._url)} has tables of format {found}, and this version of "
+                        f"bothends knows only format {FORMAT}; upgrade bothends"
+                    )
                 self._format_known = True
             return connection.ask(statement, values, self._time_left(ANSWER_S))
 
@@ -115,7 +127,7 @@ class PostgresqlLogTables:
         return str(self._call("select id from bothends_broker.about()")[0][0])
 
     def history(self) -> str | None:
-        return next((history for history, in self._call_if_made("select bothends_broker.history()")), None)
+        return next((history for (history,) in self._call_if_made("select bothends_broker.history()")), None)
 
     def ping(self, timeout_s: float, *, writes: bool) -> None:
         with self._connected() as connection:
@@ -153,8 +165,14 @@ class PostgresqlLogTables:
         topics, hashes, keys, values, headers = zip(*rows, strict=True)
         places = {name: place for place, name in enumerate(dict.fromkeys(topics), 1)}
         [(outcome,)] = self._call(
-            "call bothends_broker.append($1, $2, $3, $4, $5, $6, null)", texts(places), _integers([places[t] for t in topics]),
-            _integers(hashes), _bytea_array(keys), _bytea_array(values), _bytea_array(headers))
+            "call bothends_broker.append($1, $2, $3, $4, $5, $6, null)",
+            texts(places),
+            _integers([places[t] for t in topics]),
+            _integers(hashes),
+            _bytea_array(keys),
+            _bytea_array(values),
+            _bytea_array(headers),
+        )
         with self._connected() as connection:
             if connection.warnings:  # a commit whose wait for the standby was cancelled ends without an error
                 raise StoreUnavailable(f"the records are not confirmed: {connection.warnings[0]}")
@@ -165,7 +183,8 @@ class PostgresqlLogTables:
 
     def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
         rows = self._call_if_made(
-            "select * from bothends_broker.read($1, $2, $3, $4, $5)", topic, number, offset, max_records, _READ_BYTES)
+            "select * from bothends_broker.read($1, $2, $3, $4, $5)", topic, number, offset, max_records, _READ_BYTES
+        )
         return LogPage._make((*rows[0][5:], [row[:5] for row in rows[1:]])) if rows else None
 
     def news(self, timeout_s: float) -> set[tuple[str, int]]:

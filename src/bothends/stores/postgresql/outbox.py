@@ -23,8 +23,18 @@ BYTES_MAX = 8 * 1024 * 1024
 _PLAIN = "id, source, type, topic, key, body, content_type, time"
 _COLUMNS = f"{_PLAIN}, version, attributes, headers, deliver_at"
 _TYPES = {
-    "id": "text", "source": "text", "type": "text", "topic": "text", "key": "bytea", "body": "bytea", "content_type": "text",
-    "time": "text", "version": "int", "attributes": "text", "headers": "bytea", "deliver_at": "timestamptz",
+    "id": "text",
+    "source": "text",
+    "type": "text",
+    "topic": "text",
+    "key": "bytea",
+    "body": "bytea",
+    "content_type": "text",
+    "time": "text",
+    "version": "int",
+    "attributes": "text",
+    "headers": "bytea",
+    "deliver_at": "timestamptz",
     "delay_s": "float8",
 }
 """The fields of ``OutboxRow`` that are written, in its order."""
@@ -37,11 +47,14 @@ def lock_keys(s: str, rows_added: Sequence[OutboxRow]) -> Steps[None]:
     not wait for each other in a circle."""
     strict = [row for row in rows_added if row.strict and row.key is not None]
     if strict:
-        yield Sql(f"""
+        yield Sql(
+            f"""
             select pg_advisory_xact_lock(hashtextextended('{s}.outbox key ' || topic || ' ' || encode(key, 'hex'), 0))
             from (select distinct topic, key from unnest(:topics::text[], :keys::bytea[]) as t (topic, key)
                 order by topic, key) as sorted""",
-            {"topics": [row.topic for row in strict], "keys": [row.key for row in strict]}, rows=False)
+            {"topics": [row.topic for row in strict], "keys": [row.key for row in strict]},
+            rows=False,
+        )
 
 
 def statements(rows_added: Sequence[OutboxRow]) -> Iterator[Sequence[OutboxRow]]:
@@ -72,8 +85,8 @@ class PostgresqlOutbox:
             insert into {s}.outbox ({_COLUMNS})
             select {_COLUMNS.removesuffix("deliver_at")}
                 coalesce(deliver_at, clock_timestamp() + make_interval(secs => delay_s))
-            from unnest({', '.join(f":{name}::{kind}[]" for name, kind in _TYPES.items())}) with ordinality
-                as rows ({', '.join(_TYPES)}, number)
+            from unnest({", ".join(f":{name}::{kind}[]" for name, kind in _TYPES.items())}) with ordinality
+                as rows ({", ".join(_TYPES)}, number)
             order by number"""
 
     def add(self, rows_added: Sequence[OutboxRow], *, again: bool = False) -> Steps[None]:

@@ -46,14 +46,18 @@ class PostgresqlLeases(LeaseSteps):
             yield Sql(
                 f"with lost as materialized (select {key}, relay from {self._s}.{table} l where relay is not null and not "
                 f"exists (select from {self._s}.relays r where r.id = l.relay)) update {self._s}.{table} l set relay = null "
-                f"from lost where l.{key} = lost.{key} and l.relay = lost.relay", rows=False)
+                f"from lost where l.{key} = lost.{key} and l.relay = lost.relay",
+                rows=False,
+            )
         return (yield from super().register(former=None, **registration))
 
     def expire(self) -> Steps[tuple[int, int]]:
         yield Sql(
             f"delete from {self._s}.relays where id in (select id from {self._s}.relays where lease_until < "
             "clock_timestamp() or lease_until > clock_timestamp() + make_interval(secs => lease_s + :margin::float8) "
-            "for update skip locked)", {"margin": CLOCK_MARGIN_S}, rows=False,
+            "for update skip locked)",
+            {"margin": CLOCK_MARGIN_S},
+            rows=False,
         )
         found = yield Sql(
             f"select (select count(*) from {self._s}.relays where source <> 'standby'), "
@@ -82,7 +86,8 @@ class PostgresqlLeases(LeaseSteps):
         while missing:
             page = yield Sql(
                 f"select id, lanes, hwm, snapshot::text from {self._s}.relay_progress "
-                f"where id < :before::bigint order by id desc limit {_PAGE}", {"before": before},
+                f"where id < :before::bigint order by id desc limit {_PAGE}",
+                {"before": before},
             )
             for _, mask, hwm, snapshot in page.rows:
                 for lane in lanes_of(mask & missing):
@@ -109,12 +114,15 @@ class PostgresqlLeases(LeaseSteps):
             f"(select max(seq) from {self._s}.outbox), (select max(seq) from {self._s}.held where seq < :messages), "
             f"(select max(seq) from {self._s}.delayed), (select max(hwm) from {self._s}.relay_progress)) + 1), "
             f"setval('{self._s}.relay_progress_seq', greatest((select last_value from {self._s}.relay_progress_seq), "
-            f"(select max(id) from {self._s}.relay_progress)) + 1)", {"messages": MESSAGE_SEQ}
+            f"(select max(id) from {self._s}.relay_progress)) + 1)",
+            {"messages": MESSAGE_SEQ},
         )
         yield from self._adopt_rows()
         yield Sql(
             f"insert into {self._s}.relay_progress (relay, lanes, hwm, snapshot) "
-            "values (0, :every::bigint, 0, pg_current_snapshot())", {"every": signed((1 << 64) - 1)}, rows=False,
+            "values (0, :every::bigint, 0, pg_current_snapshot())",
+            {"every": signed((1 << 64) - 1)},
+            rows=False,
         )
         # Positions in another cluster's log mean nothing here. A promoted stand-by continues the same log, so they stay.
         if not held.rows or str(held.rows[0][0]).partition("/")[0] != identity.partition("/")[0]:
@@ -136,12 +144,14 @@ class PostgresqlLeases(LeaseSteps):
             "i.inhrelid where i.inhparent = :outbox::text::regclass and c.relreplident in ('d', 'n') and exists (select from "
             "pg_publication_tables t join pg_publication p using (pubname) where p.pubupdate and "
             "t.schemaname = :schema and t.tablename in (c.relname, 'outbox')) order by 1",
-            {"outbox": f"{self._s}.outbox", "schema": self._schema})
+            {"outbox": f"{self._s}.outbox", "schema": self._schema},
+        )
         changes = [f"alter table {table} replica identity full" for table, _ in lacking.rows]
         if not all(owns for _, owns in lacking.rows):
             raise ConfigError(
                 "the outbox was restored from another server, and a publication forbids the update that its rows need; let the "
-                f"tables' owner run this, and start the relay again: {'; '.join(changes)}")
+                f"tables' owner run this, and start the relay again: {'; '.join(changes)}"
+            )
         for change in changes:
             yield Sql(change, rows=False)
         yield Sql(f"update {self._s}.outbox set xid = pg_current_xact_id() where {foreign}", rows=False)
@@ -166,7 +176,11 @@ class PostgresqlHeld(HeldSteps):
         found = yield self._texts.sql(
             "select k.topic, k.key from unnest(:lanes::smallint[], :topics::text[], :keys::bytea[]) k (lane, topic, key) where "
             "(select true from {s}.held h where h.lane = k.lane and h.topic = k.topic and h.key = k.key and not h.passed "
-            "limit 1)", lanes=[k[0] for k in keys], topics=[k[1] for k in keys], keys=[k[2] for k in keys])
+            "limit 1)",
+            lanes=[k[0] for k in keys],
+            topics=[k[1] for k in keys],
+            keys=[k[2] for k in keys],
+        )
         return {(row[0], row[1]) for row in found.rows}
 
 

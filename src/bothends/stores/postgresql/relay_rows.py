@@ -80,8 +80,7 @@ class PostgresqlRows:
         for n, stream in enumerate(streams):
             late, new = parts[2 * n], parts[2 * n + 1]
             late_full, new_full = is_full(late, limit, _BODY), is_full(new, limit, _BODY)
-            after, with_new = advance(
-                stream, late, new, late_full=late_full, new_full=new_full, now=now, last=last, seq=_SEQ)
+            after, with_new = advance(stream, late, new, late_full=late_full, new_full=new_full, now=now, last=last, seq=_SEQ)
             moved.append(after)
             kept += late
             if with_new:
@@ -89,14 +88,15 @@ class PostgresqlRows:
             full = full or late_full or new_full
         return Page(kept, moved, full)
 
-    def settle(
-        self, me: int, segments: Sequence[Segment], holds: Sequence[Hold], delays: Sequence[int]
-    ) -> Steps[bool]:
+    def settle(self, me: int, segments: Sequence[Segment], holds: Sequence[Hold], delays: Sequence[int]) -> Steps[bool]:
         """Stores cursors. Rows behind a cursor are done, and their table is emptied later."""
         text = _settle_text(self._texts, bool(holds), bool(delays))
         params: dict[str, Any] = {
-            "me": me, "lanes": [signed(s.lanes) for s in segments], "hwms": [s.hwm for s in segments],
-            "snapshots": [s.snapshot for s in segments], "published": [s.published for s in segments],
+            "me": me,
+            "lanes": [signed(s.lanes) for s in segments],
+            "hwms": [s.hwm for s in segments],
+            "snapshots": [s.snapshot for s in segments],
+            "published": [s.published for s in segments],
         }
         if holds:
             params |= holding(self._texts, holds)
@@ -123,7 +123,9 @@ class PostgresqlRows:
                 yield Sql(
                     f"do {quote} begin lock table {self._s}.{child} in access exclusive mode nowait; "
                     "if current_setting('transaction_isolation') = 'read committed' and ("
-                    f"{self._check(child)}) then truncate {self._s}.{child}; end if; end {quote}", rows=False)
+                    f"{self._check(child)}) then truncate {self._s}.{child}; end if; end {quote}",
+                    rows=False,
+                )
             except Exception as error:
                 if fault_of(error) is not StoreFault.CONTENTION:
                     raise
@@ -182,10 +184,14 @@ def _fetch_text(texts: PostgresqlAdmin, shape: tuple[tuple[bool, bool, bool], ..
     columns = f"o.seq, {flag}, {texts.write(columns_of('o'))}"
     for n, (late, some_lanes, target) in enumerate(shape):
         if late:
-            parts.append(_cut(
-                f"select {2 * n}, {columns}", f"select * from {s}.outbox_late(:lanes_{n}::bigint, "
-                f":running_{n}::text::xid8[], :xmax_{n}::text::xid8, :target_{n}::text::pg_snapshot, :hwm_{n}::bigint, "
-                f":after_{n}::bigint, :rows::int)"))
+            parts.append(
+                _cut(
+                    f"select {2 * n}, {columns}",
+                    f"select * from {s}.outbox_late(:lanes_{n}::bigint, "
+                    f":running_{n}::text::xid8[], :xmax_{n}::text::xid8, :target_{n}::text::pg_snapshot, :hwm_{n}::bigint, "
+                    f":after_{n}::bigint, :rows::int)",
+                )
+            )
         # `<> 0`, not `= 1`: the planner expects an inequality to hold for nearly all rows, and so uses the index on seq.
         lanes = f" and ((:lanes_{n}::bigint >> {lane}) & 1) <> 0" if some_lanes else ""
         seen = f" and pg_visible_in_snapshot(o.xid, :target_{n}::text::pg_snapshot)" if target else ""

@@ -55,33 +55,68 @@ def risks(announced_pid: int) -> Steps[list[Risk]]:
         for name, effect in (
             ("fsync", "can corrupt the database"),
             ("synchronous_commit", "undoes transactions whose events were already published or acknowledged"),
-        ) if settings[name] == "off"]
+        )
+        if settings[name] == "off"
+    ]
     if settings["synchronous_commit"] != "off":
         found += [
-            Risk("warning", "synchronous-commit", f"role {role} has synchronous_commit off, so a crash can undo its commits",
-                 "if it adds or handles events, run `alter role ... reset synchronous_commit`")
-            for (role,) in (yield Sql(_HASTY_ROLES)).rows]
+            Risk(
+                "warning",
+                "synchronous-commit",
+                f"role {role} has synchronous_commit off, so a crash can undo its commits",
+                "if it adds or handles events, run `alter role ... reset synchronous_commit`",
+            )
+            for (role,) in (yield Sql(_HASTY_ROLES)).rows
+        ]
     if settings["full_page_writes"] == "off":
-        found.append(Risk("warning", "full-page-writes", "full_page_writes is off, so a power failure can corrupt the database",
-                          "set it to on, unless your storage never writes half a page"))
+        found.append(
+            Risk(
+                "warning",
+                "full-page-writes",
+                "full_page_writes is off, so a power failure can corrupt the database",
+                "set it to on, unless your storage never writes half a page",
+            )
+        )
     if is_standby:
         found.append(Risk("error", "standby", "this server is a standby, and accepts no writes", "use the URL of the primary"))
     elif has_standby and (not settings["synchronous_standby_names"] or settings["synchronous_commit"] == "local"):
-        found.append(Risk("warning", "asynchronous-standby", "commits wait for no standby, so a failover can undo the latest",
-                          "set synchronous_standby_names and synchronous_commit = on, or never promote that standby"))
+        found.append(
+            Risk(
+                "warning",
+                "asynchronous-standby",
+                "commits wait for no standby, so a failover can undo the latest",
+                "set synchronous_standby_names and synchronous_commit = on, or never promote that standby",
+            )
+        )
     if pid != announced_pid:
-        found.append(Risk(
-            "warning", "pooler", "the URL leads to a connection pooler, but workers need a server session of their own",
-            "connect relays and workers directly to PostgreSQL; your application may keep the pooler"))
+        found.append(
+            Risk(
+                "warning",
+                "pooler",
+                "the URL leads to a connection pooler, but workers need a server session of their own",
+                "connect relays and workers directly to PostgreSQL; your application may keep the pooler",
+            )
+        )
     if (isolation := settings["default_transaction_isolation"]) in ("repeatable read", "serializable"):
-        found.append(Risk(
-            "warning", "isolation", f"the default isolation level is {isolation}, but handlers always run at read committed",
-            "lock what a handler reads and then changes (SELECT ... FOR UPDATE), and repeat your own transactions if "
-            "inbox.add raises a serialization failure"))
+        found.append(
+            Risk(
+                "warning",
+                "isolation",
+                f"the default isolation level is {isolation}, but handlers always run at read committed",
+                "lock what a handler reads and then changes (SELECT ... FOR UPDATE), and repeat your own transactions if "
+                "inbox.add raises a serialization failure",
+            )
+        )
     if (encoding := settings["server_encoding"]) != "UTF8":
-        found.append(Risk(
-            "warning", "encoding", f"the database has the encoding {encoding}, so `add` refuses an event with other "
-            "characters in its id, source, type or subject", "move the data to a database with the encoding UTF8"))
+        found.append(
+            Risk(
+                "warning",
+                "encoding",
+                f"the database has the encoding {encoding}, so `add` refuses an event with other "
+                "characters in its id, source, type or subject",
+                "move the data to a database with the encoding UTF8",
+            )
+        )
     return found if is_standby else found + (yield from _of_identity())
 
 
@@ -94,9 +129,21 @@ def _of_identity() -> Steps[list[Risk]]:
         if fault_of(error) is not StoreFault.OTHER:
             raise
         said = str(error).partition("\n")[0]
-        return [Risk("error", "timeline", f"no relay can start, since the server does not tell which one it is ({said})",
-                     "let the role execute pg_control_system, pg_current_wal_lsn and pg_walfile_name (on Aurora, set "
-                     "rds.logical_replication = 1)")]
-    return [Risk("warning", "timeline", "the server does not tell its position in the log, so relays may notice a failover "
-                 "only at a later start, and publish the stored events again then",
-                 "let the role execute pg_current_wal_lsn and pg_walfile_name (on Aurora, set rds.logical_replication = 1)")]
+        return [
+            Risk(
+                "error",
+                "timeline",
+                f"no relay can start, since the server does not tell which one it is ({said})",
+                "let the role execute pg_control_system, pg_current_wal_lsn and pg_walfile_name (on Aurora, set "
+                "rds.logical_replication = 1)",
+            )
+        ]
+    return [
+        Risk(
+            "warning",
+            "timeline",
+            "the server does not tell its position in the log, so relays may notice a failover "
+            "only at a later start, and publish the stored events again then",
+            "let the role execute pg_current_wal_lsn and pg_walfile_name (on Aurora, set rds.logical_replication = 1)",
+        )
+    ]

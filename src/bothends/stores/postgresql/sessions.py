@@ -108,8 +108,11 @@ class PostgresqlSessions(SessionSteps):
         return [Heartbeat(*row) for row in found.rows]
 
     def expire(self, heartbeats: Sequence[Heartbeat]) -> Steps[int]:
-        return (yield from self._terminating(
-            _EXPIRE, names=texts(one.session for one in heartbeats), beats=texts(str(one.beat) for one in heartbeats)))
+        return (
+            yield from self._terminating(
+                _EXPIRE, names=texts(one.session for one in heartbeats), beats=texts(str(one.beat) for one in heartbeats)
+            )
+        )
 
     def risks(self) -> Steps[list[Risk]]:
         """Returns what keeps this role from ending the sessions of workers. Other roles are seen only while they run."""
@@ -117,16 +120,37 @@ class PostgresqlSessions(SessionSteps):
         if not rights.rows:
             return []
         [(me, may_call, may_write)] = rights.rows
-        found = [] if may_call else [_cannot_end(
-            me, "it may not call pg_terminate_backend", f"run `grant execute on function pg_terminate_backend to {me}`")]
+        found = (
+            []
+            if may_call
+            else [
+                _cannot_end(
+                    me, "it may not call pg_terminate_backend", f"run `grant execute on function pg_terminate_backend to {me}`"
+                )
+            ]
+        )
         if not may_write:
-            return [*found, _cannot_end(me, "it lacks rights on the table sessions", (
-                f"run `grant select, insert, update, delete on {self._texts.table('sessions')} to {me}`"))]
+            return [
+                *found,
+                _cannot_end(
+                    me,
+                    "it lacks rights on the table sessions",
+                    (f"run `grant select, insert, update, delete on {self._texts.table('sessions')} to {me}`"),
+                ),
+            ]
         for me, other, is_superuser, hidden, may_end in (yield self._texts.sql(_OUT_OF_REACH)).rows:
             lacks = ", ".join(["pg_signal_backend"] * (not may_end) + ["pg_read_all_stats"] * hidden)
-            found.append(_cannot_end(me, f"some belong to role {other}", (
-                "run workers under a role that is no superuser" if is_superuser else
-                f"run `grant {lacks} to {me}`, or run all workers and relays under one role")))
+            found.append(
+                _cannot_end(
+                    me,
+                    f"some belong to role {other}",
+                    (
+                        "run workers under a role that is no superuser"
+                        if is_superuser
+                        else f"run `grant {lacks} to {me}`, or run all workers and relays under one role"
+                    ),
+                )
+            )
         return found
 
     def _terminating(self, text: str, **params: str) -> Steps[int]:
@@ -141,5 +165,9 @@ class PostgresqlSessions(SessionSteps):
 
 
 def _cannot_end(role: str, why: str, fix: str) -> Risk:
-    return Risk("warning", "end-sessions",
-                f"role {role} cannot end workers' sessions ({why}), so a stuck or frozen handler keeps its locks longer", fix)
+    return Risk(
+        "warning",
+        "end-sessions",
+        f"role {role} cannot end workers' sessions ({why}), so a stuck or frozen handler keeps its locks longer",
+        fix,
+    )

@@ -17,7 +17,12 @@ from bothends.stores.steps import Result, Sql
 from bothends.system import sqlite_wal as wal
 
 __all__ = [
-    "BUSY_TIMEOUT_MS", "SqliteAsyncConnection", "SqliteConnection", "connect", "connect_async", "connect_groups",
+    "BUSY_TIMEOUT_MS",
+    "SqliteAsyncConnection",
+    "SqliteConnection",
+    "connect",
+    "connect_async",
+    "connect_groups",
     "location",
 ]
 
@@ -125,8 +130,13 @@ def connect(url: str, factory: type[sqlite3.Connection] | None = None) -> Sqlite
     uri = location(url)
     try:
         driver = sqlite3.connect(
-            uri, uri=True, isolation_level=None, check_same_thread=False, factory=factory or sqlite3.Connection,
-            timeout=BUSY_TIMEOUT_MS / 1e3)
+            uri,
+            uri=True,
+            isolation_level=None,
+            check_same_thread=False,
+            factory=factory or sqlite3.Connection,
+            timeout=BUSY_TIMEOUT_MS / 1e3,
+        )
         try:
             in_memory = "mode=memory" in uri
             driver.execute(f"pragma busy_timeout = {BUSY_TIMEOUT_MS}").fetchall()

@@ -12,8 +12,14 @@ from bothends.system.processes import boot_clock, boot_id
 __all__ = ["NOW", "SQLITE", "SqliteAdmin"]
 
 SQLITE = Dialect(
-    name="sqlite", many_writers=False, has_server=False, has_schemas=False, has_log=False, check_with_commit=False,
-    keeps_published=False, begin_reading=(Sql("pragma query_only = on", rows=False), Sql("begin deferred", rows=False)),
+    name="sqlite",
+    many_writers=False,
+    has_server=False,
+    has_schemas=False,
+    has_log=False,
+    check_with_commit=False,
+    keeps_published=False,
+    begin_reading=(Sql("pragma query_only = on", rows=False), Sql("begin deferred", rows=False)),
     end_reading=(Sql("pragma query_only = off", rows=False),),
 )
 NOW = "((julianday('now') - 2440587.5) * 86400.0)"
@@ -72,7 +78,8 @@ class SqliteAdmin(AdminSteps):
         return self.sql(
             """select topic, count(*), min(time), 1
                from (select topic, time from {s}.outbox order by seq limit :rows_max) group by topic""",
-            rows_max=rows_max)
+            rows_max=rows_max,
+        )
 
     def backlog(self) -> Sql:
         return self.sql("select count(*) from {s}.outbox")

@@ -19,10 +19,20 @@ __all__ = ["GuardedSqlite"]
 
 _INTERRUPTED_S = 1.0
 """Seconds to wait for the end of a statement that was interrupted. Python code within it may be stuck."""
-_QUESTIONS = frozenset({
-    "foreign_key_check", "foreign_key_list", "index_info", "index_list", "index_xinfo", "integrity_check", "quick_check",
-    "table_info", "table_list", "table_xinfo",
-})
+_QUESTIONS = frozenset(
+    {
+        "foreign_key_check",
+        "foreign_key_list",
+        "index_info",
+        "index_list",
+        "index_xinfo",
+        "integrity_check",
+        "quick_check",
+        "table_info",
+        "table_list",
+        "table_xinfo",
+    }
+)
 """Pragmas that have an argument but change nothing."""
 
 

@@ -54,24 +54,29 @@ class SqliteInbox(InboxSteps):
         """Returns a random id with the file's inode. A copy of the file has the same id and another inode."""
         yield Sql(
             "insert into bothends_meta (name, value) values ('id', lower(hex(randomblob(8)))) on conflict (name) do nothing",
-            rows=False)
+            rows=False,
+        )
         found = yield Sql(
-            "select value, (select file from pragma_database_list where name = 'main') from bothends_meta where name = 'id'")
+            "select value, (select file from pragma_database_list where name = 'main') from bothends_meta where name = 'id'"
+        )
         id, file = found.rows[0]
         return f"{id}/{os.stat(file).st_ino if file else 0}"
 
     def consumed(self, consumer: int, processed: int, *, joined: bool = False) -> Steps[Consumed]:
         result = yield Sql(
-            f"select paused, {NOW}, seen_at from bothends_consumers where id = :consumer", {"consumer": consumer})
+            f"select paused, {NOW}, seen_at from bothends_consumers where id = :consumer", {"consumer": consumer}
+        )
         paused, now, seen_at = result.rows[0]
         if processed:
             yield Sql(
                 f"update bothends_consumers set processed = processed + :processed, seen_at = {NOW} where id = :consumer",
-                {"consumer": consumer, "processed": processed}, rows=False,
+                {"consumer": consumer, "processed": processed},
+                rows=False,
             )
         elif joined and abs(now - seen_at) > _SEEN_EVERY_S:
-            yield from self._write_heartbeat(Sql(
-                f"update bothends_consumers set seen_at = {NOW} where id = :consumer", {"consumer": consumer}, rows=False))
+            yield from self._write_heartbeat(
+                Sql(f"update bothends_consumers set seen_at = {NOW} where id = :consumer", {"consumer": consumer}, rows=False)
+            )
         return Consumed(bool(paused), now)
 
     def _write_heartbeat(self, change: Sql) -> Steps[None]:
@@ -83,7 +88,14 @@ class SqliteInbox(InboxSteps):
         return bool((yield from _unless_locked(super().mark_lapses(run, lapses, alone=alone))))
 
     def mark_start(
-        self, consumer: int, worker: str, messages: str, *, alone: bool = False, crashes: int = 0, replaces: Sequence[int] = (),
+        self,
+        consumer: int,
+        worker: str,
+        messages: str,
+        *,
+        alone: bool = False,
+        crashes: int = 0,
+        replaces: Sequence[int] = (),
     ) -> Steps[int]:
         """Writes the marker without a flush to disk, since it must survive only the process and not the machine."""
         yield Sql("pragma synchronous = normal", rows=False)
@@ -91,8 +103,14 @@ class SqliteInbox(InboxSteps):
             result = yield Sql(
                 "insert into bothends_runs (consumer, worker, backend_pid, messages, alone, crashes) "
                 "values (:consumer, :worker, :pid, :messages, :alone, :crashes) returning id",
-                {"consumer": consumer, "worker": worker, "pid": os.getpid(), "messages": messages, "alone": int(alone),
-                 "crashes": crashes},
+                {
+                    "consumer": consumer,
+                    "worker": worker,
+                    "pid": os.getpid(),
+                    "messages": messages,
+                    "alone": int(alone),
+                    "crashes": crashes,
+                },
             )
             if replaces:
                 yield from self.unmark_start(replaces)
@@ -107,14 +125,15 @@ class SqliteInbox(InboxSteps):
         fresh: set[tuple[str, str]] = set()
         ordered = sorted(entries, key=lambda e: (e.id, e.source))
         for begin in range(0, len(ordered), _CHUNK):
-            part = ordered[begin:begin + _CHUNK]
+            part = ordered[begin : begin + _CHUNK]
             values = ", ".join(f"(:consumer, :s{n}, :i{n}, :h{n})" for n in range(len(part)))
             params: dict[str, Any] = {"consumer": consumer}
             for n, entry in enumerate(part):
                 params[f"s{n}"], params[f"i{n}"], params[f"h{n}"] = entry.source, entry.id, entry.hash
             result = yield Sql(
                 f"insert into bothends_inbox (consumer, source, id, hash) values {values} "
-                "on conflict do nothing returning source, id", params,
+                "on conflict do nothing returning source, id",
+                params,
             )
             fresh.update((source, id) for source, id in result.rows)
         result = yield Sql(
@@ -132,7 +151,7 @@ class SqliteInbox(InboxSteps):
     def blocked(self, consumer: int, keys: Sequence[OrderingKey]) -> Steps[dict[OrderingKey, str]]:
         found: dict[OrderingKey, str] = {}
         for begin in range(0, len(keys), _CHUNK):
-            part = keys[begin:begin + _CHUNK]
+            part = keys[begin : begin + _CHUNK]
             params: dict[str, Any] = {"consumer": consumer}
             for n, key in enumerate(part):
                 params[f"t{n}"], params[f"w{n}"], params[f"k{n}"] = key.topic, int(key.keyed), key.key
@@ -140,7 +159,8 @@ class SqliteInbox(InboxSteps):
             result = yield Sql(
                 f"with n (topic, keyed, key) as (values {values}) "
                 "select b.topic, b.keyed, b.key, b.state from n join bothends_blocked_keys b "
-                "on b.consumer = :consumer and b.topic = n.topic and b.keyed = n.keyed and b.key = n.key", params,
+                "on b.consumer = :consumer and b.topic = n.topic and b.keyed = n.keyed and b.key = n.key",
+                params,
             )
             found.update((OrderingKey(topic, bool(keyed), key), state) for topic, keyed, key, state in result.rows)
         return found
@@ -169,17 +189,22 @@ class SqliteInbox(InboxSteps):
             yield Sql(
                 "insert into bothends_blocked_keys (consumer, topic, keyed, key, state, next_at) "
                 f"values (:consumer, :topic, :keyed, :key, :state, {NOW} + :delay_s) on conflict do nothing",
-                {"consumer": consumer, "state": block.state, "delay_s": block.delay_s} | key_values(block.key), rows=False,
+                {"consumer": consumer, "state": block.state, "delay_s": block.delay_s} | key_values(block.key),
+                rows=False,
             )
         for message in messages:
             params = _params(message) | {"consumer": consumer}
             yield Sql(
                 f"update bothends_inbox set state = 'k', changed_at = {NOW} "
-                "where consumer = :consumer and id = :id and source = :source", params, rows=False,
+                "where consumer = :consumer and id = :id and source = :source",
+                params,
+                rows=False,
             )
             yield from self._insert(
                 f"insert into bothends_parked (consumer, {PARKED}, position) values (:consumer, {_named(PARKED)}, :position)",
-                message, params)
+                message,
+                params,
+            )
 
     def dead_letter(self, consumer: int, owner: str, messages: Sequence[StoredMessage]) -> Steps[None]:
         for message in messages:
@@ -187,13 +212,16 @@ class SqliteInbox(InboxSteps):
             if message.id and message.reason != "conflict":
                 yield Sql(
                     f"update bothends_inbox set state = 'd', changed_at = {NOW} "
-                    "where consumer = :consumer and id = :id and source = :source", params, rows=False,
+                    "where consumer = :consumer and id = :id and source = :source",
+                    params,
+                    rows=False,
                 )
             if message.dead_letter is not None:
                 again = yield Sql(
                     "update bothends_dead_letters set state = 'open', reason = :reason, fingerprint = :fingerprint, "
                     "error = :error, attempts = :attempts, crashes = :crashes, redrives = :redrives, history = :history, "
-                    f"changed_at = {NOW} where id = :dead_letter returning id", params,
+                    f"changed_at = {NOW} where id = :dead_letter returning id",
+                    params,
                 )
                 if again.rows:
                     continue
@@ -201,24 +229,36 @@ class SqliteInbox(InboxSteps):
                 there = yield Sql(
                     "select 1 from bothends_dead_letters where consumer = :consumer and message_id = :id and "
                     "reason = 'conflict' and topic = :topic and record_log = :record_log and "
-                    "record_partition = :record_partition and record_offset = :record_offset", params,
+                    "record_partition = :record_partition and record_offset = :record_offset",
+                    params,
                 )
                 if there.rows:
                     continue
             yield from self._insert(
                 f"insert into bothends_dead_letters (consumer, owner, message_id, {LETTER}, position) "
-                f"values (:consumer, :owner, :id, {_named(LETTER)}, :position) on conflict do nothing", message, params)
+                f"values (:consumer, :owner, :id, {_named(LETTER)}, :position) on conflict do nothing",
+                message,
+                params,
+            )
 
     def lease_due(self, consumer: int, worker: str, *, lease_s: float, most: int) -> Steps[list[Lease]]:
         """Reads first, since an update takes the file's write lock even if it finds no row."""
         found = yield self._texts.sql(
-            f"select 1 from {{s}}.blocked_keys where {self._due} limit 1", consumer=consumer, twice_s=2 * lease_s,
-            **self._texts.lease_clock())
+            f"select 1 from {{s}}.blocked_keys where {self._due} limit 1",
+            consumer=consumer,
+            twice_s=2 * lease_s,
+            **self._texts.lease_clock(),
+        )
         return (yield from super().lease_due(consumer, worker, lease_s=lease_s, most=most)) if found.rows else []
 
     def renew(self, consumer: int, leases: Sequence[Lease], *, lease_s: float) -> Steps[None]:
         for lease in leases:
             yield self._of(
                 f"update {{s}}.blocked_keys set lease_until = {{lease:lease_s}} where {KEY} and epoch = :epoch "
-                "and lease_until is not null", consumer, lease.key, epoch=lease.epoch, lease_s=lease_s,
-                **self._texts.lease_clock())
+                "and lease_until is not null",
+                consumer,
+                lease.key,
+                epoch=lease.epoch,
+                lease_s=lease_s,
+                **self._texts.lease_clock(),
+            )

@@ -19,7 +19,18 @@ ROWS_MAX = 100
 """Rows that one statement adds at most."""
 
 _NAMES = (
-    "id", "source", "type", "topic", "key", "key_lane", "body", "content_type", "time", "version", "attributes", "headers",
+    "id",
+    "source",
+    "type",
+    "topic",
+    "key",
+    "key_lane",
+    "body",
+    "content_type",
+    "time",
+    "version",
+    "attributes",
+    "headers",
 )
 _GIVE = """insert into bothends_given_ids (id, source) select :id, :source
     where not exists (select 1 from bothends_outbox where id = :id and source = :source) on conflict do nothing returning id"""
@@ -37,7 +48,8 @@ def _insert(*signs: str) -> str:
     """Returns the insert of several rows. The names of a row's parameters end with its sign."""
     rows = (
         f"({', '.join(f':{name}{sign}' for name in _NAMES)}, coalesce(:deliver_at{sign}, {NOW} + :delay_s{sign}))"
-        for sign in signs)
+        for sign in signs
+    )
     return f"insert into bothends_outbox ({', '.join(_NAMES)}, deliver_at) values {', '.join(rows)}"
 
 
@@ -48,7 +60,7 @@ class SqliteOutbox:
         end = KEEP if again else ""
         if len(rows_added) > 1 and not any(row.given_id for row in rows_added):
             for begin in range(0, len(rows_added), ROWS_MAX):
-                some = rows_added[begin:begin + ROWS_MAX]
+                some = rows_added[begin : begin + ROWS_MAX]
                 parameters = {f"{name}_{n}": value for n, row in enumerate(some) for name, value in _parameters(row).items()}
                 yield Sql(_insert(*(f"_{n}" for n in range(len(some)))) + end, parameters, rows=False)
             return

@@ -86,13 +86,20 @@ class SqliteLeases(LeaseSteps):
         clock = self._texts.lease_clock()
         over = "boot <> :boot or boot_until < :boot_s"
         for (id,) in (yield Sql(f"select id from bothends_relays where {over}", clock)).rows:
-            yield from fenced(id, [  # looks again under the lock, since the lease may have been renewed
-                Sql(f"delete from bothends_relays where id = :id and ({over})", clock | {"id": id}, rows=False),
-                Sql("update bothends_relay_lanes set relay = null where relay is not null "
-                    "and relay not in (select id from bothends_relays)", rows=False),
-            ])
+            yield from fenced(
+                id,
+                [  # looks again under the lock, since the lease may have been renewed
+                    Sql(f"delete from bothends_relays where id = :id and ({over})", clock | {"id": id}, rows=False),
+                    Sql(
+                        "update bothends_relay_lanes set relay = null where relay is not null "
+                        "and relay not in (select id from bothends_relays)",
+                        rows=False,
+                    ),
+                ],
+            )
         found = yield Sql(
-            "select (select count(*) from bothends_relays), (select count(*) from bothends_relay_lanes where relay is null)")
+            "select (select count(*) from bothends_relays), (select count(*) from bothends_relay_lanes where relay is null)"
+        )
         live, free = found.rows[0]
         return live, free
 
@@ -100,15 +107,19 @@ class SqliteLeases(LeaseSteps):
         taken = yield Sql(
             "update bothends_relay_lanes set relay = :me where relay is null and lane in (select lane from "
             "bothends_relay_lanes where relay is null order by lane limit :lanes) and "
-            "exists (select 1 from bothends_relays where id = :me) returning lane", {"me": me, "lanes": lanes},
+            "exists (select 1 from bothends_relays where id = :me) returning lane",
+            {"me": me, "lanes": lanes},
         )
         return [row[0] for row in taken.rows]
 
     def leave(self, me: int) -> Steps[None]:
-        yield from fenced(me, [
-            Sql("delete from bothends_relays where id = :me", {"me": me}, rows=False),
-            Sql("update bothends_relay_lanes set relay = null where relay = :me", {"me": me}, rows=False),
-        ])
+        yield from fenced(
+            me,
+            [
+                Sql("delete from bothends_relays where id = :me", {"me": me}, rows=False),
+                Sql("update bothends_relay_lanes set relay = null where relay = :me", {"me": me}, rows=False),
+            ],
+        )
 
     def cursors(self, lanes: int) -> Steps[dict[int, Cursor]]:
         """Returns the beginning for every lane, since only rows that are not done are left in the outbox."""
@@ -145,12 +156,15 @@ class SqliteRows:
         for n, stream in enumerate(streams):
             some = "" if stream.lanes == EVERY_LANE else "and ((:lanes >> o.lane) & 1) <> 0"
             params = {"hwm": stream.hwm, "lanes": signed(stream.lanes), "rows": limit, "bytes": PAGE_BYTES}
-            rows = (yield Sql(
-                f"select {n}, {self._columns} from (select r.*, sum(length(r.body)) over (order by r.seq rows "
-                f"unbounded preceding) as upto from (select * from bothends_outbox o where o.seq > :hwm {some} "
-                "order by o.seq limit :rows) r) o where coalesce(o.upto, 0) - coalesce(length(o.body), 0) < :bytes "
-                "order by o.seq", params,
-            )).rows
+            rows = (
+                yield Sql(
+                    f"select {n}, {self._columns} from (select r.*, sum(length(r.body)) over (order by r.seq rows "
+                    f"unbounded preceding) as upto from (select * from bothends_outbox o where o.seq > :hwm {some} "
+                    "order by o.seq limit :rows) r) o where coalesce(o.upto, 0) - coalesce(length(o.body), 0) < :bytes "
+                    "order by o.seq",
+                    params,
+                )
+            ).rows
             hwm = rows[-1][_SEQ] if rows else stream.hwm
             cut = is_full(rows, limit, _BODY)
             if not cut:
@@ -171,22 +185,29 @@ class SqliteRows:
             seqs = [row[_SEQ] for page in segment.pages for row in page]
             if seqs:
                 changes.append(self._delete(seqs))
-            changes.append(Sql(
-                "insert into bothends_relay_progress (relay, lanes, hwm, published) values (:me, :lanes, :hwm, :published)",
-                {"me": me, "lanes": signed(segment.lanes), "hwm": segment.hwm, "published": segment.published}, rows=False))
+            changes.append(
+                Sql(
+                    "insert into bothends_relay_progress (relay, lanes, hwm, published) values (:me, :lanes, :hwm, :published)",
+                    {"me": me, "lanes": signed(segment.lanes), "hwm": segment.hwm, "published": segment.published},
+                    rows=False,
+                )
+            )
         return (yield from fenced(me, changes))
 
     def _delete(self, seqs: Sequence[int]) -> Sql:
         first, last = min(seqs), max(seqs)
         if last - first == len(seqs) - 1:  # no gap: deleting a range takes only two thirds of the time
             return Sql(
-                "delete from bothends_outbox where seq between :first and :last", {"first": first, "last": last}, rows=False)
+                "delete from bothends_outbox where seq between :first and :last", {"first": first, "last": last}, rows=False
+            )
         return self._texts.change("delete from {s}.outbox where seq {any:seqs}", seqs=self._texts.values(seqs))
 
     def free(self) -> Steps[list[str]]:
         """Deletes only the oldest rows of ``relay_progress``, since published events are deleted already."""
-        yield Sql("delete from bothends_relay_progress where id < (select max(id) from bothends_relay_progress) - "
-                  f"{_PROGRESS_ROWS}", rows=False)
+        yield Sql(
+            f"delete from bothends_relay_progress where id < (select max(id) from bothends_relay_progress) - {_PROGRESS_ROWS}",
+            rows=False,
+        )
         return []
 
 
@@ -197,14 +218,17 @@ class SqliteHeld(HeldSteps):
     def blocked(self, keys: Sequence[tuple[int, str, bytes]]) -> Steps[set[tuple[str, bytes]]]:
         found: set[tuple[str, bytes]] = set()
         for begin in range(0, len(keys), _KEYS):
-            some = keys[begin:begin + _KEYS]
+            some = keys[begin : begin + _KEYS]
             names = ", ".join(f"(:lane_{n}, :topic_{n}, :key_{n})" for n in range(len(some)))
             values: dict[str, Any] = {}
             for n, (lane, topic, key) in enumerate(some):
                 values |= {f"lane_{n}": lane, f"topic_{n}": topic, f"key_{n}": key}
-            rows = (yield Sql(
-                f"select topic, key from bothends_held where not passed and (lane, topic, key) in (values {names})", values,
-            )).rows
+            rows = (
+                yield Sql(
+                    f"select topic, key from bothends_held where not passed and (lane, topic, key) in (values {names})",
+                    values,
+                )
+            ).rows
             found |= {(topic, bytes(key)) for topic, key in rows}
         return found
 

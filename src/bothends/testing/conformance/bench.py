@@ -26,7 +26,17 @@ from bothends.testing.clock import clock_forward, earlier, table
 from bothends.testing.conformance.members import WITHIN_S, until
 
 __all__ = [
-    "KEY", "LEASE_S", "OTHER", "RELAY_LEASE_S", "Bench", "ManualRelay", "Work", "added", "concerns", "hash_of", "message",
+    "KEY",
+    "LEASE_S",
+    "OTHER",
+    "RELAY_LEASE_S",
+    "Bench",
+    "ManualRelay",
+    "Work",
+    "added",
+    "concerns",
+    "hash_of",
+    "message",
     "waiting",
 ]
 
@@ -41,8 +51,25 @@ OTHER = OrderingKey("orders", True, b"18")
 _WAITS_S = 0.1
 _PAGE = 500
 _EMPTIED = (
-    "outbox", "given_ids", "relay_progress", "held", "delayed", "consumers", "consumer_hours", "inbox", "blocked_keys",
-    "parked", "dead_letters", "runs", "effects", "audit", "requests", "sequences", "dead_counts", "dead_holds", "redrive_jobs",
+    "outbox",
+    "given_ids",
+    "relay_progress",
+    "held",
+    "delayed",
+    "consumers",
+    "consumer_hours",
+    "inbox",
+    "blocked_keys",
+    "parked",
+    "dead_letters",
+    "runs",
+    "effects",
+    "audit",
+    "requests",
+    "sequences",
+    "dead_counts",
+    "dead_holds",
+    "redrive_jobs",
     "redrive_letters",
 )
 
@@ -88,9 +115,18 @@ def hash_of(body: bytes) -> bytes:
 def message(id: str, *, queue: OrderingKey = KEY, body: bytes | None = b"{}", **more: Any) -> StoredMessage:
     """Makes one message as a worker receives it."""
     values: dict[str, Any] = {
-        "queue": queue, "source": "shop", "id": id, "type": "order.created", "hash": hash_of(body or b""), "log": "",
-        "partition": 0, "offset": int(hash_of(id.encode()).hex()[:6], 16), "timestamp_ms": 1_700_000_000_000,
-        "record_key": queue.key if queue.keyed else None, "body": body, "headers": pack_headers([("ce_id", id.encode())]),
+        "queue": queue,
+        "source": "shop",
+        "id": id,
+        "type": "order.created",
+        "hash": hash_of(body or b""),
+        "log": "",
+        "partition": 0,
+        "offset": int(hash_of(id.encode()).hex()[:6], 16),
+        "timestamp_ms": 1_700_000_000_000,
+        "record_key": queue.key if queue.keyed else None,
+        "body": body,
+        "headers": pack_headers([("ce_id", id.encode())]),
     }
     return StoredMessage(**(values | more))
 
@@ -137,8 +173,11 @@ class ManualRelay(Work):
         super().__init__(store, store.relay.connection_factory)
         self.executor = store.relay.executor(self.connection)
         self.steps = store.relay
-        self.me: int = self.do(self.steps.leases.register(
-            name="conformance", pid=1, host="here", process="here:1:1", lease_s=RELAY_LEASE_S, former=former))
+        self.me: int = self.do(
+            self.steps.leases.register(
+                name="conformance", pid=1, host="here", process="here:1:1", lease_s=RELAY_LEASE_S, former=former
+            )
+        )
         self.lanes = 0
         self.streams: list[Stream] = []
         self.restart()
@@ -159,8 +198,7 @@ class ManualRelay(Work):
         self.streams = merge(Stream(1 << lane, *cursors[lane]) for lane in lanes_of(self.lanes))
 
     def renew(self) -> bool:
-        return bool(self.do(self.steps.leases.renew(
-            self.me, lease_s=RELAY_LEASE_S, state="ok", detail="")))
+        return bool(self.do(self.steps.leases.renew(self.me, lease_s=RELAY_LEASE_S, state="ok", detail="")))
 
     def expire(self) -> tuple[int, int]:
         """Ends expired leases. Returns the live relays and the free lanes."""
@@ -218,8 +256,11 @@ class Bench:
         if undeclared and own and cls.__name__.startswith("Test"):
             warn("StoreConformance without dialect")
         for name, test in own.items():
-            fits = not undeclared if cls.dialect is None else all(
-                getattr(cls.dialect, capability) is value for capability, value in test.capabilities.items())
+            fits = (
+                not undeclared
+                if cls.dialect is None
+                else all(getattr(cls.dialect, capability) is value for capability, value in test.capabilities.items())
+            )
             setattr(cls, name, test if fits else None)
 
     @pytest.fixture(autouse=True)
@@ -271,7 +312,8 @@ class Bench:
     def registering(self, work: Work) -> Steps[RegisteredConsumer]:
         """Registers the consumer, as each start of a worker does."""
         return work.store.inbox.register(
-            name="shop.stock", service="shop", owner="team", start_at="earliest", topics=["orders"])
+            name="shop.stock", service="shop", owner="team", start_at="earliest", topics=["orders"]
+        )
 
     def register(self, work: Work) -> RegisteredConsumer:
         return work.transact(self.registering(work))
@@ -301,8 +343,7 @@ class Bench:
         """Opens a handler transaction: admits messages first and runs the commit check last. Yields the new messages."""
         entries = [Entry("shop", name, hash_of(b"{}")) for name in names]
         with work.transaction():
-            admitted = work.do(work.store.inbox.admit(
-                consumer, entries, lock_timeout_ms=lock_timeout_ms, lease_s=LEASE_S))
+            admitted = work.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=lock_timeout_ms, lease_s=LEASE_S))
             yield set(admitted.fresh)
             work.do(work.store.inbox.check_commit(None, admitted.transaction, last=True))
 

@@ -91,7 +91,11 @@ class BrokerConformance(GroupConformance):
         topic = make_topic(1)
         bodies = [None, b"", b"null", b"{}", bytes(range(256)), b"x" * 100_000]
         headers = [
-            ("id", b"m1"), ("bad", b"\xc3\x28"), ("name", "ø".encode()), ("empty", b""), ("ø", b"1"),
+            ("id", b"m1"),
+            ("bad", b"\xc3\x28"),
+            ("name", "ø".encode()),
+            ("empty", b""),
+            ("ø", b"1"),
             ("all", bytes(range(256))),
         ]
         publish(broker, [Outgoing(topic, b"\x83", body, headers) for body in bodies])

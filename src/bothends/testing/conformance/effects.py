@@ -31,8 +31,12 @@ class EffectConformance(Bench):
         assert self.start(work) == 1
         assert self.start(other, worker="w2") is None
         assert self.read(other) == EffectRow("in_progress", "k1", None, "", 1, True)
-        for others in (CHARGE._replace(consumer=2), CHARGE._replace(source="x"), CHARGE._replace(message_id="m2"),
-                       CHARGE._replace(name="refund")):
+        for others in (
+            CHARGE._replace(consumer=2),
+            CHARGE._replace(source="x"),
+            CHARGE._replace(message_id="m2"),
+            CHARGE._replace(name="refund"),
+        ):
             assert self.start(other, others) == 1
 
     def test_the_first_result_stays(self, work: Work, workers: Callable[[], Work]) -> None:
@@ -50,8 +54,10 @@ class EffectConformance(Bench):
         """Fails: two workers that find the same unfinished call both repeat it."""
         other = workers()
         self.start(work, worker="dead")
-        claims = [one.do(one.store.effects.claim(CHARGE, worker=name, lease_s=LEASE_S, runs=1))
-                  for one, name in ((work, "w1"), (other, "w2"))]
+        claims = [
+            one.do(one.store.effects.claim(CHARGE, worker=name, lease_s=LEASE_S, runs=1))
+            for one, name in ((work, "w1"), (other, "w2"))
+        ]
         assert claims == [2, None]
         row = self.read(other)
         assert row is not None

@@ -112,9 +112,14 @@ class GroupConformance(LogSuite):
         publish(broker, numbered(topic, 0, 10))
         reader = Reader(broker, group, topic)
         reader.read(10)
-        reader.subscription.ack([
-            RecordPosition(topic, 0, 999), RecordPosition(topic, 1, 10**12), RecordPosition("other", 0, 0),
-            RecordPosition(topic, 7, 0)])
+        reader.subscription.ack(
+            [
+                RecordPosition(topic, 0, 999),
+                RecordPosition(topic, 1, 10**12),
+                RecordPosition("other", 0, 0),
+                RecordPosition(topic, 7, 0),
+            ]
+        )
         reader.close()
         assert {lag.position for lag in broker.lag(group, [topic])} == {0}
 
@@ -131,7 +136,7 @@ class GroupConformance(LogSuite):
         reader.quiet(0.3)
         reader.subscription.resume(held[:1])
         reader.read(100)
-        assert [r.origin.offset for r in reader.records[len(other):]] == list(range(100 - len(other)))
+        assert [r.origin.offset for r in reader.records[len(other) :]] == list(range(100 - len(other)))
         reader.close()
 
     def test_a_long_pause_keeps_the_partition(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:

@@ -93,8 +93,9 @@ class HeldConformance(Bench):
         relay = relays()
         seqs = self.held(work, relay, ("a", "17", "retrying"), ("b", "17", "behind"))
         steps = relay.steps.held
-        assert relay.do(steps.retry(
-            relay.me, seqs["a"], attempts=3, delay_s=600.0, passed=False, reason="too_large", error="E"))
+        assert relay.do(
+            steps.retry(relay.me, seqs["a"], attempts=3, delay_s=600.0, passed=False, reason="too_large", error="E")
+        )
         assert self.due(relay) == []
         self.forward(work, 601)
         (row,) = relay.do(steps.due(relay.lanes, (), 100))
@@ -106,8 +107,9 @@ class HeldConformance(Bench):
         it stops."""
         relay = relays()
         seqs = self.held(work, relay, ("a", "17", "retrying"), ("b", "17", "behind"))
-        assert relay.do(relay.steps.held.retry(
-            relay.me, seqs["a"], attempts=9, delay_s=None, passed=passed, reason="too_large", error="E"))
+        assert relay.do(
+            relay.steps.held.retry(relay.me, seqs["a"], attempts=9, delay_s=None, passed=passed, reason="too_large", error="E")
+        )
         self.forward(work, 1_000_000)
         assert self.due(relay) == (["b"] if passed else [])
         (dead,) = work.do(outbox.dead(work.store.admin))
@@ -125,8 +127,13 @@ class HeldConformance(Bench):
         """Fails: a missing topic stops others, or its events are not published in order when it is back."""
         relay = relays()
         seqs = self.held(
-            work, relay, ("a", "17", "retrying"), ("b", "17", "unavailable"), ("c", "18", "unavailable"),
-            ("d", "18", "unavailable"))
+            work,
+            relay,
+            ("a", "17", "retrying"),
+            ("b", "17", "unavailable"),
+            ("c", "18", "unavailable"),
+            ("d", "18", "unavailable"),
+        )
         steps = relay.steps.held
         assert relay.do(steps.unavailable_topics(relay.lanes, 10)) == ["orders"]
         assert relay.do(steps.unavailable_topics(relay.lanes & ~(1 << lane(b"17") | 1 << lane(b"18")), 10)) == []
@@ -134,7 +141,10 @@ class HeldConformance(Bench):
         assert self.due(relay, "orders") == []
         waits = relay.do(steps.waiting(relay.lanes, "orders", 10))
         assert [(row[SEQ], behind_another) for row, behind_another in waits] == [
-            (seqs["b"], True), (seqs["c"], False), (seqs["d"], False)]
+            (seqs["b"], True),
+            (seqs["c"], False),
+            (seqs["d"], False),
+        ]
         assert relay.do(steps.get_behind(relay.me, [seqs["b"]]))
         assert [row[SEQ] for row, _ in relay.do(steps.waiting(relay.lanes, "orders", 10))] == [seqs["c"], seqs["d"]]
         assert relay.do(steps.release(relay.me, [seqs["a"], seqs["c"], seqs["d"]]))
@@ -165,8 +175,9 @@ class HeldConformance(Bench):
                     assert relay.do(steps.get_behind(relay.me, [seqs[id]]))
                     model[id] = key, "behind" if state == "unavailable" else state, model[id][2]
                 case how:
-                    assert relay.do(steps.retry(
-                        relay.me, seqs[id], attempts=1, delay_s=None, passed=how == "passed", reason="r", error="e"))
+                    assert relay.do(
+                        steps.retry(relay.me, seqs[id], attempts=1, delay_s=None, passed=how == "passed", reason="r", error="e")
+                    )
                     model[id] = key, "dead", how == "passed"
             first = {key: next((i for i, (k, _, over) in model.items() if k == key and not over), None) for key in keys}
             expected = [i for i in first.values() if i is not None and model[i][1] in ("retrying", "behind")]

@@ -33,9 +33,15 @@ class InboxConformance(Bench):
     def test_a_consumer_keeps_its_number_and_its_first_start(self, work: Work, consumer: int) -> None:
         """Fails: a consumer forgets at a restart what it has handled, or begins again at another place."""
         with work.transaction():
-            again = work.do(work.store.inbox.register(
-                name="shop.stock", service="shop", owner="other", start_at="latest", topics=["orders"],
-            ))
+            again = work.do(
+                work.store.inbox.register(
+                    name="shop.stock",
+                    service="shop",
+                    owner="other",
+                    start_at="latest",
+                    topics=["orders"],
+                )
+            )
         assert (again.id, again.start_at, again.first) == (consumer, "earliest", False)
 
     def test_a_renamed_consumer_keeps_its_row_and_its_group(self, work: Work, consumer: int) -> None:
@@ -43,10 +49,16 @@ class InboxConformance(Bench):
         names lead there from now on."""
         for name in ("shop.shelf", "shop.stock", "shop.shelf"):
             with work.transaction():
-                again = work.do(work.store.inbox.register(
-                    name=name, service="shop", owner="team", start_at="latest", topics=["orders"],
-                    find=lambda recorded: by_name(recorded, name, "shop.stock"),  # noqa: B023 - called at once
-                ))
+                again = work.do(
+                    work.store.inbox.register(
+                        name=name,
+                        service="shop",
+                        owner="team",
+                        start_at="latest",
+                        topics=["orders"],
+                        find=lambda recorded: by_name(recorded, name, "shop.stock"),  # noqa: B023 - called at once
+                    )
+                )
             assert (again.id, again.start_at, again.first, again.group) == (consumer, "earliest", False, "shop.stock")
         assert [one.name for one in work.do(recorded(work.store.admin.table))] == ["shop.shelf"]
 
@@ -62,9 +74,15 @@ class InboxConformance(Bench):
     def test_two_consumers_and_two_sources_do_not_meet(self, work: Work, consumer: int) -> None:
         """Fails: a message is skipped because another consumer, or another service's message of the same id, was handled."""
         with work.transaction():
-            other = work.do(work.store.inbox.register(
-                name="shop.mail", service="shop", owner="", start_at="earliest", topics=["orders"],
-            ))
+            other = work.do(
+                work.store.inbox.register(
+                    name="shop.mail",
+                    service="shop",
+                    owner="",
+                    start_at="earliest",
+                    topics=["orders"],
+                )
+            )
         self.process(work, consumer, "m1")
         assert self.process(work, other.id, "m1") == {("shop", "m1")}
         with work.transaction():
@@ -172,9 +190,7 @@ class InboxConformance(Bench):
         assert fault_of(refusal.value) is StoreFault.CONTENTION
 
     @concerns(many_writers=True)
-    def test_a_worker_that_freezes_in_its_transaction_is_overtaken(
-        self, work: Work, workers: Workers, consumer: int
-    ) -> None:
+    def test_a_worker_that_freezes_in_its_transaction_is_overtaken(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a worker that was frozen (a paused container, a lost network) holds its messages for ever, or wakes up and
         commits what another worker has done meanwhile."""
         work.connection.begin()
@@ -304,7 +320,8 @@ class InboxConformance(Bench):
             try:
                 await connection.begin()
                 admitted = await run_async(
-                    store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S), connection)
+                    store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S), connection
+                )
                 await run_async(store.inbox.check_commit(None, admitted.transaction, last=True), connection)
                 await connection.commit()
                 with pytest.raises(CommitRefused):

@@ -55,8 +55,11 @@ class Reader:
     def read(self, count: int, within_s: float = WITHIN_S) -> list[Record]:
         """Polls until ``count`` records have arrived in total."""
         if len(self.records) < count:
-            until(lambda: self.poll() and len(self.records) >= count, lambda: f"{count} records, not {len(self.records)}",
-                  within_s)
+            until(
+                lambda: self.poll() and len(self.records) >= count,
+                lambda: f"{count} records, not {len(self.records)}",
+                within_s,
+            )
         return self.records
 
     def quiet(self, for_s: float = 0.5) -> None:

@@ -75,8 +75,17 @@ class OperatorConformance(Bench):
         self.park(work, consumer, message("m2"), message("m3"), delay_s=600)
         work.do(work.store.inbox.consumed(consumer, 1, joined=True))
         (found,) = work.do(status.consumer_status(work.store.admin))
-        wanted = {"consumer": NAME, "owner": "team", "paused": False, "parked_keys": 1, "held_keys": 0, "parked": 2, "dead": 1,
-                  "fingerprints": 1, "worker_alive": True}
+        wanted = {
+            "consumer": NAME,
+            "owner": "team",
+            "paused": False,
+            "parked_keys": 1,
+            "held_keys": 0,
+            "parked": 2,
+            "dead": 1,
+            "fingerprints": 1,
+            "worker_alive": True,
+        }
         assert {name: found[name] for name in wanted} == wanted
 
     def test_dead_letters_are_found_and_shown(self, work: Work, consumer: int) -> None:
@@ -85,8 +94,13 @@ class OperatorConformance(Bench):
         self.dies(work, consumer, "m2", reason="conflict")
         admin = work.store.admin
         for wanted, count in (
-            (dead.Filter(), 2), (dead.Filter(ids=[number]), 1), (dead.Filter(fingerprint="f"), 2), (dead.Filter(reason="x"), 0),
-            (dead.Filter(older_than_s=DAY_S), 0), (dead.Filter(prefixes=["shop."]), 2), (dead.Filter(prefixes=["other."]), 0),
+            (dead.Filter(), 2),
+            (dead.Filter(ids=[number]), 1),
+            (dead.Filter(fingerprint="f"), 2),
+            (dead.Filter(reason="x"), 0),
+            (dead.Filter(older_than_s=DAY_S), 0),
+            (dead.Filter(prefixes=["shop."]), 2),
+            (dead.Filter(prefixes=["other."]), 0),
         ):
             assert len(work.do(dead.letters(admin, wanted))) == count, wanted
         shown = work.do(dead.show(admin, number))
@@ -190,8 +204,7 @@ class PurgeConformance(Bench):
         self.age(work, "inbox", "changed_at", 2 * DAY_S)
         self.process(work, consumer, "new")
         removed = purge.Purged()
-        purge.purge_inbox(
-            work.connection, work.store.admin, consumer, NAME, 8 * DAY_S, grace_s=DAY_S, purged=removed)
+        purge.purge_inbox(work.connection, work.store.admin, consumer, NAME, 8 * DAY_S, grace_s=DAY_S, purged=removed)
         assert removed.rows == {f"inbox {NAME}": 1}
         states = {id: self.state(work, consumer, id) for id in ("old", "last", "new", "parked", "dead")}
         assert states == {"old": None, "last": "p", "new": "p", "parked": "k", "dead": "d"}
@@ -224,7 +237,14 @@ class PurgeConformance(Bench):
             work.do(requests.add_request(admin, "shop", id, type="ask", hash=b"h", timeout_s=timeout_s))
         purge.purge_history(work.connection, admin, 30 * DAY_S, purged=removed)
         assert removed.rows == {
-            "dead letters": 1, "effects": 1, "requests": 1, "audit": 1, "holds": 0, "redrive jobs": 0, "trends": 0}
+            "dead letters": 1,
+            "effects": 1,
+            "requests": 1,
+            "audit": 1,
+            "holds": 0,
+            "redrive jobs": 0,
+            "trends": 0,
+        }
         assert work.rows(f"select message_id from {table(work.store, 'effects')}") == [("kept",)]
         assert [one.message_id for one in work.do(dead.letters(admin, dead.Filter()))] == ["open"]
 
@@ -261,8 +281,9 @@ class PurgeConformance(Bench):
             work.transact(consumers.forget(admin, NAME, ACTOR))
         work.transact(consumers.forget(admin, NAME, ACTOR, unhandled=True))
         with work.transaction():
-            again = work.do(work.store.inbox.register(
-                name=NAME, service="shop", owner="", start_at="earliest", topics=["orders"]))
+            again = work.do(
+                work.store.inbox.register(name=NAME, service="shop", owner="", start_at="earliest", topics=["orders"])
+            )
         assert again.first
         removed = purge.Purged()
         purge.purge_forgotten(work.connection, admin, purged=removed)

@@ -48,13 +48,18 @@ class OutboxConformance(Bench):
     def test_bytes_keys_and_nothing_keep_their_differences(self, work: Work) -> None:
         """Fails: an empty key or body arrives as none, or none as an empty one."""
         events = [
-            added(body=b""), added(body=b"null"), added(body=bytes(range(256)), key=""), added(key=None),
+            added(body=b""),
+            added(body=b"null"),
+            added(body=bytes(range(256)), key=""),
+            added(key=None),
             outbox_row(Tombstone("t", key="k"), source="shop", default_topic="orders"),
         ]
         with work.transaction():
             work.do(work.store.outbox.add(events))
-        rows = [(key if key is None else bytes(key), body if body is None else bytes(body))
-                for key, body in self.outbox(work, "key, body")]
+        rows = [
+            (key if key is None else bytes(key), body if body is None else bytes(body))
+            for key, body in self.outbox(work, "key, body")
+        ]
         assert rows == [(b"17", b""), (b"17", b"null"), (b"", bytes(range(256))), (None, b"x"), (b"k", None)]
 
     def test_the_same_id_twice_is_refused_and_the_transaction_goes_on(self, work: Work) -> None:

@@ -70,10 +70,12 @@ class Taker(Reader):
         self.held, self.records, self.given, self.taken = set(), [], [], []
         self.on_revoked = lambda partitions: None
         self.subscription = _queues(broker).subscribe(
-            group, topics, ordered=ordered, database=database, assigned=self._assigned, revoked=self._revoked)
+            group, topics, ordered=ordered, database=database, assigned=self._assigned, revoked=self._revoked
+        )
 
     def drain(self, count: int) -> list[Record]:
         """Polls and acknowledges until ``count`` different messages have arrived. Returns each once."""
+
         def different() -> list[Record]:
             return list({(one.key, one.value, tuple(one.headers)): one for one in self.records}.values())
 
@@ -194,8 +196,18 @@ class QueueConformance:
 
     def test_bytes_are_exact(self, broker: Broker, topic: str, group: str) -> None:
         """Fails: keys, bodies or headers arrive changed, or a limit of the broker shows through."""
-        headers = [("ce_id", b"m1"), ("bad", b"\xc3\x28"), ("name", "ø".encode()), ("empty", b""), ("ø", b"1"), ("a", b"1"),
-                   ("all", bytes(range(256))), ("a", b"2"), ("long", b"x" * 3_000), *((f"h{n}", b"%d" % n) for n in range(12))]
+        headers = [
+            ("ce_id", b"m1"),
+            ("bad", b"\xc3\x28"),
+            ("name", "ø".encode()),
+            ("empty", b""),
+            ("ø", b"1"),
+            ("a", b"1"),
+            ("all", bytes(range(256))),
+            ("a", b"2"),
+            ("long", b"x" * 3_000),
+            *((f"h{n}", b"%d" % n) for n in range(12)),
+        ]
         bodies = [None, b"", b"null", "ø\n".encode(), b"\0\x1b", bytes(range(256)), b"x" * 100_000]
         keys = [None, b"", b"\x83", b"a b", "é".encode(), "e\u0301".encode(), b"k" * 1_000, b"k" * 999 + b"l"]
         sent = [Outgoing(topic, b"k", body, headers) for body in bodies] + [Outgoing(topic, key, b"1", []) for key in keys]
@@ -222,7 +234,9 @@ class QueueConformance:
             failures = reports_of(publisher, 1)[0]
             publisher.abandon()
             assert {index: (one.blame, one.reason) for index, one in failures.items()} == {
-                1: (Blame.MESSAGE, "too_large"), 2: (Blame.MESSAGE, "not_sent")}
+                1: (Blame.MESSAGE, "too_large"),
+                2: (Blame.MESSAGE, "not_sent"),
+            }
             publish(broker, events(topic, 10, 11))
             assert _numbers(taker.drain(2)) == [0, 10]
 
@@ -275,6 +289,7 @@ class QueueConformance:
         """Fails: a second worker gets a later message of a key while the first has an earlier one."""
         handled: list[Record] = []
         with closing(Taker(broker, group, topic)) as one, closing(Taker(broker, group, topic)) as other:
+
             def turn() -> bool:
                 held = one.poll(7, 0.01)
                 handled.extend(got := other.poll(7, 0.01))
@@ -316,6 +331,7 @@ class QueueConformance:
         with closing(Taker(hasty, group, topic)) as busy:
             until(lambda: busy.poll(1), "the first message")
             with closing(Taker(hasty, group, topic)) as other:
+
                 def turn() -> bool:
                     for taker in (busy, other):
                         taker.ack(taker.poll())
@@ -362,8 +378,11 @@ class QueueConformance:
 
     def test_a_queue_without_order_is_refused(self, broker: Broker) -> None:
         """Fails: a consumer that needs order silently gets none."""
-        with (self.foreign_queue(broker, [b"0"]) as name, pytest.raises(ConfigError, match="ordered=False"),
-              closing(Taker(broker, "conformance", name)) as taker):
+        with (
+            self.foreign_queue(broker, [b"0"]) as name,
+            pytest.raises(ConfigError, match="ordered=False"),
+            closing(Taker(broker, "conformance", name)) as taker,
+        ):
             taker.read(1)
 
     def test_a_low_delivery_limit_is_refused(self, broker: Broker, topic: str, group: str) -> None:

@@ -40,7 +40,8 @@ class QueueConformance(Bench):
         """Fails: parked messages run out of order, or changed."""
         messages = [
             message("m3", body=bytes(range(256)), attempts=2, history='[{"attempt":1}]', reason="transient"),
-            message("m1", body=None), message("m2", body=b"", record_key=None),
+            message("m1", body=None),
+            message("m2", body=b"", record_key=None),
         ]
         self.park(work, consumer, messages[0])
         self.park(work, consumer, *messages[1:])
@@ -48,8 +49,22 @@ class QueueConformance(Bench):
         positions = [position_of(head) for head in heads]
         assert positions == sorted(positions)
         for head, given in zip(heads, messages, strict=True):
-            same = ("queue", "source", "id", "type", "hash", "partition", "offset", "timestamp_ms", "record_key", "body",
-                    "headers", "attempts", "history", "reason")
+            same = (
+                "queue",
+                "source",
+                "id",
+                "type",
+                "hash",
+                "partition",
+                "offset",
+                "timestamp_ms",
+                "record_key",
+                "body",
+                "headers",
+                "attempts",
+                "history",
+                "reason",
+            )
             assert [getattr(head, name) for name in same] == [getattr(given, name) for name in same]
             assert head.record() == given.record()
         assert len(work.do(work.store.inbox.heads(consumer, KEY, 2))) == 2

@@ -102,9 +102,7 @@ class RowConformance(Bench):
         assert relay.publish(50) == [*(f"e{n:03}" for n in range(130)), "last"]
 
     @pytest.mark.parametrize("seed", range(3))
-    def test_random_interleavings_lose_repeat_and_reorder_nothing(
-        self, workers: Workers, relays: Relays, seed: int
-    ) -> None:
+    def test_random_interleavings_lose_repeat_and_reorder_nothing(self, workers: Workers, relays: Relays, seed: int) -> None:
         """Fails: there is an order of commits, rollbacks, pages and restarts in which the store loses, repeats or reorders
         events. Each key belongs to one writer, so that its order is known. A page within a large late transaction stores
         nothing yet, and may come again."""

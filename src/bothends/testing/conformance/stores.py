@@ -34,8 +34,18 @@ __all__ = ["StoreConformance"]
 
 
 class StoreConformance(
-    OutboxConformance, RowConformance, LeaseConformance, HeldConformance, InboxConformance, QueueConformance, EffectConformance,
-    MarkerConformance, OperatorConformance, PurgeConformance, SequenceConformance, CauseConformance,
+    OutboxConformance,
+    RowConformance,
+    LeaseConformance,
+    HeldConformance,
+    InboxConformance,
+    QueueConformance,
+    EffectConformance,
+    MarkerConformance,
+    OperatorConformance,
+    PurgeConformance,
+    SequenceConformance,
+    CauseConformance,
 ):
     """The tests that every store must pass. The docstring of a test says what its failure means for users."""
 

@@ -54,8 +54,7 @@ class PostgresqlDatabase(Anchored):
         urls = {dsn(url), *(dsn(own) for s in services if (own := resolve(s).database_url) and own.startswith("postgresql"))}
         self._seam = Seam(scene, self._scratch.name, sorted(urls))
         self._raw = {s.schema: open_store(self._scratch.url, s.schema) for s in services}
-        self._explored = {
-            schema: ExploredPostgresqlStore(store, scene, self._seam) for schema, store in self._raw.items()}
+        self._explored = {schema: ExploredPostgresqlStore(store, scene, self._seam) for schema, store in self._raw.items()}
         self.stores: Sequence[Store] = [cast(Store, store) for store in self._explored.values()]
         self._copies = 0
         self._by_rows = True
@@ -174,20 +173,27 @@ class PostgresqlDatabase(Anchored):
         return cast(Store, self._explored[service.schema])
 
     def due(self, store: Store) -> int:
-        return int(self._value(
-            store, _WAITING + "select (select count(*) from waiting where deliver_at is null or deliver_at <= "
-            "clock_timestamp()) + (select count(*) from {s}.delayed where deliver_at <= clock_timestamp()) + "
-            "(select count(*) from {s}.held where next_at <= clock_timestamp())"))
+        return int(
+            self._value(
+                store,
+                _WAITING + "select (select count(*) from waiting where deliver_at is null or deliver_at <= "
+                "clock_timestamp()) + (select count(*) from {s}.delayed where deliver_at <= clock_timestamp()) + "
+                "(select count(*) from {s}.held where next_at <= clock_timestamp())",
+            )
+        )
 
     def next_delayed_s(self, store: Store) -> float | None:
         found = self._value(
-            store, _WAITING + "select extract(epoch from min(deliver_at) - clock_timestamp())::float8 from (select "
-            "deliver_at from waiting union all select deliver_at from {s}.delayed) d")
+            store,
+            _WAITING + "select extract(epoch from min(deliver_at) - clock_timestamp())::float8 from (select "
+            "deliver_at from waiting union all select deliver_at from {s}.delayed) d",
+        )
         return None if found is None else max(0.0, float(found))
 
     def topics(self, store: Store) -> list[str]:
-        found = self.ask(_rows(
-            f"select topic from {table(store, 'outbox')} group by topic order by min(seq) limit {TOPICS_MAX}"))
+        found = self.ask(
+            _rows(f"select topic from {table(store, 'outbox')} group by topic order by min(seq) limit {TOPICS_MAX}")
+        )
         return [str(row[0]) for row in found]
 
     def _value(self, store: Store, text: str) -> Any:

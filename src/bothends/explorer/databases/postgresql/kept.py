@@ -37,7 +37,8 @@ def can_replace_rows() -> Steps[bool]:
     if not found.rows[0][0]:
         return False
     found = yield Sql(
-        "select exists (select from pg_class c where c.relkind in ('m', 'f')) or exists (select from pg_largeobject_metadata)")
+        "select exists (select from pg_class c where c.relkind in ('m', 'f')) or exists (select from pg_largeobject_metadata)"
+    )
     return not found.rows[0][0]
 
 
@@ -45,16 +46,21 @@ def keep(number: int) -> Steps[None]:
     """Keeps all rows and sequences under ``number``."""
     if number == 0:
         yield Sql(_SETUP, rows=False)
-    tables = (yield Sql(
-        "select format('%I.%I', n.nspname, c.relname), (select coalesce(string_agg(quote_ident(a.attname), ', ' "
-        "order by a.attnum), '') from pg_attribute a where a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped "
-        "and a.attgenerated = ''), n.nspname from pg_class c join pg_namespace n on n.oid = c.relnamespace "
-        f"where c.relkind = 'r' and c.relpersistence <> 't' and not ({_OURS}) order by c.oid"
-    )).rows
-    sequences = (yield Sql(
-        "select format('%I.%I', n.nspname, c.relname), s.seqincrement, s.seqmin, s.seqmax from pg_class c join pg_namespace n "
-        f"on n.oid = c.relnamespace join pg_sequence s on s.seqrelid = c.oid where not ({_OURS}) order by c.oid"
-    )).rows
+    tables = (
+        yield Sql(
+            "select format('%I.%I', n.nspname, c.relname), (select coalesce(string_agg(quote_ident(a.attname), ', ' "
+            "order by a.attnum), '') from pg_attribute a where a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped "
+            "and a.attgenerated = ''), n.nspname from pg_class c join pg_namespace n on n.oid = c.relnamespace "
+            f"where c.relkind = 'r' and c.relpersistence <> 't' and not ({_OURS}) order by c.oid"
+        )
+    ).rows
+    sequences = (
+        yield Sql(
+            "select format('%I.%I', n.nspname, c.relname), s.seqincrement, s.seqmin, s.seqmax from pg_class c join "
+            f"pg_namespace n on n.oid = c.relnamespace join pg_sequence s on s.seqrelid = c.oid where not ({_OURS}) order by "
+            "c.oid"
+        )
+    ).rows
     filled: list[tuple[int, str, str]] = []
     for place, (name, columns, _) in enumerate(tables):
         found = yield Sql(f"select exists (select from only {name})")
@@ -71,7 +77,10 @@ def keep(number: int) -> Steps[None]:
 
 
 def _function(
-    number: int, shape: str, tables: Sequence[str], filled: Sequence[tuple[int, str, str]],
+    number: int,
+    shape: str,
+    tables: Sequence[str],
+    filled: Sequence[tuple[int, str, str]],
     counted: Sequence[tuple[str, int, bool, int]],
 ) -> str:
     every = ", ".join(tables)
@@ -80,7 +89,8 @@ def _function(
     deletes = [f"delete from only {name};" for name in tables] or ["null;"]
     back = [
         f"insert into {name} ({columns}) overriding system value select {columns} from {SCHEMA}.k{number}_{place};"
-        for place, name, columns in filled if columns
+        for place, name, columns in filled
+        if columns
     ]
     plain = [f"perform setval('{name}', {last}, {str(called).lower()});" for name, last, called, _ in counted]
     noisy = [f"perform setval('{name}', {bumped}, true);" for name, _, _, bumped in counted] or ["null;"]
@@ -99,5 +109,6 @@ def restoring(number: int, *, noise: bool, afresh: bool) -> Steps[bool]:
     The statement returns False if tables were created or altered since, which restoring rows cannot undo.
     """
     found = yield Sql(
-        f"select {SCHEMA}.restore_{number}(:noise::boolean, :afresh::boolean)", {"noise": noise, "afresh": afresh})
+        f"select {SCHEMA}.restore_{number}(:noise::boolean, :afresh::boolean)", {"noise": noise, "afresh": afresh}
+    )
     return bool(found.rows[0][0])

@@ -42,13 +42,15 @@ def _without_force(name: str) -> tuple[str, str]:
     but a plain DROP ends it by itself."""
     return (
         f"select pg_terminate_backend(pid) from pg_stat_activity where datname = '{name}' and usename = session_user",
-        f"drop database if exists {name}")
+        f"drop database if exists {name}",
+    )
 
 
 def _unavailable(error: psycopg.Error) -> StoreUnavailable:
     return StoreUnavailable(
         f"the explorer makes and drops a database of its own on PostgreSQL, and that has failed: {error}; use a server that is "
-        f"up, has room and takes writes")
+        f"up, has room and takes writes"
+    )
 
 
 _OPEN: list[Scratch] = []

@@ -36,8 +36,12 @@ __all__ = ["ConnectionState", "Seam", "link_of", "lost"]
 _SERVER_CURSORS = psycopg.ServerCursor.__mro__[1]
 """What synchronous and asynchronous server cursors share. Its module differs between versions of psycopg."""
 _CURSORS: tuple[tuple[Any, str], ...] = (
-    (BaseCursor, "_execute_gen"), (BaseCursor, "_executemany_gen_pipeline"), (BaseCursor, "_executemany_gen_no_pipeline"),
-    (BaseCursor, "_stream_send_gen"), (BaseCursor, "_start_copy_gen"), (_SERVER_CURSORS, "_declare_gen"),
+    (BaseCursor, "_execute_gen"),
+    (BaseCursor, "_executemany_gen_pipeline"),
+    (BaseCursor, "_executemany_gen_no_pipeline"),
+    (BaseCursor, "_stream_send_gen"),
+    (BaseCursor, "_start_copy_gen"),
+    (_SERVER_CURSORS, "_declare_gen"),
 )
 _COMMANDS = (BaseConnection, "_exec_command")
 """Arguments of ``connect`` for the driver. All others are for the server."""
@@ -105,7 +109,8 @@ class Seam:
         if not places(conninfo) <= self._known:
             server = params.get("host") or "this host"
             self._scene.guard.refuse(
-                Action.CALL, f"a connection to the PostgreSQL database {params.get('dbname')!r} on {server}",
+                Action.CALL,
+                f"a connection to the PostgreSQL database {params.get('dbname')!r} on {server}",
                 "an exploration touches the service's own alone, as a copy: name its URL with database=, or put recorded(...) "
                 "around a stand-in for the other one",
             )
@@ -241,13 +246,17 @@ class Seam:
         return recording.arrive(kind, text, users=True, durable=kind is Kind.COMMIT or (alone and may_write(text)))
 
     def _through(
-        self, driver: Any, text: str, do: Callable[[], Generator[Any, Any, Any]],
+        self,
+        driver: Any,
+        text: str,
+        do: Callable[[], Generator[Any, Any, Any]],
         fail: Callable[[], Generator[Any, Any, Any]] | None,
     ) -> Generator[Any, Any, Any]:
         link: ConnectionState | None = getattr(driver, _MARK, None)
         if link is None:
             self._scene.guard.refuse(
-                Action.CALL, "a connection to PostgreSQL that was opened before the exploration",
+                Action.CALL,
+                "a connection to PostgreSQL that was opened before the exploration",
                 "it goes to your database itself; open connections where they are used, in the service's lifespan, or use "
                 "ctx.connection",
             )
@@ -280,10 +289,12 @@ class Seam:
             pid = [str(pgconn.backend_pid)]
             _set(pgconn, b"set lock_timeout = '%ds'" % _GONE_S)
             try:
-                with beside.asking(Statement(
-                    lambda: self.ask(b"select cardinality(pg_blocking_pids($1::int))", pid) != "0",
-                    lambda: self.ask(b"select pg_cancel_backend($1::int)", pid),
-                )):
+                with beside.asking(
+                    Statement(
+                        lambda: self.ask(b"select cardinality(pg_blocking_pids($1::int))", pid) != "0",
+                        lambda: self.ask(b"select pg_cancel_backend($1::int)", pid),
+                    )
+                ):
                     yield
             finally:
                 _set(pgconn, b"reset lock_timeout")
@@ -324,7 +335,8 @@ class Seam:
     def _refusing(self, module: str) -> Callable[..., Any]:
         def connect(*_: Any, **__: Any) -> Any:
             self._scene.guard.refuse(
-                Action.CALL, f"a connection by {module}",
+                Action.CALL,
+                f"a connection by {module}",
                 f"the explorer sees what psycopg says, not what {module} says; in an exploration open connections of your own "
                 f"with psycopg (SQLAlchemy: postgresql+psycopg://, for coroutines as well), or use the handler's",
             )
@@ -372,7 +384,10 @@ def _statements(seam: Seam, plain: Any, execute: Any) -> Any:
             text, said = "".join(query.strings), query
         else:
             said = lent(text)
-        return (yield from seam._through(
-            self._conn, text, lambda: plain(self, said, *arguments, **options), lambda: execute(self, _FAILING)))
+        return (
+            yield from seam._through(
+                self._conn, text, lambda: plain(self, said, *arguments, **options), lambda: execute(self, _FAILING)
+            )
+        )
 
     return statement

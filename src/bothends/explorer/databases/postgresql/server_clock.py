@@ -38,19 +38,23 @@ grant select on sequence {SCHEMA}.at to public;
 """
 
 _FUNCTIONS = {
-    "clock_timestamp": "clock_timestamp", "statement_timestamp": "clock_timestamp",
-    "now": "now", "transaction_timestamp": "now",
+    "clock_timestamp": "clock_timestamp",
+    "statement_timestamp": "clock_timestamp",
+    "now": "now",
+    "transaction_timestamp": "now",
 }
 _WORDS = {
-    "current_timestamp": "timestamptz", "localtimestamp": "timestamp", "current_date": "date", "current_time": "timetz",
+    "current_timestamp": "timestamptz",
+    "localtimestamp": "timestamp",
+    "current_date": "date",
+    "current_time": "timetz",
     "localtime": "time",
 }
 _TIMELY = re.compile("|".join((*_FUNCTIONS, *_WORDS)), re.IGNORECASE)
 _QUOTED = r"""e'(?:[^'\\]|\\.|'')*' | '(?:[^']|'')*' | "(?:[^"]|"")*" | --[^\n]* | /\*.*?\*/"""
 _FUNCTION = rf"(?:pg_catalog\s*\.\s*)? (?P<function>{'|'.join(_FUNCTIONS)}) (?=\s*\()"
 _WORD = rf"(?P<word>{'|'.join(_WORDS)}) \b (?P<digits>\s*\(\s*\d\s*\))?"
-_TOKEN = re.compile(
-    rf"""{_QUOTED} | (?<![\w$."]) (?: {_FUNCTION} | {_WORD} )""", re.IGNORECASE | re.DOTALL | re.VERBOSE)
+_TOKEN = re.compile(rf"""{_QUOTED} | (?<![\w$."]) (?: {_FUNCTION} | {_WORD} )""", re.IGNORECASE | re.DOTALL | re.VERBOSE)
 
 
 @lru_cache(maxsize=4096)

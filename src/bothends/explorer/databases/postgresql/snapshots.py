@@ -112,7 +112,8 @@ def read(source: psycopg.Connection[Any] | str, left: frozenset[str]) -> Snapsho
             return _read(psycopg.Cursor(source, row_factory=tuple_row), left)
     except psycopg.Error as error:
         raise ConfigError(
-            f"the check cannot read your database: {error}; give the code a role and a database for tests") from error
+            f"the check cannot read your database: {error}; give the code a role and a database for tests"
+        ) from error
 
 
 def has_written(connection: psycopg.Connection[Any]) -> bool:
@@ -167,7 +168,8 @@ def _define(snapshot: Snapshot, statements: list[str], connection: psycopg.Conne
                 failed[text] = error
         if len(failed) == len(statements):
             snapshot.left_out += (
-                f"{' '.join(text.split())[:_SHOWN_MAX]} ({error.diag.message_primary})" for text, error in failed.items())
+                f"{' '.join(text.split())[:_SHOWN_MAX]} ({error.diag.message_primary})" for text, error in failed.items()
+            )
             return
         statements = list(failed)
 

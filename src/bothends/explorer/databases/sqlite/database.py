@@ -122,19 +122,25 @@ class SqliteDatabase(Anchored):
         (count,) = self._driver.execute(
             "select (select count(*) from bothends_outbox where deliver_at is null or deliver_at <= :now)"
             " + (select count(*) from bothends_delayed where deliver_at <= :now)"
-            " + (select count(*) from bothends_held where next_at <= :now)", {"now": self._scene.clock.now_s()},
+            " + (select count(*) from bothends_held where next_at <= :now)",
+            {"now": self._scene.clock.now_s()},
         ).fetchone()
         return int(count)
 
     def next_delayed_s(self, store: Store) -> float | None:
         (at_s,) = self._driver.execute(
             "select min(deliver_at) from (select deliver_at from bothends_outbox union all"
-            " select deliver_at from bothends_delayed)").fetchone()
+            " select deliver_at from bothends_delayed)"
+        ).fetchone()
         return None if at_s is None else max(0.0, float(at_s) - self._scene.clock.now_s())
 
     def topics(self, store: Store) -> list[str]:
-        return [row[0] for row in self._driver.execute(
-            f"select topic from bothends_outbox group by topic order by min(seq) limit {TOPICS_MAX}")]
+        return [
+            row[0]
+            for row in self._driver.execute(
+                f"select topic from bothends_outbox group by topic order by min(seq) limit {TOPICS_MAX}"
+            )
+        ]
 
     @contextmanager
     def _users_connections(self) -> Iterator[None]:

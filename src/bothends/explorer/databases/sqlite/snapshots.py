@@ -21,7 +21,8 @@ def read(connection: sqlite3.Connection) -> Snapshot:
         return _read(cursor)
     except sqlite3.Error as error:
         raise ConfigError(
-            f"the check cannot read your SQLite database: {error}; mend that, or give the code another") from error
+            f"the check cannot read your SQLite database: {error}; mend that, or give the code another"
+        ) from error
 
 
 def _read(cursor: sqlite3.Cursor) -> Snapshot:
@@ -54,5 +55,6 @@ def _table(name: str, sql: str, columns: list[str], rows: list[Any], connection:
     if rows:
         connection.execute("begin")
         connection.executemany(
-            f"insert into {quoted(name)} ({', '.join(columns)}) values ({', '.join('?' * len(columns))})", rows)
+            f"insert into {quoted(name)} ({', '.join(columns)}) values ({', '.join('?' * len(columns))})", rows
+        )
         connection.execute("commit")

@@ -15,7 +15,19 @@ from typing import Any
 __all__ = ["COLUMNS", "HEADER", "LogUnreadable", "Row", "inserts"]
 
 COLUMNS = (
-    "seq", "xid", "id", "source", "type", "topic", "key", "body", "content_type", "time", "version", "attributes", "headers",
+    "seq",
+    "xid",
+    "id",
+    "source",
+    "type",
+    "topic",
+    "key",
+    "body",
+    "content_type",
+    "time",
+    "version",
+    "attributes",
+    "headers",
     "deliver_at",
 )
 HEADER = 25
@@ -68,7 +80,7 @@ def inserts(relation: int) -> Callable[[bytes], Row | None]:
         try:
             known, seq, xid, length, id, here, given, size = head(data, _RELATION)
         except StructError:  # this row is shorter than the beginning of the last one
-            known, length, here = int.from_bytes(data[_RELATION:_RELATION + 4], "big"), -2, b""
+            known, length, here = int.from_bytes(data[_RELATION : _RELATION + 4], "big"), -2, b""
         if known != relation:
             return None
         if here != names or length != id_length:
@@ -81,7 +93,7 @@ def inserts(relation: int) -> Callable[[bytes], Row | None]:
             key, at = _value(data, key_at - 5)
         if data[at] == _BINARY:
             end = at + 5 + _LENGTH(data, at + 1)[0]
-            body: bytes | None = data[at + 5:end]
+            body: bytes | None = data[at + 5 : end]
         else:
             body, end = _value(data, at)
         at = end + len(kind)
@@ -91,7 +103,7 @@ def inserts(relation: int) -> Callable[[bytes], Row | None]:
         else:
             value, at = _value(data, end)
             content_type = None if value is None else _text(value)
-            kind = data[end:at + 5] if data[at:at + 5] == _TIME_HEAD else b""
+            kind = data[end : at + 5] if data[at : at + 5] == _TIME_HEAD else b""
             time, end = _value(data, at)
         if data[end:] != rest:
             rest = data[end:]
@@ -103,7 +115,21 @@ def inserts(relation: int) -> Callable[[bytes], Row | None]:
             attributes = None if second is None else _text(second)
             deliver_at = None if third is None else int.from_bytes(third, "big", signed=True)
         return (
-            xid, seq, 0, id, source, type, topic, key, body, content_type, time, version, attributes, headers, deliver_at,
+            xid,
+            seq,
+            0,
+            id,
+            source,
+            type,
+            topic,
+            key,
+            body,
+            content_type,
+            time,
+            version,
+            attributes,
+            headers,
+            deliver_at,
         )
 
     return insert
@@ -116,7 +142,7 @@ def _value(data: bytes, at: int) -> tuple[bytes | None, int]:
     if data[at] != _BINARY:
         raise LogUnreadable("a column is not binary")
     end = at + 5 + _LENGTH(data, at + 1)[0]
-    return data[at + 5:end], end
+    return data[at + 5 : end], end
 
 
 def _text(value: bytes | None) -> str:

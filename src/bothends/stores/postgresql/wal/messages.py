@@ -27,8 +27,17 @@ _Text = Annotated[str, msgspec.Meta(max_length=LIMITS.id_chars)]
 _Topic = Annotated[str, msgspec.Meta(max_length=LIMITS.topic_chars)]
 _Key = Annotated[bytes, msgspec.Meta(max_length=LIMITS.key_bytes)]
 Content = tuple[
-    _Id, _Text, _Text, _Topic, _Key | None, bytes | None, _Text | None, bytes,
-    Annotated[int, msgspec.Meta(ge=1, le=VERSION_MAX)], str | None, bytes | None,
+    _Id,
+    _Text,
+    _Text,
+    _Topic,
+    _Key | None,
+    bytes | None,
+    _Text | None,
+    bytes,
+    Annotated[int, msgspec.Meta(ge=1, le=VERSION_MAX)],
+    str | None,
+    bytes | None,
 ]
 """id, source, type, topic, key, body, content type, time, version, attributes, headers. The lengths are limited as in ``add``:
 longer values, which only another program could write, fit into no index, and such an event could never be held."""
@@ -50,13 +59,24 @@ def prefix(schema: str) -> str:
 
 def pack(rows_added: Sequence[OutboxRow]) -> bytes:
     """Returns the content of a message for these events, in their order."""
-    return _encode([
-        (
-            row.id.encode(), row.source, row.type, row.topic, row.key, row.body, row.content_type,
-            row.time.encode(), row.version, pack_attributes(row.attributes), pack_headers(row.headers),
-        )
-        for row in rows_added
-    ])
+    return _encode(
+        [
+            (
+                row.id.encode(),
+                row.source,
+                row.type,
+                row.topic,
+                row.key,
+                row.body,
+                row.content_type,
+                row.time.encode(),
+                row.version,
+                pack_attributes(row.attributes),
+                pack_headers(row.headers),
+            )
+            for row in rows_added
+        ]
+    )
 
 
 def unpack(content: bytes) -> list[Content]:

@@ -114,7 +114,7 @@ class PgOutput:
         position = _LONG(data, HEADER + 2)[0]
         begin = HEADER + 10
         if self._events is not None and data.startswith(self._events, begin):
-            content = data[begin + len(self._events) + 4:]
+            content = data[begin + len(self._events) + 4 :]
             try:
                 rows += [(0, MESSAGE_SEQ + position + at, 0, *event, None) for at, event in enumerate(unpack(content))]
             except ValueError:  # any program that may connect can write such a message
@@ -122,7 +122,7 @@ class PgOutput:
                 unknown = (name, "", "unreadable", "", None, content, None, b"", 1, None, None, None)
                 rows.append((0, MESSAGE_SEQ + position, UNREADABLE, *unknown))
         elif data.startswith(self._marks, begin):
-            cursor = self.markers.pop(data[begin + len(self._marks) + 4:], None)
+            cursor = self.markers.pop(data[begin + len(self._marks) + 4 :], None)
             if cursor is not None:
                 self.covers = None
             if not data[HEADER + 1]:  # it belongs to no transaction: everything before it has been sent
@@ -135,15 +135,15 @@ class PgOutput:
         reads."""
         at = data.index(b"\0", data.index(b"\0", HEADER + 5) + 1) + 2
         names: list[str] = []
-        columns = int.from_bytes(data[at:at + 2], "big")
+        columns = int.from_bytes(data[at : at + 2], "big")
         at += 2
         for _ in range(columns):
             end = data.index(b"\0", at + 1)
-            names.append(data[at + 1:end].decode())
+            names.append(data[at + 1 : end].decode())
             at = end + 9
-        schema, name = data[HEADER + 5:].split(b"\0", 2)[:2]
+        schema, name = data[HEADER + 5 :].split(b"\0", 2)[:2]
         if name != b"outbox" or schema != self._schema:
             return
         if tuple(names) != COLUMNS:
             raise LogUnreadable(f"the outbox has the columns {', '.join(names)}: apply the schema of this version")
-        self._row = inserts(int.from_bytes(data[HEADER + 1:HEADER + 5], "big"))
+        self._row = inserts(int.from_bytes(data[HEADER + 1 : HEADER + 5], "big"))

@@ -66,21 +66,26 @@ class LogSteps:
         """Returns the relay that reads the log. ``family`` has the values of ``wants`` with which relays read the same log."""
         found = yield Sql(
             "select relay, ready, slot, (select count(*) from "
-            f"{self._s}.relays where wants <> all(:family))::int from {self._log}", {"family": list(family)})
+            f"{self._s}.relays where wants <> all(:family))::int from {self._log}",
+            {"family": list(family)},
+        )
         return LogReader(*found.rows[0])
 
     def take(self, me: int) -> Steps[bool]:
         """Makes this relay the reader if there is none. Returns whether it did."""
         done = yield Sql(
             f"with {self._me} update {self._s}.relay_log l set relay = me.id from me where l.relay is null and "
-            "l.messages = :messages", {"me": me, "messages": self.messages})
+            "l.messages = :messages",
+            {"me": me, "messages": self.messages},
+        )
         return done.count == 1
 
     def announce(self, me: int, ready: bool, slot: str) -> Steps[bool]:
         """Records the reader's state for other relays. Returns False if this relay is not the reader."""
         done = yield Sql(
             f"update {self._s}.relay_log set ready = :ready, slot = :slot where relay = :me and messages = :messages",
-            {"me": me, "ready": ready, "slot": slot, "messages": self.messages})
+            {"me": me, "ready": ready, "slot": slot, "messages": self.messages},
+        )
         return done.count == 1
 
     def leave(self, me: int) -> Steps[None]:
@@ -94,15 +99,18 @@ class LogSteps:
             "select l.slot, (select pg_wal_lsn_diff(pg_current_wal_insert_lsn(), s.restart_lsn)::bigint from "
             "pg_replication_slots s where s.slot_name = l.slot and s.database = current_database()) "
             f"from {self._s}.relay_log l where not l.messages and l.slot <> '' and not pg_is_in_recovery() and not exists ("
-            f"select from {self._s}.relays where wants = 'wal' and lease_until > clock_timestamp())")
+            f"select from {self._s}.relays where wants = 'wal' and lease_until > clock_timestamp())"
+        )
         return (str(found.rows[0][0]), int(found.rows[0][1] or 0)) if found.rows else ("", 0)
 
     def forget(self, slot: str) -> Steps[None]:
         """Deletes the record of a dropped slot, unless another relay has created it again."""
         yield Sql(
             f"update {self._s}.relay_log set ready = ready and relay is not null, slot = '' where slot = :slot and not exists ("
-            f"select from {self._s}.relays where wants = 'wal' and lease_until > clock_timestamp())", {"slot": slot},
-            rows=False)
+            f"select from {self._s}.relays where wants = 'wal' and lease_until > clock_timestamp())",
+            {"slot": slot},
+            rows=False,
+        )
 
     def store(
         self, me: int, position: int, cursor: Cursor | None, published: int, marker: str | None, *, under: str
@@ -118,8 +126,7 @@ class LogSteps:
             "pg_current_wal_insert_lsn() then l.position end, :position::pg_lsn), published = :under from me "
             f"where l.relay = me.id and l.messages = :messages and {self.slots.publication_version} = :under returning l.relay)"
         )
-        params: dict[str, Any] = {
-            "me": me, "position": lsn_text(position), "messages": self.messages, "under": under}
+        params: dict[str, Any] = {"me": me, "position": lsn_text(position), "messages": self.messages, "under": under}
         if cursor is not None or published:
             # Without a cursor the row belongs to no lane, and only counts published events.
             text += (
@@ -128,8 +135,10 @@ class LogSteps:
                 ":published::bigint from log)"
             )
             params |= {
-                "lanes": signed(EVERY_LANE) if cursor else 0, "hwm": cursor.hwm if cursor else 0,
-                "snapshot": cursor.snapshot if cursor else None, "published": published,
+                "lanes": signed(EVERY_LANE) if cursor else 0,
+                "hwm": cursor.hwm if cursor else 0,
+                "snapshot": cursor.snapshot if cursor else None,
+                "published": published,
             }
         mark = "null" if marker is None else "pg_logical_emit_message(false, :prefix::text, :marker::text)::text"
         if marker is not None:
@@ -148,7 +157,8 @@ class LogSteps:
         params: dict[str, Any] = {"me": me}
         if holds:
             params |= _columns("h", [row for _, row in holds]) | {
-                "states": [h.state for h, _ in holds], "reasons": [h.reason for h, _ in holds],
+                "states": [h.state for h, _ in holds],
+                "reasons": [h.reason for h, _ in holds],
                 "errors": [h.error for h, _ in holds],
             }
             ctes.append(
@@ -174,7 +184,8 @@ class LogSteps:
         found = yield Sql(
             f"with {self._me}, spilled as (insert into {self._s}.outbox ({FIELDS}) select {_listed('r')} from me, "
             f"unnest({_arrays('h')}) with ordinality r (seq, {FIELDS}, number) order by r.number on conflict do nothing) "
-            f"select exists (select from me), {_DURABLE}", {"me": me} | _columns("h", rows),
+            f"select exists (select from me), {_DURABLE}",
+            {"me": me} | _columns("h", rows),
         )
         return bool(found.rows[0][0])
 
@@ -183,7 +194,8 @@ class LogSteps:
         yield Sql(
             f"insert into {self._s}.audit (by, reason, verb, target, detail) values ('relay', :why, 'lost the slot', :slot, "
             "json_build_object('after', :after::text, 'until', :until::text)::text)",
-            {"why": why, "slot": slot, "after": lsn_text(after), "until": lsn_text(until)}, rows=False,
+            {"why": why, "slot": slot, "after": lsn_text(after), "until": lsn_text(until)},
+            rows=False,
         )
 
 

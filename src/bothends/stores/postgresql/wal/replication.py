@@ -39,9 +39,17 @@ class Replication:
         given = conninfo_to_dict(dsn(url))
         options = f"{given.get('options', '')} -c wal_sender_timeout={SENDER_TIMEOUT}".strip()
         info = make_conninfo(
-            dsn(url), replication="database", application_name=name[:63], options=options, client_encoding="UTF8",
-            connect_timeout=given.get("connect_timeout", CONNECT_TIMEOUT_S), keepalives_idle=10, keepalives_interval=5,
-            keepalives_count=3, tcp_user_timeout=15_000, **login(url),
+            dsn(url),
+            replication="database",
+            application_name=name[:63],
+            options=options,
+            client_encoding="UTF8",
+            connect_timeout=given.get("connect_timeout", CONNECT_TIMEOUT_S),
+            keepalives_idle=10,
+            keepalives_interval=5,
+            keepalives_count=3,
+            tcp_user_timeout=15_000,
+            **login(url),
         )
         self._connection: Any = pq.PGconn.connect(info.encode())
         if self._connection.status != pq.ConnStatus.OK:

@@ -34,7 +34,7 @@ def publication_of(schema: str, *, messages: bool) -> str:
     """Returns the name of an outbox's own publication. The one for messages has no tables."""
     if len(schema.encode()) > _PUBLISHED_MAX:
         sign = hashlib.sha256(schema.encode()).hexdigest()[:8]
-        schema = f"{schema.encode()[:_PUBLISHED_MAX - 9].decode(errors='ignore')}_{sign}"
+        schema = f"{schema.encode()[: _PUBLISHED_MAX - 9].decode(errors='ignore')}_{sign}"
     return f"{schema}_messages" if messages else f"{schema}_outbox"
 
 
@@ -47,7 +47,10 @@ class SlotSteps:
         # Changes with every change of the publication. Its name is not enough: while a publication was altered, or dropped and
         # created again, the log may have missed inserts. Null: the publication does not have all inserts of the outbox
         # (PostgreSQL 15 has row filters and column lists), or a child table was made unlogged.
-        self.publication_version = "''" if messages else f"""(
+        self.publication_version = (
+            "''"
+            if messages
+            else f"""(
             select p.oid || '.' || p.xmin || coalesce((select string_agg(' ' || r.oid || '.' || r.xmin, '' order by r.oid)
                 from pg_publication_rel r where r.prpubid = p.oid), '')
             from pg_publication p where p.pubname = '{self.publication}' and p.pubinsert and p.pubviaroot
@@ -56,6 +59,7 @@ class SlotSteps:
                 and to_jsonb(r) ->> 'prattrs' is null))
             and not exists (select from pg_inherits i join pg_class c on c.oid = i.inhrelid
                 where i.inhparent = '{self._s}.outbox'::regclass and c.relpersistence <> 'p'))"""
+        )
 
     def published(self) -> Steps[str | None]:
         """Returns the version of the publication, or None if it, or the log, does not have all inserts of the outbox."""
@@ -66,14 +70,14 @@ class SlotSteps:
         """Returns the slot's name: the recorded one if that slot belongs to this database, which may have been renamed since.
         Otherwise the name is made from those of the database and the schema, since slots belong to the whole server; it is the
         same on a stand-by."""
-        found = yield Sql(
-            "select current_database()::text, to_regclass(:log) is not null", {"log": f"{self._s}.relay_log"})
+        found = yield Sql("select current_database()::text, to_regclass(:log) is not null", {"log": f"{self._s}.relay_log"})
         database, there = found.rows[0]
         if there:
             kept = yield Sql(
                 f"select s.slot_name::text from {self._s}.relay_log l join pg_replication_slots s on s.slot_name = l.slot "
                 "and s.database = current_database() and not s.temporary where l.messages = :messages",
-                {"messages": self._messages})
+                {"messages": self._messages},
+            )
             if kept.rows:
                 return str(kept.rows[0][0])
         plain = re.sub(r"[^a-z0-9_]", "_", f"{database}_{self._schema}".lower())[:_NAME_MAX]
@@ -97,7 +101,8 @@ class SlotSteps:
         )
         version, logical, recovering, may, slots, senders, pollers, read_under, published, position, ahead = found.rows[0]
         known = Facts(
-            version, logical, recovering, may, slots, senders, pollers, None, position, published or "", read_under, ahead)
+            version, logical, recovering, may, slots, senders, pollers, None, position, published or "", read_under, ahead
+        )
         if recovering or not logical:
             return known
         slots_of = yield Sql(
@@ -117,7 +122,8 @@ class SlotSteps:
         """Returns the bytes of log that the slot keeps, or None if there is no such slot."""
         found = yield Sql(
             "select coalesce(pg_wal_lsn_diff(pg_current_wal_insert_lsn(), restart_lsn), 0)::bigint from pg_replication_slots "
-            "where slot_name = :slot and not pg_is_in_recovery()", {"slot": slot},
+            "where slot_name = :slot and not pg_is_in_recovery()",
+            {"slot": slot},
         )
         return int(found.rows[0][0]) if found.rows else None
 
@@ -135,8 +141,16 @@ class SlotSteps:
             ":slot, null, :changes, 'proto_version', '1', 'messages', 'true', 'publication_names', :publication) "
             "where get_byte(data, 0) = ascii('M') and substring(data from 11 for :length) = :head) m "
             "where size - length(data) < :bytes",
-            {"slot": slot, "changes": 3 * most, "publication": '"' + self.publication.replace('"', '""') + '"', "head": head,
-             "length": len(head), "content": 11 + len(head) + 4, "bytes": _WAITING_BYTES})
+            {
+                "slot": slot,
+                "changes": 3 * most,
+                "publication": '"' + self.publication.replace('"', '""') + '"',
+                "head": head,
+                "length": len(head),
+                "content": 11 + len(head) + 4,
+                "bytes": _WAITING_BYTES,
+            },
+        )
         events: list[Content] = []
         for (content,) in found.rows:
             with suppress(ValueError):  # another program has written it, and no relay publishes it
@@ -150,7 +164,8 @@ class SlotSteps:
             "select count(*), has_database_privilege(current_database(), 'create') and (:messages or pg_has_role((select "
             f"relowner from pg_class where oid = '{self._s}.outbox'::regclass), 'usage')) from pg_publication "
             "where pubname = :name",
-            {"name": self.publication, "messages": self._messages})
+            {"name": self.publication, "messages": self._messages},
+        )
         there, may = found.rows[0]
         if there:
             return
@@ -162,8 +177,8 @@ class SlotSteps:
             raise ConfigError(f"the role may not make the publication; let {who} run: {create}")
         quote = dollar_quote(create)
         yield Sql(
-            f"do {quote} begin {create}; exception when duplicate_object or unique_violation then null; end {quote}",
-            rows=False)
+            f"do {quote} begin {create}; exception when duplicate_object or unique_violation then null; end {quote}", rows=False
+        )
 
     def prepare(self) -> Steps[str | None]:
         """Creates publication and slot if there is no slot, and returns the new slot's name. From then on no message is
@@ -173,18 +188,19 @@ class SlotSteps:
         slot = yield from self.name()
         found = yield Sql(
             "select (select count(*) from pg_replication_slots where slot_name = :slot), "
-            "current_setting('server_version_num')::int", {"slot": slot},
+            "current_setting('server_version_num')::int",
+            {"slot": slot},
         )
         there, version = found.rows[0]
         if there:
             return None
         more = ", false, false, true" if version >= FAILOVER_MIN else ""
-        made = yield Sql(
-            f"select lsn::text from pg_create_logical_replication_slot(:slot, 'pgoutput'{more})", {"slot": slot})
+        made = yield Sql(f"select lsn::text from pg_create_logical_replication_slot(:slot, 'pgoutput'{more})", {"slot": slot})
         yield Sql(
             f"update {self._s}.relay_log set slot = :slot, position = coalesce(position, :position::text::pg_lsn) "
             "where messages = :messages",
-            {"slot": slot, "position": made.rows[0][0], "messages": self._messages}, rows=False,
+            {"slot": slot, "position": made.rows[0][0], "messages": self._messages},
+            rows=False,
         )
         return slot
 
@@ -193,18 +209,20 @@ class SlotSteps:
         was one. Leaves alone other sessions, in which an operator creates or drops the slot."""
         ended = yield Sql(
             f"select pg_terminate_backend(active_pid, {FREE_MS}) from pg_replication_slots where slot_name = :slot and "
-            "active_pid in (select pid from pg_stat_replication)", {"slot": slot},
+            "active_pid in (select pid from pg_stat_replication)",
+            {"slot": slot},
         )
         return bool(ended.rows)
 
     def drop(self, slot: str) -> Steps[bool]:
         """Drops the slot, and returns whether it existed. Raises the database's error if the slot is in use."""
         dropped = yield Sql(
-            "select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = :slot", {"slot": slot})
+            "select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = :slot", {"slot": slot}
+        )
         return bool(dropped.rows)
 
     def drop_publication(self) -> Steps[None]:
-        yield Sql(f"drop publication if exists \"{self.publication}\"", rows=False)
+        yield Sql(f'drop publication if exists "{self.publication}"', rows=False)
 
     def remove(self) -> Steps[None]:
         """Ends the reader, and drops slot and publication. End the relays first: if one comes back in between, this raises the
