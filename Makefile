@@ -19,7 +19,7 @@ MINUTES ?= 10
 CASES := kills freezes overlap outage handlers failing-key drop delay half-close stop leader full-disk clock slot server \
 	promote requests loops imports documents redis-flushed topic-deleted mosquitto-killed
 
-.PHONY: help env demo marketplace test test-all prepared versions newest models lint types imports docs pictures check bench bench-peers prove soak services services-down release lock clean
+.PHONY: help env demo marketplace test test-all prepared versions newest models lint format types imports docs pictures check bench bench-peers prove soak services services-down release lock clean
 
 help: ## list the tasks
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -86,8 +86,13 @@ pictures: $(STAMP) ## take the pictures of the dashboard from the demo, in Chrom
 
 check: lint types imports ## style, types and imports, without tests
 
-lint: $(STAMP) ## ruff
+lint: $(STAMP) ## ruff's rules and its format
 	@$(BIN)/ruff check .
+	$(BIN)/ruff format --check --quiet . || { echo "run \`make format\`" >&2; exit 1; }
+
+format: $(STAMP) ## let ruff format the code, and mend what it can
+	@$(BIN)/ruff check --quiet --fix-only .
+	$(BIN)/ruff format .
 
 types: $(STAMP) ## mypy, strict
 	@$(BIN)/mypy $(TYPED)
