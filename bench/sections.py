@@ -280,7 +280,7 @@ after a start also connects, and takes {after_start_ms} ms.
     "upgrade": """\
 ## Upgrade
 
-With {inbox_rows} inbox rows, `schema apply` carries over [the first release's tables](how-to/upgrade.md#from-deacb9c) in
+With {inbox_rows} inbox rows, `schema apply` carries over [the first release's tables](../CHANGELOG.md#upgrade-from-deacb9c) in
 {postgresql_s:spread} s on PostgreSQL, which is {ratio} times as long as `VACUUM FULL` of that inbox. On SQLite it takes
 {sqlite_s:spread} s. Checking that the tables fit, as each start and command does, takes {check_ms} ms on PostgreSQL.
 """,

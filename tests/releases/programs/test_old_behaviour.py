@@ -1,4 +1,4 @@
-"""What gave a right result under deacb9c gives it today, or has the way out that the upgrade page names."""
+"""What gave a right result under deacb9c gives it today, or has the way out that the changelog names."""
 
 import asyncio
 import contextlib
