@@ -1,6 +1,7 @@
-"""Writes a table of names and summaries above each list of docs/reference/python.md: ``python -m tests.docs.python_reference``.
+"""Makes docs/reference/python.md follow ``public.txt``: ``python -m tests.docs.python_reference``.
 
-Only the site expands the lists, so the tables are what a reader of the repository sees.
+It gives each class of the page its public members, and writes a table of names and summaries above each list. Only the site
+expands the lists, so the tables are what a reader of the repository sees. Public names in no list get the last section.
 """
 
 from __future__ import annotations
@@ -13,10 +14,13 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from tests.docs.pages import ROOT
+from tests.releases.surface.public import listed
 
-__all__ = ["PATH", "with_tables"]
+__all__ = ["PATH", "PUBLIC", "with_tables"]
 
 PATH = ROOT / "docs/reference/python.md"
+PUBLIC = listed()
+_FURTHER = "\n## Further public names\n"
 _LIST = re.compile(r"^(?:(?:\|.*\n)+\n)?(```\{eval-rst\}\n[^`]*```)", re.MULTILINE)
 _PLAIN = (type(None), bool, int, float, str)
 _DIRECTIVE = re.compile(r"^\.\. auto(\w+):: ([\w.]+)(?:::|\.)([\w.]+)(.*)\n((?: +:.*\n)*)", re.MULTILINE)
@@ -24,8 +28,48 @@ _DIRECTIVE = re.compile(r"^\.\. auto(\w+):: ([\w.]+)(?:::|\.)([\w.]+)(.*)\n((?: 
 
 
 def with_tables(page: str) -> str:
-    """Returns the page with its tables made anew."""
-    return _LIST.sub(lambda found: f"{_table(found[1])}\n{found[1]}", page)
+    """Returns the page with its members, its tables and its last section made anew."""
+    page = _DIRECTIVE.sub(_with_members, page.partition(_FURTHER)[0])
+    return _LIST.sub(lambda found: f"{_table(found[1])}\n{found[1]}", page) + _further(page)
+
+
+def _with_members(directive: re.Match[str]) -> str:
+    """Names the members that the site shows, which otherwise are all without an underscore."""
+    kind, module, name, _, options = directive.groups()
+    if kind != "class" or ":no-members:" in options:
+        return directive[0]
+    found = pkgutil.resolve_name(f"{module}:{name}")
+    owners = found.__mro__ if ":inherited-members:" in options else [found]
+    there = dict.fromkeys(member for owner in owners for member in _documentable(owner))
+    members = [one for one in there if one in PUBLIC.get(f"{module}.{name}", ()) and not one.startswith("_")]
+    kept = re.sub(r" +:(exclude-)?members:.*\n", "", options)
+    hidden = ", ".join(sorted(one for one in there if not one.startswith("_")))
+    option = f"   :members: {', '.join(members)}\n" if members else f"   :exclude-members: {hidden}\n" if hidden else ""
+    return directive[0].removesuffix(options) + kept + option
+
+
+def _documentable(owner: type) -> Iterator[str]:
+    """Yields what Sphinx finds in a class: its fields, its own names, and the attributes that have a docstring."""
+    if owner.__module__.startswith("bothends"):
+        yield from (*inspect.get_annotations(owner), *getattr(owner, "__members__", ()), *vars(owner))
+        yield from re.findall(r'^ +self\.(\w+)(?::.*)? = .*\n +"""', inspect.getsource(owner), re.MULTILINE)
+
+
+def _further(page: str) -> str:
+    shown = {f"{module}.{name.partition('.')[0]}" for _, module, name, *_ in _DIRECTIVE.findall(page)}
+    shown |= {name.replace("bothends.", "bothends.errors.") for name in shown}
+    members = {
+        name.removeprefix("bothends."): ", ".join(f"`{one}`" for one in PUBLIC[name] if not one.startswith("_"))
+        for name in PUBLIC
+        if name not in shown
+    }
+    rows = (
+        f"| {f'what `{name[:-2]}` gives' if name.endswith('->') else f'`{name}`'} | {text} |\n"
+        for name, text in members.items()
+        if text or not name.endswith("->")
+    )
+    head = "Each is below `bothends`. The guides show them where they are needed."
+    return f"{_FURTHER}\n{head}\n\n| Name | Members |\n| --- | --- |\n{''.join(rows)}"
 
 
 def _table(directives: str) -> str:
@@ -62,7 +106,7 @@ def _docstrings(kind: str, module: str, name: str, given: str, options: str) -> 
         for owner in found.__mro__ if ":inherited-members:" in options else [found]:
             for member, value in vars(owner).items():
                 function = value.fget if isinstance(value, property) else getattr(value, "__func__", value)
-                if not member.startswith("_") and inspect.isfunction(function):
+                if member in PUBLIC.get(f"{module}.{name}", ()) and member[0] != "_" and inspect.isfunction(function):
                     signature = "" if isinstance(value, property) else _signature(function)
                     yield f"{name}.{member}", function.__doc__ or "", signature
 

@@ -1,4 +1,4 @@
-"""docs/reference/python.md names everything that is public, and the docstrings from which it is made say everything."""
+"""docs/reference/python.md names what public.txt lists and nothing else, and its docstrings say everything."""
 
 import ast
 import importlib
@@ -13,7 +13,7 @@ import pytest
 
 from bothends.deprecated import Starred
 from tests.docs.pages import ROOT
-from tests.docs.python_reference import with_tables
+from tests.docs.python_reference import PUBLIC, with_tables
 
 MODULES = [
     "bothends",
@@ -44,7 +44,7 @@ def _names() -> Iterator[tuple[str, Any, bool]]:
             if isinstance(found, type) and not issubclass(found, Exception) and with_members:
                 for member, value in vars(found).items():
                     value = value.fget if isinstance(value, property) else getattr(value, "__func__", value)
-                    if not member.startswith("_") and inspect.isfunction(value):
+                    if member in PUBLIC.get(f"{module}.{name}", ()) and member[0] != "_" and inspect.isfunction(value):
                         yield f"{name}.{member}", value, True
 
 
@@ -64,6 +64,21 @@ def test_every_public_name_is_on_the_page() -> None:
     named |= set(re.findall(r"^- `(\w+)` ", PAGE, re.MULTILINE))  # what cannot be imported without Django's settings
     public = (name for module in MODULES for name in importlib.import_module(module).__all__ if not isinstance(name, Starred))
     assert set(public) - named == set()
+
+
+def test_the_page_has_only_listed_names() -> None:
+    listed = {*PUBLIC, *(f"{name}.{member}" for name, members in PUBLIC.items() for member in members)}
+    assert {f"{module}.{name}" for _, module, name, _ in DIRECTIVES} - listed == set(), "add it to public.txt"
+
+
+def test_a_member_is_shown_only_if_it_is_listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "check_reply" not in with_tables(PAGE)
+    monkeypatch.setitem(PUBLIC, "bothends.Outbox", [*PUBLIC["bothends.Outbox"], "check_reply"])
+    monkeypatch.setitem(PUBLIC, "bothends.ids.new", [])
+    page = with_tables(PAGE)
+    assert "| `Outbox.check_reply` | Raises" in page
+    assert re.search(r":members: .*check_reply", page)
+    assert "| `bothends.ids.new` |" in page
 
 
 def test_every_name_has_its_summary_for_readers_outside_the_site() -> None:

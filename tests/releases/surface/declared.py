@@ -49,9 +49,11 @@ def _formats(version: str) -> Surface:
         "contract_files": bool(_module("admin.contracts")),
     }
     files = [*migrations.glob("postgresql/*.sql"), *migrations.glob("sqlite/*.sql")]
+    named = {f"{file.parent.name}/{file.name}": file for file in files}
+    named |= {f"django/{file.name}": file for file in _PACKAGE.glob("django/migrations/[0-9]*.py")}
+    named |= {f"broker/{file.name}": file for file in _PACKAGE.glob("stores/postgresql/log_tables*.sql")}
     return {f"format {name}": {str(value)} for name, value in formats.items()} | {
-        f"migration {file.parent.name}/{file.name}": {f"sha256={hashlib.sha256(file.read_bytes()).hexdigest()[:16]}"}
-        for file in files
+        f"migration {name}": {f"sha256={hashlib.sha256(file.read_bytes()).hexdigest()[:16]}"} for name, file in named.items()
     }
 
 

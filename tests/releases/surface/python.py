@@ -16,6 +16,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from tests.releases.surface.lines import Surface
+from tests.releases.surface.public import MADE
 
 _ALWAYS = (
     "bothends",
@@ -25,18 +26,45 @@ _ALWAYS = (
 _PROTOCOL = re.compile(r"__(call|a?enter|a?exit|a?iter|await|len|getitem|contains|bool)__")
 _ADAPTERS = ("bothends.stores", "bothends.brokers", "bothends.testing.conformance")
 """Adapters live in this repository, so the types that these names lead to are its own affair."""
+_OBJECTS = ("bothends.django.outbox", "bothends.django.inbox")
+"""Objects whose classes have no public name."""
 _MISSING = object()
 
 
-def named_in(tree: Path) -> list[str]:
-    """Returns what the README, pages and examples of ``tree`` name, with the ``__all__`` of each module among that."""
+def texts_of(tree: Path) -> dict[Path, str]:
+    """Returns the README, pages and examples of ``tree``, without what a reader does not see."""
     files = [tree / "README.md", *tree.glob("docs/**/*.md"), *tree.glob("examples/**/*.md"), *tree.glob("examples/**/*.py")]
-    text = re.sub(r"<!--.*?-->", "", "\n".join(file.read_text() for file in files if "adr" not in file.parts), flags=re.S)
-    names = {*_ALWAYS, *re.findall(r"(?<!from )(?<!table )\bbothends(?:\.[A-Za-z]\w*)+", text)}
+    return {file: re.sub(r"<!--.*?-->", "", file.read_text(), flags=re.S) for file in files if "adr" not in file.parts}
+
+
+def names_in(text: str) -> set[str]:
+    """Returns what ``text`` imports from bothends, and all that looks like a dotted name of it."""
+    names = set(re.findall(r"(?<!from )(?<!table )\bbothends(?:\.[A-Za-z]\w*)+", text))
     for module, imported in re.findall(r"from (bothends[\w.]*) import (\([^)]*\)|[\w, ]+)", text):
         names |= {f"{module}.{name}" for name in re.findall(r"(?<!as )\b\w+", imported)}
-    names = {name for name in names if _is_in_module(name)}  # not the file bothends.toml
+    return names
+
+
+def named_in(tree: Path) -> list[str]:
+    """Returns what was public in a release without ``public.txt``: what its README, pages and examples name, with the
+    ``__all__`` of each module among that."""
+    names = {*_ALWAYS, *names_in("\n".join(texts_of(tree).values()))}
+    names = {name for name in names if is_in_module(name)}  # not the file bothends.toml
     return sorted(names | {f"{name}.{one}" for name in names for one in getattr(_find(name), "__all__", ())})
+
+
+def of_list(listed: dict[str, list[str]]) -> Surface:
+    """Describes the names and members of ``public.txt`` that exist, and nothing else."""
+    surface: Surface = {}
+    for way, members in listed.items():
+        own, wanted = f"python {way}", {f"python {joined(way, member)}" for member in members}
+        described = _described(way)
+        if _classes(way) and MADE not in members and own in described:
+            described = {own: described[own] - {"call"}} | {
+                line: facts for line, facts in described.items() if line.partition("(")[0] != own
+            }
+        surface |= {line: facts for line, facts in described.items() if line.partition("(")[0] in {own, *wanted}}
+    return surface
 
 
 def recorded(names: list[str]) -> Surface:
@@ -62,7 +90,7 @@ def _made_by_calls(names: list[str]) -> list[str]:
         one
         for name in names
         for owner in _classes(name)
-        for member in _members(owner)
+        for member in members_of(owner)
         for one in _types_of_call(getattr(owner, member, None))
         if one not in owner.__mro__
     }
@@ -84,7 +112,7 @@ def looked_up(then: Surface) -> Surface:
     return surface
 
 
-def _is_in_module(name: str) -> bool:
+def is_in_module(name: str) -> bool:
     return _find(name) is not _MISSING and (name == "bothends" or inspect.ismodule(_find(name.rpartition(".")[0])))
 
 
@@ -98,6 +126,8 @@ def _find(name: str):
 
 def _classes(way: str) -> list[type]:
     """Returns the classes whose members follow ``way``."""
+    if way in _OBJECTS:
+        return [type(_find(way))]
     if not way.endswith("->"):
         return [found] if inspect.isclass(found := _find(way)) else []
     name = way.removesuffix("->")
@@ -113,10 +143,10 @@ def _leads(way: str) -> Iterator[tuple[str, set[type]]]:
     if not way.endswith("->") and not inspect.isclass(_find(way)):
         yield way, _types_of_call(_find(way))
     for owner in _classes(way):
-        yield from ((_joined(way, member), _types_of_member(owner, member)) for member in _members(owner))
+        yield from ((joined(way, member), _types_of_member(owner, member)) for member in members_of(owner))
 
 
-def _joined(way: str, member: str) -> str:
+def joined(way: str, member: str) -> str:
     return way + member if way.endswith("->") else f"{way}.{member}"
 
 
@@ -128,8 +158,8 @@ def _described(way: str) -> Surface:
             return {}
         surface |= _of_value(f"python {way}", found)
     for owner in _classes(way):
-        for member in _members(owner):
-            name, found = f"python {_joined(way, member)}", getattr(owner, member, None)
+        for member in members_of(owner):
+            name, found = f"python {joined(way, member)}", getattr(owner, member, None)
             static = inspect.getattr_static(owner, member, None)
             surface |= _of_value(name, found, method=inspect.isfunction(static)) if callable(found) else {name: set()}
     return surface
@@ -212,7 +242,7 @@ def _is_ours(value) -> bool:
 
 
 @functools.cache
-def _members(owner: type) -> list[str]:
+def members_of(owner: type) -> list[str]:
     """Returns methods, attributes, fields and enum members. The tests of a suite are for pytest, not for programs."""
     names = {*getattr(owner, "__members__", ())}
     for base in filter(_is_ours, owner.__mro__):

@@ -1,12 +1,17 @@
 """Today's code has everything that a program for a release may use."""
 
+import re
+
 import pytest
 
 from tests.releases.listed import RELEASES, ROOT
+from tests.releases.rolling.record import RECORDED as GROUPS
 from tests.releases.stored.record import DATA
 from tests.releases.surface import formats, lines, recording
 
 each_release = pytest.mark.parametrize("release", RELEASES, ids=str)
+_HEX = re.compile(r"(?:X'|'\\x)((?:[0-9A-Fa-f]{2})+)'")
+_PATH = re.compile(r"(?<![\w.])/+(?:home|Users|root|work|tmp|var|private)/[\w./-]*")
 _RUN = ("json ", "probe ")
 _RESTORE = (
     "Give it back, as a deprecated name if it has a successor, and give new inputs a default. Never edit a recording "
@@ -35,6 +40,15 @@ def test_the_release_is_recorded_as_its_line_says(release):
     assert formats.of(surface).keys() == {"version", "tables", "embedded_log", "groups_file", "contract_files"}
     assert not formats.wrong_in_line(release, surface)
     assert release.first_line != any(name.startswith("migration ") for name in surface)
+
+
+@each_release
+def test_no_recording_has_a_path_of_the_machine_that_made_it(release):
+    files = [lines.path_of(release), *(DATA / release.commit).rglob("*.*"), *(GROUPS / release.commit).glob("*")]
+    texts = {file: file.read_text() for file in files}
+    # Dumps have binary values in hexadecimal.
+    texts = {file: text + "".join(repr(bytes.fromhex(one)) for one in _HEX.findall(text)) for file, text in texts.items()}
+    assert {str(file): found for file, text in texts.items() if (found := _PATH.findall(text))} == {}
 
 
 def test_names_flags_settings_routes_metrics_and_migrations_stay():
