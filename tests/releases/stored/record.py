@@ -11,10 +11,11 @@ import sqlite3
 import subprocess
 import sys
 import tempfile
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 from tests.releases.listed import RELEASES, ROOT, Release
+from tests.releases.stored.depot.sites import KINDS, WITH_DEPOT, Depot
 from tests.releases.stored.sites import SQLITE, Site
 
 DATA = Path(__file__).with_name("data")
@@ -27,7 +28,8 @@ def record(release: Release) -> None:
         return
     from tests.conftest import fresh_database
 
-    with tempfile.TemporaryDirectory() as scratch, fresh_database(os.environ["BOTHENDS_TEST_POSTGRESQL_URL"]) as database:
+    server = os.environ["BOTHENDS_TEST_POSTGRESQL_URL"]
+    with tempfile.TemporaryDirectory() as scratch, fresh_database(server) as database:
         out = Path(scratch, "out")
         for name, url in (("sqlite", SQLITE), ("postgresql", database)):
             Path(scratch, name).mkdir()
@@ -37,6 +39,12 @@ def record(release: Release) -> None:
             if release.first_line and url == SQLITE:  # the next release took these tables for its own
                 site.python_of(RELEASES[1], "-m", "bothends", "schema", "apply")
                 _write(site, out / name / "stamped.sql", _sqlite_dump(site.folder / "shop.db"))
+        for name, kind in KINDS.items() if release in WITH_DEPOT else ():
+            Path(scratch, name).mkdir()
+            with fresh_database(server) if kind.on_postgresql else nullcontext(SQLITE) as url:
+                depot = Depot(release, kind, Path(scratch, name), url)
+                depot.leave()
+                _save_depot(depot, out / name)
         shutil.copytree(out, DATA / release.commit)
 
 
@@ -45,7 +53,23 @@ def load(site: Site, *, stamped: bool = False) -> None:
     folder = DATA / site.release.commit / ("sqlite" if site.database == SQLITE else "postgresql")
     shutil.copytree(folder, site.folder, ignore=shutil.ignore_patterns("*.sql"), dirs_exist_ok=True)
     _sqlite_load(site.folder / "events.db", (folder / "events.sql").read_text())
-    dump = (folder / ("stamped.sql" if stamped else "shop.sql")).read_text()
+    _load_database(site, (folder / ("stamped.sql" if stamped else "shop.sql")).read_text())
+
+
+def load_depot(depot: Depot, name: str) -> None:
+    """Fills an empty depot with what its release has recorded under ``name``."""
+    folder = DATA / depot.release.commit / name
+    shutil.copytree(folder, depot.folder, ignore=shutil.ignore_patterns("*.sql"), dirs_exist_ok=True)
+    if (folder / "events.sql").exists():
+        _sqlite_load(_log_of(depot), (folder / "events.sql").read_text())
+    _load_database(depot, (folder / "shop.sql").read_text())
+
+
+def _log_of(depot):
+    return depot.folder / ("shop.db-events" if depot.kind.django else "events.db")
+
+
+def _load_database(site, dump):
     if site.database == SQLITE:
         _sqlite_load(site.folder / "shop.db", dump)
         return
@@ -55,13 +79,24 @@ def load(site: Site, *, stamped: bool = False) -> None:
         connection.execute(dump)
 
 
-def _save(site, out):
+def _save_databases(site, log_file, out):
     out.mkdir(parents=True)
     dump = _sqlite_dump(site.folder / "shop.db") if site.database == SQLITE else _postgresql_dump(site.database)
     _write(site, out / "shop.sql", dump)
-    with closing(sqlite3.connect(site.folder / "events.db")) as log, log:
-        log.execute("update meta set value = substr(value, 1, 16) where name = 'probe'")
-    _write(site, out / "events.sql", _sqlite_dump(site.folder / "events.db"))
+    if log_file.exists():
+        with closing(sqlite3.connect(log_file)) as log, log:
+            log.execute("update meta set value = substr(value, 1, 16) where name = 'probe'")
+        _write(site, out / "events.sql", _sqlite_dump(log_file))
+
+
+def _save_depot(depot, out):
+    _save_databases(depot, _log_of(depot), out)
+    if (queues := depot.folder / "queues.json").exists():
+        _write(depot, out / queues.name, queues.read_text())
+
+
+def _save(site, out):
+    _save_databases(site, site.folder / "events.db", out)
     shutil.copy(site.folder / "outside.txt", out)
     if site.release.contract_files:
         shutil.copytree(site.folder / "contracts", out / "contracts")

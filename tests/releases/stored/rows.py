@@ -11,15 +11,21 @@ _RENAMED = {("blocked_keys", "drainer"): "worker"}
 
 def tables(site):
     """Returns the rows of each table by its name without prefix, and the counters of ids as the table ``counters``."""
-    if site.database == SQLITE:
-        return _of_file(site.folder / "shop.db")
+    return of_file(site.folder / "shop.db") if site.database == SQLITE else of_postgresql(site.database, "bothends", "public")
+
+
+def of_postgresql(url, *schemas):
     import psycopg
     from psycopg.rows import dict_row
+    from psycopg.types.string import TextLoader
 
-    with psycopg.connect(site.database, row_factory=dict_row) as connection:
+    with psycopg.connect(url, row_factory=dict_row) as connection:
+        if "bothends_broker" in schemas:  # it has the time 'infinity'
+            connection.adapters.register_loader("timestamptz", TextLoader)
         names = connection.execute(
             "select relname, oid::regclass::text as whole from pg_class where relkind in ('r', 'p') and not relispartition "
-            "and relnamespace in (to_regnamespace('bothends'), to_regnamespace('public'))"
+            "and relnamespace::regnamespace::text = any(%s)",
+            [list(schemas)],
         ).fetchall()
         found = {one["relname"]: connection.execute(f"select * from {one['whole']}").fetchall() for one in names}
         counters = connection.execute("select sequencename, last_value from pg_sequences order by 1, 2").fetchall()
@@ -28,11 +34,11 @@ def tables(site):
 
 def log(site):
     """Returns the embedded log's topics and records."""
-    found = _of_file(site.folder / "events.db")
+    found = of_file(site.folder / "events.db")
     return {name: found[name] for name in ("topics", "partitions", "records")}
 
 
-def _of_file(path):
+def of_file(path):
     with closing(sqlite3.connect(path)) as connection:
         names = [name for (name,) in connection.execute("select name from sqlite_master where type = 'table'")]
         connection.row_factory = sqlite3.Row
@@ -87,8 +93,9 @@ def check_every_kind_is_there(found, release):
         assert count("blocked_keys", "state")["gap"] == count("inbox", "id")["marked-1"] == 1
 
 
-def check_nothing_is_lost(before, after):
-    """Checks that each row is still there, with the value of each column. Only three tables may have more rows."""
+def check_nothing_is_lost(before, after, may_grow=()):
+    """Checks that each row is still there, with the value of each column. Only three tables may have more rows,
+    and those in ``may_grow``."""
     for table, rows in before.items():
         assert table in after
         if not rows:
@@ -99,10 +106,14 @@ def check_nothing_is_lost(before, after):
             for row in rows
             if (table, row.get("name")) != ("meta", "schema_version")
         )
-        new = Counter(tuple(row[column] for column in columns) for row in after[table])
+        new = Counter(tuple(_hashable(row[column]) for column in columns) for row in after[table])
         assert not old - new, f"{table} lost rows of {columns}; it has gained {new - old}"
-        assert table in ("meta", "counters", "audit") or old == new, table
+        assert table in ("meta", "counters", "audit", *may_grow) or old == new, table
 
 
 def _today(table, column, value):
-    return "unavailable" if (table, column, value) == ("held", "state", "place") else value
+    return "unavailable" if (table, column, value) == ("held", "state", "place") else _hashable(value)
+
+
+def _hashable(value):
+    return tuple(value) if isinstance(value, list) else value
