@@ -1,4 +1,4 @@
-"""Runs ``shop.py`` with the last release ("old") and with today's code ("new"), and looks at what they do."""
+"""Runs ``shop.py`` with a release ("old") and with today's code ("new"), and looks at what they do."""
 
 import json
 import shutil
@@ -17,7 +17,6 @@ from bothends.brokers.contract import Outgoing
 from bothends.stores import open_store
 from bothends.testing.conformance.members import publish
 from tests.programs.processes import running
-from tests.releases.listed import RELEASES
 from tests.waiting import HANG_S, until
 
 CONSUMERS = ("charge", "ledger")
@@ -39,18 +38,18 @@ class Line(NamedTuple):
 
 
 @contextmanager
-def deployed(folder, name, database, broker, source):
+def deployed(release, folder, name, database, broker, source):
     """Yields a deployment in which nothing runs yet. Ends its processes, and deletes its topics."""
     with ExitStack() as stack:
-        deployment = Deployment(stack, folder, name, database, broker, source)
+        deployment = Deployment(stack, release, folder, name, database, broker, source)
         yield deployment
         if not broker.startswith("kafka"):  # which forgets them by itself
             deployment.forget_groups()
 
 
 class Deployment:
-    def __init__(self, stack, folder, name, database, broker, source):
-        self._stack, self._folder, self._source = stack, folder, source
+    def __init__(self, stack, release, folder, name, database, broker, source):
+        self._stack, self._release, self._folder, self._source = stack, release, folder, source
         self._names = [f"{name}.{consumer}" for consumer in CONSUMERS]
         """Of the topics, and of their groups."""
         self._on_sqlite = database.startswith("sqlite")
@@ -60,7 +59,7 @@ class Deployment:
         self._producers = {}
         self._variables = {
             "SHOP_NAME": name,
-            "SHOP_OLD_TREE": str(RELEASES[-1].tree()),
+            "SHOP_OLD_TREE": str(release.tree()),
             "BOTHENDS_APP": "shop",
             "BOTHENDS_DATABASE_URL": database,
             "BOTHENDS_BROKER_URL": broker,
@@ -94,7 +93,7 @@ class Deployment:
     # Processes
 
     def _python(self, code, *arguments):
-        path = {"PYTHONPATH": RELEASES[-1].environment()["PYTHONPATH"]} if code == "old" else {}
+        path = {"PYTHONPATH": self._release.environment()["PYTHONPATH"]} if code == "old" else {}
         return running(self._folder, *arguments, **self._variables, **path)
 
     def command(self, code, *arguments):

@@ -1,14 +1,17 @@
-"""Upgrades from the last release without a stop: its processes and today's work side by side on the migrated database."""
+"""Upgrades from a release without a stop: its processes and today's work side by side on the migrated database."""
 
 from collections import Counter, defaultdict
 
 import pytest
 
 from tests.brokers.patience import be_patient
+from tests.releases.listed import RELEASES
 from tests.releases.rolling.deployment import CONSUMERS, deployed
 
 pytestmark = pytest.mark.history
 needs = pytest.mark.needs
+ROLLING = [release for release in RELEASES if not release.first_line]
+"""The upgrade page promises it from each of these. The last one alone would often meet no migration."""
 
 
 @pytest.fixture(autouse=True)
@@ -27,10 +30,11 @@ def _patient(monkeypatch):
         pytest.param("pg_database", "amqp_url", "wal", 1, id="postgresql-rabbitmq", marks=needs("postgresql", "amqp")),
     ],
 )
-def test_nothing_is_lost_or_doubled(request, tmp_path, topic_prefix, database, broker, source, runs):
+@pytest.mark.parametrize("release", ROLLING, ids=str)
+def test_nothing_is_lost_or_doubled(release, request, tmp_path, topic_prefix, database, broker, source, runs):
     database = request.getfixturevalue(database) if database else f"sqlite:///{tmp_path}/shop.db"
     broker = request.getfixturevalue(broker) if broker else f"embedded:///{tmp_path}/events.db"
-    with deployed(tmp_path, f"{topic_prefix}shop", database, broker, source) as shop:
+    with deployed(release, tmp_path, f"{topic_prefix}shop", database, broker, source) as shop:
         shop.command("old", "schema", "apply")
         shop.command("old", "topics", "create")
         shop.start("old", runs)
@@ -39,7 +43,7 @@ def test_nothing_is_lost_or_doubled(request, tmp_path, topic_prefix, database, b
 
         columns = shop.columns()
         shop.command("new", "schema", "apply")
-        assert columns - shop.columns() == set(), "the last release may use these columns, also where this test does not"
+        assert columns - shop.columns() == set(), "the release may use these columns, also where this test does not"
         shop.see_work("old")
         shop.start("new", runs)
         shop.see_work("old", "new")
