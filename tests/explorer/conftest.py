@@ -5,6 +5,7 @@ import pytest
 from bothends.testing.opened import open_now
 from tests.brokers.conftest import nowhere  # noqa: F401
 from tests.explorer.folders import Folder
+from tests.explorer.warm import warmed
 from tests.waiting import HANG_S
 
 
@@ -26,14 +27,20 @@ def _with_time_for_threads() -> Iterator[None]:
         yield
 
 
-@pytest.fixture
-def lite(tmp_path):
-    return Folder(tmp_path)
+@pytest.fixture(scope="module")
+def warm():
+    with warmed() as made:
+        yield made
 
 
 @pytest.fixture
-def server(tmp_path, pg_database):
-    return Folder(tmp_path, pg_database)
+def lite(tmp_path, warm):
+    return Folder(tmp_path, warm=warm)
+
+
+@pytest.fixture
+def server(tmp_path, pg_database, warm):
+    return Folder(tmp_path, pg_database, warm)
 
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))])

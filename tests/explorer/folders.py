@@ -3,14 +3,12 @@
 import json
 import os
 import sqlite3
-import subprocess
-import sys
 import textwrap
 from contextlib import closing
 
 import psycopg
 
-from tests.waiting import HANG_S
+from tests.explorer.warm import cold
 
 TABLES = """
 create table orders (id integer primary key, cents integer not null, paid boolean not null);
@@ -22,7 +20,9 @@ create table unsent (id integer primary key);
 
 
 class Folder:
-    def __init__(self, path, url=None):
+    def __init__(self, path, url=None, warm=None):
+        """With ``warm``, the check of a function is forked from it. A test of what is imported when sets it to None."""
+        self.warm = warm
         self.path, self.url = path, url or f"sqlite:///{path}/shop.db"
         with self.connect() as db:
             db.executescript(TABLES) if url is None else db.execute(TABLES)
@@ -46,14 +46,10 @@ class Folder:
         environment = {
             name: value for name, value in os.environ.items() if not name.startswith(("BOTHENDS", "DJANGO", "PYTEST"))
         }
-        return subprocess.run(
-            [sys.executable, "-B", "-m", *arguments],
-            cwd=self.path,
-            env=environment | {"DATABASE_URL": self.url},
-            capture_output=True,
-            text=True,
-            timeout=3 * HANG_S,
-        )
+        environment["DATABASE_URL"] = self.url
+        if self.warm is not None and arguments[:2] == ("bothends", "check") and arguments[2].partition(":")[2]:
+            return self.warm.run(["-m", *arguments], self.path, environment, arguments[2].split(":")[:1])
+        return cold(["-m", *arguments], self.path, environment)
 
     def check(self, *arguments):
         """Returns the causes, after making sure that the user's database is unchanged."""

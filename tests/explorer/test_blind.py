@@ -7,14 +7,12 @@ remedies and nothing else. ``proof.py`` judges any of them without the explorer,
 import json
 import os
 import shutil
-import subprocess
-import sys
 import tomllib
 from pathlib import Path
 
 import pytest
 
-from tests.waiting import HANG_S
+from tests.explorer.warm import cold
 
 BLIND = Path(__file__).with_name("blind")
 PROGRAMS = {path.parent.name: tomllib.loads(path.read_text()) for path in sorted(BLIND.glob("*/program.toml"))}
@@ -26,28 +24,32 @@ NAMES = [
 
 class Program:
     def __init__(self, name, variant, folder, request):
-        self.folder, self.about = folder, PROGRAMS[name]
+        self.folder, self.about, self.warm = folder, PROGRAMS[name], request.getfixturevalue("warm")
         shutil.copytree(BLIND / name, folder, dirs_exist_ok=True)
         for shared in BLIND.glob("*.py"):
             shutil.copy(shared, folder)
         shutil.copy(folder / f"{variant}.py", folder / "app.py")
         self.url = request.getfixturevalue("pg_database") if self.about["database"] == "postgresql" else ""
         if (folder / "prepare.py").exists():
-            assert (done := self.run("prepare.py")).returncode == 0, done.stderr
+            assert (done := self.run("prepare.py", imports=["prepare"])).returncode == 0, done.stderr
 
-    def run(self, *arguments):
+    def run(self, *arguments, imports):
         environment = {name: value for name, value in os.environ.items() if not name.startswith(("BOTHENDS", "DJANGO"))}
         environment |= self.about.get("env", {}) | ({"DATABASE_URL": self.url} if self.url else {})
-        return subprocess.run(
-            [sys.executable, *arguments], cwd=self.folder, env=environment, capture_output=True, text=True, timeout=3 * HANG_S
-        )
+        if imports is None:
+            return cold(arguments, self.folder, environment)
+        return self.warm.run(arguments, self.folder, environment, imports)
 
-    def causes(self):
-        done = self.run(
-            "-m", "bothends", "check", "--json", *(one.replace("{url}", self.url) for one in self.about["arguments"])
-        )
+    def causes(self, *, afresh=False):
+        """With ``afresh`` the check starts in a new interpreter, as a user's does."""
+        arguments = [one.replace("{url}", self.url) for one in self.about["arguments"]]
+        done = self.run("-m", "bothends", "check", "--json", *arguments, imports=None if afresh else ["app"])
         assert done.returncode in (0, 1), done.stderr
         return sorted({finding["cause"] for case in json.loads(done.stdout)["cases"] for finding in case["findings"]})
+
+    def proof(self):
+        hooked = ["requests", "httpx", "celery"] if "proving_a" in (self.folder / "proof.py").read_text() else []
+        return self.run("proof.py", imports=["proof", "app", *hooked])
 
 
 def test_there_are_thirty():
@@ -57,13 +59,23 @@ def test_there_are_thirty():
 @pytest.mark.parametrize("name", NAMES)
 def test_the_bug_is_found_and_real(name, tmp_path, request):
     program = Program(name, "wrong", tmp_path, request)
-    assert program.causes() == PROGRAMS[name]["causes"]
-    assert (done := program.run("proof.py")).returncode == 1, done.stdout + done.stderr
+    assert program.causes(afresh=True) == PROGRAMS[name]["causes"]
+    assert (done := program.proof()).returncode == 1, done.stdout + done.stderr
+
+
+@pytest.fixture(scope="module")
+def judged():
+    """The causes and the proof's result, by program and text: some remedies lead to the twin, letter for letter."""
+    return {}
 
 
 @pytest.mark.parametrize("variant", ["right", "mended"])
 @pytest.mark.parametrize("name", NAMES)
-def test_the_twin_and_the_remedy_are_silent_and_right(name, variant, tmp_path, request):
-    program = Program(name, variant, tmp_path, request)
-    assert program.causes() == []
-    assert (done := program.run("proof.py")).returncode == 0, done.stdout + done.stderr
+def test_the_twin_and_the_remedy_are_silent_and_right(name, variant, tmp_path, request, judged):
+    key = name, (BLIND / name / f"{variant}.py").read_text()
+    if key not in judged:
+        program = Program(name, variant, tmp_path, request)
+        judged[key] = program.causes(), program.proof()
+    causes, done = judged[key]
+    assert causes == []
+    assert done.returncode == 0, done.stdout + done.stderr

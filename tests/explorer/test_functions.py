@@ -374,6 +374,7 @@ def test_the_fixture_with_pytest_django(project):
 
 
 def test_nothing_is_left_in_the_folder(lite):
+    lite.warm = None
     lite.write("tasks.py", TASKS)
     lite.check("tasks:charge_order", "--call", "7")
     assert sorted(path.name for path in lite.path.iterdir()) == ["shop.db", "tasks.py"]

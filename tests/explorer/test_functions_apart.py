@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.explorer.folders import Folder
 from tests.explorer.test_functions import KEY, PAY, TWIN, VIEWS, project  # noqa: F401
 
 CONNECT = """
@@ -52,6 +51,7 @@ def test_a_connection_that_was_open(folder, code, causes):
     ids=["by itself", "behind an engine"],
 )
 def test_psycopg2_that_is_imported_in_the_call(server, body, causes):
+    server.warm = None
     server.write("app.py", f"URL, ADD = {server.url!r}, 'update stock set units = units + 1'\ndef f(): {body}")
     assert server.check("app:f") == causes, server.report
 
@@ -254,9 +254,8 @@ def test_what_a_response_does(project, last, causes):  # noqa: F811
     assert project.check(*PAY) == causes, project.report
 
 
-def test_a_managed_server(tmp_path, pg_database):
+def test_a_managed_server(server, pg_database):
     """The role is no superuser, and the database has settings, an extension and a schema that are not its own."""
-    server = Folder(tmp_path, pg_database)
     name = pg_database.rpartition("/")[2]
     with server.connect() as db:
         db.execute(f"""

@@ -77,6 +77,7 @@ def test_two_requests_must_not_both_get_the_one_seat(lite, condition, causes):
 
 
 def test_a_module_that_is_imported_late_forgets_too(lite):
+    lite.warm = None
     lite.write(
         "billing.py",
         """
