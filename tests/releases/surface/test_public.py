@@ -1,5 +1,6 @@
 """``public.txt`` names only what exists, and has every name that the pages and examples use."""
 
+import functools
 import inspect
 import pkgutil
 import re
@@ -50,18 +51,24 @@ def _is_code(name):
     return python.is_in_module(name)
 
 
+@functools.cache
+def _unlisted_by_class():
+    found = {name: pkgutil.resolve_name(name) for name in LISTED if "->" not in name and not name.startswith("bothends.django")}
+    return {name: {*python.members_of(one)} - {*LISTED[name]} for name, one in found.items() if inspect.isclass(one)}
+
+
 def unlisted_members(text):
     """Returns the members that ``text`` uses on a listed class, or on an object whose name or assignment tells its class."""
-    found = set()
-    for name, members in LISTED.items():
-        if "->" in name or name.startswith("bothends.django") or not inspect.isclass(owner := pkgutil.resolve_name(name)):
+    found, after_a_dot = set(), set(re.findall(r"\.(\w+)", text))
+    for name, unlisted in _unlisted_by_class().items():
+        if not unlisted & after_a_dot or not any(word in text for word in (name.rpartition(".")[2], _USUAL.get(name, name))):
             continue
         short = name.rpartition(".")[2]
         made = rf"(?:\b{short}|\.consumer)\(" if short == "Consumer" else rf"\b{short}\("
         holders = {short, _USUAL.get(name, short)}
-        holders |= {*re.findall(rf"(\w+) = [\w.]*{made}", text), *re.findall(rf"{made}.*\) as (\w+)", text)}
+        holders |= {*re.findall(rf"\b(\w+) = [\w.]*{made}", text), *re.findall(rf"{made}.*\) as (\w+)", text)}
         used = re.findall(rf"(?:(?<![\w\"'-])(?:{'|'.join(holders)})|{made}[^()]*\))\.(\w+)(?![\w.-]*[\"'])", text)
-        found |= {f"{name}.{one}" for one in used if one in python.members_of(owner) and one not in members}
+        found |= {f"{name}.{one}" for one in used if one in unlisted}
     return found
 
 
