@@ -16,6 +16,7 @@ from bothends.explorer.findings.causes import Cause
 from bothends.testing import Harness, Scenario
 from tests.explorer.bookings import Booking
 from tests.explorer.planted.events import ONE, STOCK, TWO, Cancelled, Paid, StockMoved
+from tests.explorer.replaying import FAILED_STATEMENT, replay
 
 THREE = Paid("1003", 3)
 AGAIN = Paid("1001", 4)
@@ -155,7 +156,7 @@ def test_a_swallowed_error_is_found() -> None:
             except sqlite3.Error:
                 continue
 
-    report = explore(service, [ONE, TWO], start=tables)
+    report = replay(FAILED_STATEMENT, service, [ONE, TWO], start=tables)
     assert Cause.SWALLOWED in {finding.cause for finding in report.findings}, str(report)
 
 

@@ -10,6 +10,7 @@ from bothends.explorer import answering, explore, recorded
 from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid, StockMoved
+from tests.explorer.replaying import NO_FAULT, replay
 
 
 class Gateway:
@@ -166,5 +167,5 @@ def test_a_time_to_live_is_no_eviction():
 def test_one_key_for_equal_calls_of_two_messages_is_noted():
     service = Service("calls")
     service.consumer("refunds").handle(Paid)(lambda paid, ctx: gateway.refund(5, idempotency_key="refund"))
-    (note,) = explore(service, [ONE, TWO]).notes
+    (note,) = replay(NO_FAULT, service, [ONE, TWO]).notes
     assert note.startswith("several messages make the same call with the same key")

@@ -22,6 +22,7 @@ from bothends.explorer.simulations import ANOTHER_DAY_S, Simulation
 from bothends.explorer.world.boundaries import Fault
 from tests.explorer.planted import identities, marks, outside
 from tests.explorer.planted.events import ONE, TWO, Paid
+from tests.explorer.replaying import DUPLICATE, NO_FAULT, replay
 from tests.explorer.test_found import shop
 from tests.testing.background import library_thread
 from tests.waiting import HANG_S
@@ -38,7 +39,7 @@ def test_the_same_seed_gives_the_same_story(plant: Any) -> None:
 
 def test_another_seed_finds_the_same_with_other_dice() -> None:
     plant = identities.PLANTS[0]
-    reports = [explore(plant.make(True), plant.events, start=plant.start, seed=seed) for seed in (1, 2)]
+    reports = [replay(DUPLICATE, plant.make(True), plant.events, start=plant.start, seed=seed) for seed in (1, 2)]
     assert reports[0].findings[0].cause is reports[1].findings[0].cause
     assert (reports[0].seed, reports[1].seed) == (1, 2)
 
@@ -151,7 +152,7 @@ def test_what_does_not_repeat_is_said() -> None:
         for _ in range(kept.tell() % 3):
             ctx.connection.execute("select 1")
 
-    report = explore(service, [ONE])
+    report = replay(NO_FAULT, service, [ONE])
     assert "do not pass the same boundaries" in report.notes[0]
     assert explore(marks.PLANTS[1].make(False), [ONE], start=marks.start).notes == ()
 

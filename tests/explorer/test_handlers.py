@@ -20,6 +20,7 @@ from bothends.explorer import explore, recorded
 from bothends.explorer.findings.causes import Cause
 from tests.explorer.bookings import Booking
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid, StockMoved
+from tests.explorer.replaying import DUPLICATE, NO_FAULT, replay
 
 
 class Desk:
@@ -157,7 +158,7 @@ def test_a_consumer_that_acknowledges_first_is_left_alone_and_named() -> None:
     def count(paid: Paid, ctx: Context[sqlite3.Connection]) -> None:
         ctx.connection.execute("update stock set units = units - 1")
 
-    report = explore(service, [ONE], start=tables)
+    report = replay(NO_FAULT, service, [ONE], start=tables)
     assert "telemetry.count acknowledges first" in report.notes[0]
 
 
@@ -173,7 +174,7 @@ def test_events_with_a_delay_come_when_their_time_has_come() -> None:
         db.execute("begin")
         service.outbox.add(db, ONE, delay=timedelta(hours=3))
 
-    report = explore(service, start=start)
+    report = replay(DUPLICATE, service, start=start)
     assert report.findings, str(report)
     assert any(line.text == "gets planted.paid #1" for line in report.findings[0].story)
 
@@ -194,7 +195,7 @@ def test_modules_that_register_handlers_are_imported(tmp_path: Any, monkeypatch:
     monkeypatch.syspath_prepend(str(tmp_path))
     import explored_app  # type: ignore[import-not-found]
 
-    assert explore(explored_app.shop, [ONE]).boundaries > 30
+    assert replay(NO_FAULT, explored_app.shop, [ONE]).boundaries > 30
 
 
 def test_a_session_that_the_handler_commits_is_only_flushed() -> None:

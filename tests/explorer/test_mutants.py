@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager
 from typing import Any
 
@@ -16,6 +16,7 @@ from bothends.explorer.databases.saved_states import Masks, masks_of
 from bothends.explorer.findings.judging import judge
 from bothends.explorer.searching import singles
 from bothends.explorer.simulations import ANOTHER_DAY_S, Ending, Simulation
+from bothends.explorer.world.boundaries import Fault, Kind
 from tests.explorer.mutants import MUTANTS, Mutant
 from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
 
@@ -97,6 +98,26 @@ def failing() -> Service:
 
 
 SERVICES = (plain, effects, failing)
+SHOWN_BY = {
+    "a copy replaces the inbox row": (plain, Kind.COMMIT, Fault.CRASH_AFTER),
+    "waiting keys are not seen": (plain, Kind.SQL, Fault.FAILS),
+    "waiting keys are ignored": (plain, Kind.SQL, Fault.FAILS),
+    "a failed COMMIT passes": (plain, Kind.COMMIT, Fault.FAILS),
+    "an outage ends a batch as done": (plain, Kind.COMMIT, Fault.FAILS),
+    "an effect is not recorded before the call": (effects, Kind.CALL, Fault.CRASH_AFTER),
+    "an effect that is done is called again": (effects, Kind.COMMIT, Fault.FAILS),
+    "an unknown effect is called again unasked": (effects, Kind.CALL, Fault.HAPPENED),
+    "an effect in progress is called again unasked": (effects, Kind.CALL, Fault.CRASH_AFTER),
+    "an effect's key is made anew": (effects, Kind.CALL, Fault.CRASH_AFTER),
+    "the other side's error is taken for a no": (effects, Kind.CALL, Fault.HAPPENED),
+    "the relay marks before the confirmation": (plain, Kind.COMMIT, Fault.CRASH_AFTER),
+    "the relay forgets failures": (plain, Kind.PUBLISH, Fault.FAILS),
+    "after a failure all in flight counts as confirmed": (plain, Kind.PUBLISH, Fault.FAILS),
+    "the client reports before it has written": (plain, Kind.COMMIT, Fault.CRASH_AFTER),
+    "a rewind is forgotten": (plain, Kind.ACK, Fault.LOST_ACK),
+    "the position is stored before anything is done": (plain, Kind.COMMIT, Fault.CRASH_AFTER),
+}
+"""The service and the fault to try first. The other mutants show in an undisturbed run, or not at all."""
 
 
 @contextmanager
@@ -128,8 +149,8 @@ def right() -> Right:
     return found
 
 
-def caught(make: Callable[[], Service], right: Right) -> str | None:
-    """The first history that ends otherwise than it should."""
+def caught(make: Callable[[], Service], right: Right, only: Container[tuple[Kind, Fault]] | None = None) -> str | None:
+    """The first history that ends otherwise than it should, of all or of those with ``only`` these faults."""
     undisturbed, masks = right[make.__name__]
     try:
         with opened(make) as simulation:
@@ -137,6 +158,8 @@ def caught(make: Callable[[], Service], right: Right) -> str | None:
             if not judge(undisturbed, ending, masks).ok:
                 return "undisturbed"
             for candidate in singles(ending.recording.boundaries, set()):
+                if only is not None and (ending.recording.boundaries[candidate.number].kind, candidate.fault) not in only:
+                    continue
                 plan = {candidate.number: candidate.fault}
                 if not judge(undisturbed, simulation.run(plan), masks).ok:
                     return f"{candidate.fault.value} at {ending.recording.boundaries[candidate.number].text[:40]}"
@@ -153,11 +176,14 @@ def test_the_product_as_it_is_survives(make: Callable[[], Service], right: Right
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)
 def test_the_mutant_is_caught(mutant: Mutant, right: Right, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mutant.owner, mutant.attribute, mutant.replace(getattr(mutant.owner, mutant.attribute)))
-    found = next((how for make in SERVICES if (how := caught(make, right)) is not None), None)
+    shown = SHOWN_BY.get(mutant.name)
+    likely = [(shown[0], [shown[1:]])] if shown else [(make, []) for make in SERVICES]
+    searches = [*likely, *((make, None) for make in SERVICES)]
+    found = next((how for make, only in searches if (how := caught(make, right, only)) is not None), None)
     assert (found is None) == (mutant.name in EQUIVALENT), found
 
 
 def test_nine_in_ten_are_caught() -> None:
     assert len(MUTANTS) >= 50
     assert len(EQUIVALENT) <= len(MUTANTS) / 10
-    assert {mutant.name for mutant in MUTANTS} >= EQUIVALENT.keys()
+    assert {mutant.name for mutant in MUTANTS} >= EQUIVALENT.keys() | SHOWN_BY.keys()

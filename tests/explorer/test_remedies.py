@@ -14,6 +14,7 @@ from bothends.explorer import explore, recorded
 from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
+from tests.explorer.replaying import CRASH_AFTER_CALL, DUPLICATE, FAILED_STATEMENT, NO_FAULT, replay
 
 TABLES = """
 create table stock (units integer not null);
@@ -70,6 +71,14 @@ CASES: list[tuple[Cause, str, str, dict[str, Any]]] = [
     (Cause.FAILS, "raise ValueError('not for us')", "{0}", {}),
     (Cause.ENDED_TRANSACTION, f"{TAKE}\nctx.connection.commit()", TAKE, {}),
 ]
+SHOWN_BY = {
+    CALL: CRASH_AFTER_CALL,
+    Cause.CALL_WITH_NEW_KEY: CRASH_AFTER_CALL,
+    Cause.NEW_IDENTITY: DUPLICATE,
+    Cause.SWALLOWED: FAILED_STATEMENT,
+    Cause.FAILS: NO_FAULT,
+    Cause.ENDED_TRANSACTION: NO_FAULT,
+}
 
 
 def served(body: str, **options: Any) -> Service:
@@ -101,7 +110,7 @@ def tables(db: Any) -> None:
 
 @pytest.mark.parametrize(("cause", "wrong", "mended", "options"), CASES, ids=lambda value: getattr(value, "name", ""))
 def test_a_remedy_runs_as_printed(cause: Cause, wrong: str, mended: str, options: dict[str, Any]) -> None:
-    before = explore(served(wrong, inbox=options.get("inbox", True)), [ONE, TWO], start=tables)
+    before = replay(SHOWN_BY[cause], served(wrong, inbox=options.get("inbox", True)), [ONE, TWO], start=tables)
     assert cause in {finding.cause for finding in before.findings}, str(before)
     remedy = next(finding.remedy for finding in before.findings if finding.cause is cause)
     after = explore(served(mended.format(*re.findall("`([^`]+)`", remedy)), **options), [ONE, TWO], start=tables)

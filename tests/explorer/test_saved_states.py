@@ -23,6 +23,7 @@ from bothends.stores.sqlite.connection import SqliteConnection
 from bothends.stores.steps import run
 from bothends.testing.guard import Where
 from tests.explorer.planted.events import ONE, TWO, Cancelled, Paid
+from tests.explorer.replaying import DUPLICATE, replay
 
 
 def of(**rows: Sequence[tuple[str, ...]]) -> SavedState:
@@ -243,7 +244,7 @@ def test_an_invariant_finds_what_the_comparison_finds_as_well() -> None:
     def not_below_zero(db: sqlite3.Connection) -> bool:
         return bool(db.execute("select units >= 0 from stock").fetchone()[0])
 
-    report = explore(service, [ONE], start=start, invariant=not_below_zero)
+    report = replay(DUPLICATE, service, [ONE], start=start, invariant=not_below_zero)
     assert any("the invariant does not hold" in line for line in report.findings[0].ending)
 
 

@@ -12,6 +12,7 @@ from bothends.explorer import explore, recorded
 from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Cancelled, Paid, Priced, StockMoved
+from tests.explorer.replaying import CRASH_AFTER_CALL, FAILED_COMMIT, REORDER, replay
 
 SEATS = "create table seats (holder text); insert into seats values (null); create table prices (cents integer);"
 
@@ -92,7 +93,7 @@ def returns(db):
     [(asserts, 1, "db.execute('select units from stock').fetchone()[0] is 22"), (returns, 2, "units is 22")],
 )
 def test_a_failed_invariant_has_its_name_line_and_values(invariant, line, values):
-    report = explore(two_consumers(), [ONE, Cancelled("1001")], start=stock, invariant=invariant)
+    report = replay(REORDER, two_consumers(), [ONE, Cancelled("1001")], start=stock, invariant=invariant)
     where = f"test_stories.py:{invariant.__code__.co_firstlineno + line}"
     assert report.findings[0].ending[-1].endswith(f"({invariant.__name__}, {where}: {values})")
 
@@ -105,7 +106,7 @@ def test_the_line_is_the_users_below_a_wrapper():
     seen = []
     service = Service("shop")
     service.consumer("stock").handle(Paid)(functools.singledispatch(handle))
-    (finding,) = explore(service, [ONE]).findings
+    (finding,) = replay(FAILED_COMMIT, service, [ONE]).findings
     assert (finding.where.file, finding.where.function) == (__file__, "handle")
 
 
@@ -134,7 +135,7 @@ def test_a_batch_is_told_and_gets_a_remedy_without_ctx_message():
         for order in orders:
             mailer.send(order.order)
 
-    (finding,) = explore(service, [ONE, TWO]).findings
+    (finding,) = replay(CRASH_AFTER_CALL, service, [ONE, TWO]).findings
     assert "calls the handler with a batch: planted.paid #1 + planted.paid #2" in [line.text for line in finding.story]
     assert "ctx.messages" in finding.remedy
     assert not re.search(r"ctx\.(message\b|once|begin)", finding.remedy)
@@ -153,7 +154,9 @@ def test_a_timer_is_told():
     def mail(reminded, ctx):
         mailer.send(reminded.order)
 
-    report = explore(service, start=lambda db: service.outbox.add(db, Reminded("1"), delay=timedelta(hours=2)) and None)
+    report = replay(
+        CRASH_AFTER_CALL, service, start=lambda db: service.outbox.add(db, Reminded("1"), delay=timedelta(hours=2)) and None
+    )
     assert "2:00:00 passes, until a delayed event or a retry is due" in str(report)
 
 
@@ -177,4 +180,4 @@ def from_v1(old):
 def test_an_upcaster_is_told():
     service = Service("shop")
     service.consumer("mail").handle(Invited)(lambda invited, ctx: mailer.send(invited.name))
-    assert "upcasts planted.invited #1 from version 1 to 2" in str(explore(service, [InvitedV1("anna")]))
+    assert "upcasts planted.invited #1 from version 1 to 2" in str(replay(CRASH_AFTER_CALL, service, [InvitedV1("anna")]))
