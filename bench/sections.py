@@ -10,7 +10,8 @@ HEADLINE = """\
 | | On two cores, shared with PostgreSQL and Kafka |
 | --- | --- |
 | one relay publishes a backlog | {peers.ours-poll_drain_per_s} events/s, \
-{peers.ours-poll_drain_per_s/peers.raw_drain_per_s} times the rate of the bare Kafka client |
+{peers.ours-poll_drain_per_s/peers.raw_drain_per_s} times the rate of the bare Kafka client; \
+with `outbox_keep`, which `init` turns on, {keeping.poll_ratio} of that |
 | from COMMIT to the broker's confirmation | {latency.wal_p50_ms} ms (median) when the relay reads PostgreSQL's \
 write-ahead log; {latency.poll_p50_ms} ms when it polls |
 | one worker process handles | {worker.worker_1_per_s} events/s, an UPDATE each; {worker.worker_pipeline_1_per_s} with \
