@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-__all__ = ["ROOT", "Block", "anchors", "blocks", "links", "pages"]
+__all__ = ["ROOT", "Block", "anchors", "blocks", "links"]
 
 ROOT = Path(__file__).parents[2]
 _FENCE = re.compile(r"^(\s*)```(\S*)\s*$")
@@ -33,12 +33,6 @@ class Block:
 
     def __str__(self) -> str:
         return f"{self.page}:{self.line}"
-
-
-def pages() -> list[Path]:
-    """README, CONTRIBUTING, and every page of docs but the decision records."""
-    found = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "CHANGELOG.md"]
-    return found + [page for page in sorted((ROOT / "docs").rglob("*.md")) if page.parent.name != "adr"]
 
 
 def blocks(page: Path) -> list[Block]:

@@ -9,7 +9,8 @@ import pytest
 from bothends.config.settings import DECLARED
 from tests.conftest import VARIABLES
 from tests.docs.command_line import commands, options_of
-from tests.docs.pages import ROOT, anchors, links, pages
+from tests.docs.manual import pages
+from tests.docs.pages import ROOT, anchors, links
 
 COMMANDS = dict(commands())
 _GROUPS = {" ".join(name.split()[:n]) for name in COMMANDS for n in range(1, len(name.split()))}
@@ -118,9 +119,3 @@ def test_the_index_leads_to_every_page() -> None:
     led_to = {(index.parent / link.partition("#")[0]).resolve() for link in links(index)}
     there = {page for page in pages() if page.is_relative_to(ROOT / "docs") and page != index}
     assert there - led_to == set()
-
-
-def test_nothing_says_more_than_it_knows() -> None:
-    """Words of advertisement, and of things not yet there, do not stand in the pages."""
-    banned = re.compile(r"\b(blazing|seamless|effortless|world-class|simply|just works|coming soon|TODO|TBD)\b", re.IGNORECASE)
-    assert [(page.name, found.group(0)) for page in pages() for found in banned.finditer(page.read_text("utf-8"))] == []

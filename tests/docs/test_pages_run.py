@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from bothends.brokers import open_broker
-from tests.docs.pages import ROOT, Block, blocks, pages
+from tests.docs.manual import pages
+from tests.docs.pages import ROOT, Block, blocks
 from tests.docs.running import Reader
 
 ELSEWHERE = {
@@ -69,6 +70,7 @@ def group_prefix(kafka_url: str) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("page", [p for p in WITH_CODE if needs_servers(p)], ids=_id)
+@pytest.mark.durable
 def test_the_page_is_true_on_servers(
     page: Path,
     tmp_path: Path,
