@@ -9,8 +9,7 @@ BIN := .venv/bin
 # A service that cannot be started leaves its variable unset: tests/suite/services.py decides what that means.
 SERVICES := eval "$$(scripts/services up)"
 PYTEST = PYTHONHASHSEED=$(or $(SEED),0) $(BIN)/pytest -q --start-services --durations=15 $(if $(SEED),--seed $(SEED))
-# Side by side, one process for each lane of tests/suite/tiers.py.
-LANES = $(PYTEST) -n auto --dist loadgroup
+RUNS := $(BIN)/python -m tests.runs
 TYPED := src scripts/services scripts/versions scripts/serving $(wildcard tests/typing)
 # What the demo's options can ask for.
 DEMO_EXTRAS := postgresql,kafka,redis,rabbitmq,sqs,pubsub,servicebus,mqtt,web
@@ -19,10 +18,10 @@ MINUTES ?= 10
 CASES := kills freezes overlap outage handlers failing-key drop delay half-close stop leader full-disk clock slot server \
 	promote requests loops imports documents redis-flushed topic-deleted mosquitto-killed
 
-.PHONY: help env demo marketplace test test-all prepared versions newest models lint format types imports docs pictures check bench bench-peers prove soak services services-down release lock clean
+.PHONY: help env demo marketplace test test-changed test-all areas costs planted prepared compiled versions newest models lint format types imports budgets docs pictures check bench bench-peers prove soak services services-down release lock clean
 
 help: ## list the tasks
-	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-15s %s\n", $$1, $$2}'
 
 env: $(STAMP) ## make .venv from requirements.lock (instant when nothing changed)
 
@@ -36,33 +35,43 @@ demo: ## run a thousand orders under kills and audit them; installs only what th
 marketplace: $(STAMP) ## play the example of six services [ARGS="--kill --database postgresql://... --broker kafka://..."]
 	@$(BIN)/python -m examples.marketplace.play $(ARGS)
 
-test: $(STAMP) ## the static, logic, contract and smoke tiers; with ARGS="tests/core" or "-k name": those tests, of any tier
+test: $(STAMP) ## the gate: static checks, quick and essential tests, real kills; with ARGS="tests/core" or "-k name": those tests
 ifdef ARGS
-	@$(LANES) $(ARGS)
+	@$(PYTEST) --lanes $(ARGS)
 else
 	@$(MAKE) prepared
-	$(LANES) --tier logic,contract
+	$(PYTEST) --lanes --gate
 	$(PYTEST) --tier smoke
 endif
 
-test-all: SEED := $(or $(SEED),$(shell echo $$RANDOM))
-test-all: $(STAMP) ## every tier in a fresh order with fresh inputs, then other versions of servers and packages [SEED=N]
-	@echo "test-all: SEED=$(SEED)"
-	$(MAKE) prepared
-	failed=
-	$(LANES) --tier logic,contract,long || failed+=" logic,contract,long"
-	$(PYTEST) --tier smoke,alone || failed+=" smoke,alone"
-	$(MAKE) versions || failed+=" versions"
-	[[ -z "$$failed" ]] || { echo "test-all: FAILED:$$failed (SEED=$(SEED))" >&2; exit 1; }
-	echo "test-all: passed (SEED=$(SEED))"
+test-changed: compiled ## the areas that your changes can affect [BASE=COMMIT; else the branch's upstream, or HEAD]
+	@$(RUNS) changed $(if $(BASE),--base $(BASE)) $(if $(SEED),--seed $(SEED))
 
-# The static tier. Meanwhile the servers start, and the bytecode is written that hundreds of the tests' processes read.
+test-all: compiled ## every area, then other versions of servers and packages; goes on where it stopped [SEED=N]
+	@$(RUNS) all $(if $(SEED),--seed $(SEED))
+
+test-%: compiled ## every test of that area, test-engine say [SEED=N]
+	@$(RUNS) area $* $(if $(SEED),--seed $(SEED))
+
+areas: $(STAMP) ## list the areas and what they cost
+	@$(RUNS) list
+
+costs: compiled ## renew the record of each test's cost: measures new tests, or those of ARGS="tests/core"
+	@$(RUNS) costs $(ARGS)
+
+planted: compiled ## plant each known fault in a copy, and see its test turn red [ARGS=NAME]
+	@$(BIN)/python -m tests.planted $(ARGS)
+
+# The static checks. Meanwhile the servers start.
 prepared: $(STAMP)
 	@scripts/services up >/dev/null &
-	$(BIN)/python -m compileall -q src examples bench
-	PYTHONDONTWRITEBYTECODE= $(BIN)/pytest --collect-only >/dev/null &
+	$(MAKE) compiled &
 	trap wait EXIT
 	$(MAKE) check
+
+# Hundreds of the tests' processes read this bytecode, also where they may not write it.
+compiled: $(STAMP)
+	@$(BIN)/python -m compileall -q src examples bench
 
 versions: $(STAMP) ## test with other versions of servers, Python and packages (part of make test-all)
 	@scripts/versions -- $(ARGS)
@@ -84,7 +93,7 @@ docs: $(STAMP) ## build the site of README and docs in build/site; a broken link
 pictures: $(STAMP) ## take the pictures of the dashboard from the demo, in Chromium
 	@$(BIN)/python -m tests.docs.pictures $(ARGS)
 
-check: lint types imports ## style, types and imports, without tests
+check: lint types imports budgets ## style, types, imports and the areas' budgets, without tests
 
 lint: $(STAMP) ## ruff's rules and its format
 	@$(BIN)/ruff check .
@@ -99,6 +108,9 @@ types: $(STAMP) ## mypy, strict
 
 imports: $(STAMP) ## who may import whom
 	@$(BIN)/lint-imports --no-logo
+
+budgets: $(STAMP)
+	@$(RUNS) check
 
 bench: $(STAMP) ## measure peers, limits and ours in one run; JSON and plots in bench/results
 	@$(SERVICES)

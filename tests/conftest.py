@@ -19,9 +19,8 @@ pytest.register_assert_rewrite(
 
 from tests.suite.services import ORDERS, VARIABLES  # noqa: E402
 
-pytest_plugins = [
-    f"tests.suite.{name}" for name in ("services", "postgresql", "pgbouncer", "tiers", "inputs", "leftovers", "owners")
-]
+_PLUGINS = "services postgresql pgbouncer tiers lanes gate turns stopwatch inputs leftovers owners"
+pytest_plugins = [f"tests.suite.{name}" for name in _PLUGINS.split()]
 
 # No SDK of a cloud may look for credentials at a metadata address, here or in a child process.
 os.environ.update(AWS_EC2_METADATA_DISABLED="true", NO_GCE_CHECK="True")

@@ -44,6 +44,7 @@ def pretended(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[tuple[int
 
 
 @pytest.mark.needs("postgresql")
+@pytest.mark.durable
 def test_a_run_leaves_its_result_and_the_page(
     pretended: list[tuple[int | None, bool]], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -58,6 +59,7 @@ def test_a_run_leaves_its_result_and_the_page(
 
 
 @pytest.mark.needs("postgresql")
+@pytest.mark.durable
 def test_quick_writes_nothing_but_the_file_asked_for(pretended: list[tuple[int | None, bool]], tmp_path: Path) -> None:
     assert command.main(["enqueue", "--quick", "--json", str(tmp_path / "out.json")]) == 0
     assert pretended == [(None, True)]
@@ -67,6 +69,7 @@ def test_quick_writes_nothing_but_the_file_asked_for(pretended: list[tuple[int |
 
 
 @pytest.mark.needs("postgresql")
+@pytest.mark.durable
 def test_page_alone_measures_nothing(pretended: list[tuple[int | None, bool]], tmp_path: Path) -> None:
     command.main(["enqueue"])
     (tmp_path / "results" / "benchmarks.md").unlink()
@@ -122,6 +125,7 @@ def test_the_load_is_looked_at_all_along() -> None:
 
 
 @pytest.mark.needs("postgresql")
+@pytest.mark.durable
 def test_the_machine_is_described() -> None:
     found = describe()
     assert found["cpu"]

@@ -22,6 +22,8 @@ from bench.sections import SECTIONS
 from bench.shop import BODY, backlog, publish, records, sales
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.durable
+
 FIGURES = {
     "idempotency": {"bare_us", "by_hand_us", "inbox_us", "copy_us", "ratio", "ask_ms"},
     "latency": {

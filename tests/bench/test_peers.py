@@ -151,6 +151,8 @@ def test_a_command_that_fails_is_a_reason() -> None:
 
 BUSY = """
 import subprocess, sys, time
+
+pytestmark = pytest.mark.durable
 child = subprocess.Popen([sys.executable, "-c", "import sys; print('up', flush=True); sys.stdin.read()"],
                          stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 child.stdout.readline()

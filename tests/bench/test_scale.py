@@ -81,6 +81,7 @@ def test_paper_is_arithmetic() -> None:
 
 
 @pytest.mark.needs("postgresql")
+@pytest.mark.durable
 def test_statements_and_round_trips_are_counted_apart() -> None:
     with places.database() as url, psycopg.connect(url, autocommit=True) as connection:
         found = counted(connection, lambda: connection.execute("select 1"))
@@ -96,6 +97,7 @@ def test_statements_and_round_trips_are_counted_apart() -> None:
 
 
 @pytest.mark.needs("postgresql")
+@pytest.mark.durable
 def test_what_is_counted_is_ours(monkeypatch: pytest.MonkeyPatch) -> None:
     def after_autovacuum(watching):
         """What it may do during any turn, it does during each."""

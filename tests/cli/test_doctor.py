@@ -21,6 +21,8 @@ from tests.ports import reserved_port
 from tests.stores.objects import columns_of, text_of
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.durable
+
 
 def rules(bothends: Cli, *options: str, status: int = 0) -> list[str]:
     risks = bothends.json("doctor", *options, status=status)["risks"]

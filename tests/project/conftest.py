@@ -13,6 +13,7 @@ def suite(pytester, monkeypatch, tmp_path):
         if name.startswith(("BOTHENDS_TEST_", "PYTEST_XDIST_")) or name == "CI":
             monkeypatch.delenv(name)
     monkeypatch.setenv("BOTHENDS_TEST_ORDERS", str(tmp_path / "absent"))
+    monkeypatch.setenv("BOTHENDS_SERVICES_DIR", str(pytester.path))
     pytester.makeini(f"[pytest]\npythonpath = {ROOT}\naddopts = --strict-markers\n")
     pytester.makeconftest((ROOT / "tests" / "conftest.py").read_text())
     return pytester

@@ -32,6 +32,7 @@ def test_a_fresh_database_is_empty_and_goes_whatever_is_left_in_it(request, serv
         assert server_connection.execute("select from pg_database where datname = %s", [name]).fetchone() is None
 
 
+@pytest.mark.durable
 def test_the_server_is_set_up_for_logical_decoding_and_many_sessions(postgresql_url):
     with psycopg.connect(postgresql_url) as connection:
         settings = dict(

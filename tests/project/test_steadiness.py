@@ -10,6 +10,8 @@ TESTS = Path(__file__).parents[1]
 MAY_READ_THE_CLOCK = {
     "waiting.py",
     "suite/leftovers.py",
+    "suite/stopwatch.py",
+    "runs/ledger.py",  # these two measure
     "asking/bank.py",  # for `make prove`
     "brokers/test_kafka_coordinator.py",
     "brokers/test_stored_groups.py",  # to give the product a clock that is ahead
@@ -20,14 +22,21 @@ MAY_READ_THE_CLOCK = {
     "worker/test_suspects_exclusive.py",  # the clock is simulated
 }
 SKIPS = {"skip", "skipif", "xfail", "importorskip", "flaky"}
+JUDGED = (ast.Call, ast.Attribute, ast.Assert)
 WAITS = {"wait", "join", "result", "communicate"}
 
 
-def sources():
-    """Without the cases of ``make prove``, which measure time."""
+@pytest.fixture(scope="module")
+def breaches():
+    """For each rule, the files and lines that break it. Without the cases of ``make prove``, which measure time."""
+    found = {reads_the_clock: [], skips: [], expects_within_a_limit: []}
     for path in sorted(TESTS.rglob("*.py")):
         if path.parent.name != "acceptance" or path.name.startswith("test_"):
-            yield path.relative_to(TESTS).as_posix(), ast.parse(path.read_text())
+            for node in ast.walk(ast.parse(path.read_text())):
+                for rule in found if isinstance(node, JUDGED) else ():
+                    if rule(node):
+                        found[rule].append((path.relative_to(TESTS).as_posix(), node.lineno))
+    return found
 
 
 def reads_the_clock(node):
@@ -55,7 +64,6 @@ def expects_within_a_limit(node):
     ],
     ids=["reads the clock", "skips", "has a time limit of its own"],
 )
-def test_no_test(rule, example, exempt):
-    assert any(map(rule, ast.walk(ast.parse(example))))
-    found = [f"{name}:{node.lineno}" for name, tree in sources() if name not in exempt for node in ast.walk(tree) if rule(node)]
-    assert found == []
+def test_no_test(rule, example, exempt, breaches):
+    assert any(rule(node) for node in ast.walk(ast.parse(example)) if isinstance(node, JUDGED))
+    assert [f"{name}:{line}" for name, line in breaches[rule] if name not in exempt] == []

@@ -23,6 +23,8 @@ from bothends.stores.steps import run
 from tests.acceptance.servers import Server, servers
 from tests.relay.conftest import Rig, Running
 
+pytestmark = pytest.mark.durable
+
 Rigs = Callable[..., Rig]
 
 

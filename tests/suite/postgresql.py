@@ -2,7 +2,9 @@
 
 Databases of one server share its log, its slots, its roles and its oldest transaction, so tests on it would disturb each
 other. The server starts with the first test that needs it, and its URL replaces the one of ``scripts/services``. A server
-that the environment provides is used as it is, by one process: see ``tiers.py``.
+that the environment provides is used as it is, by one test at a time: see ``turns.py``.
+
+No test kills these servers, so ``fsync`` is off, except during a test that is marked ``durable``.
 """
 
 import os
@@ -11,21 +13,24 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from types import MappingProxyType
 
 import pytest
 
 from tests.ports import reserved_port
 from tests.suite.services import ROOT, needed_by
+from tests.waiting import until
 
 sys.path.append(str(ROOT / "scripts"))
 
+from serving.machine import STATE as STATE
 from serving.postgresql import PostgreSQL, PostgreSQL18
 
 _SHARED = {
     "postgresql": PostgreSQL("postgresql", 24315, "BOTHENDS_TEST_POSTGRESQL_URL"),
     "postgresql18": PostgreSQL18("postgresql18", 24318, "BOTHENDS_TEST_POSTGRESQL18_URL"),
 }
-PROVIDED = {name for name, server in _SHARED.items() if server.provided()}
+OWN = {name for name, server in _SHARED.items() if not server.provided()}
 # Waits for the end of its input, which also comes if this process is killed. The first shell ends at once.
 _UNDERTAKER = 'exec 3<&0; (read _ <&3; kill -QUIT "$(head -n 1 "$0/data/postmaster.pid")" && sleep 2; rm -rf "$0") &'
 
@@ -34,6 +39,7 @@ class _Own(PostgreSQL):
     def __init__(self, like: PostgreSQL, folder: Path, port: int) -> None:
         self._like, self._folder = like, folder
         super().__init__(like.name, port, *like.urls)
+        self.settings = MappingProxyType({**like.settings, "fsync": "off"})
 
     @property
     def home(self) -> Path:
@@ -42,10 +48,28 @@ class _Own(PostgreSQL):
     def bin(self) -> Path:
         return self._like.bin()
 
+    def set_fsync(self, value: str) -> None:
+        """Returns when new sessions have it."""
+        import psycopg
+
+        def ask(*statements: str) -> object:
+            with psycopg.connect(*self.urls.values(), autocommit=True) as connection:
+                return [connection.execute(statement) for statement in statements][-1].fetchone()
+
+        ask(f"alter system set fsync = {value}", "select pg_reload_conf()")
+        until(lambda: ask("show fsync") == (value,))
+
+
+_running: dict[str, _Own] = {}
+
+
+def own_pids() -> list[int]:
+    return [pid for server in _running.values() if (pid := server.pid())]
+
 
 def _url_of(name: str) -> Iterator[str]:
     [variable] = _SHARED[name].urls
-    if name in PROVIDED:
+    if name not in OWN:
         yield os.environ[variable]
         return
     with reserved_port() as port, pytest.MonkeyPatch.context() as patch:
@@ -57,6 +81,7 @@ def _url_of(name: str) -> Iterator[str]:
             undertaker.wait()
             server.start()
             patch.setenv(variable, server.urls[variable])
+            patch.setitem(_running, name, server)
             yield server.urls[variable]
 
 
@@ -73,7 +98,18 @@ def postgresql18_url() -> Iterator[str]:
 
 
 @pytest.fixture(autouse=True)
-def _own_servers(request: pytest.FixtureRequest) -> None:
+def _own_servers(request: pytest.FixtureRequest) -> Iterator[None]:
     """Starts them for tests that are only marked, and find the URL in the environment."""
-    for name in needed_by(request.node) & _SHARED.keys():
+    needed = needed_by(request.node) & _SHARED.keys()
+    for name in needed:
         request.getfixturevalue(f"{name}_url")
+    durable = [_running[name] for name in needed & OWN if request.node.get_closest_marker("durable")]
+    for server in durable:
+        server.set_fsync("on")
+    yield
+    for server in durable:
+        server.set_fsync("off")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "durable: needs PostgreSQL with fsync on, as when it asks `doctor`")

@@ -51,6 +51,11 @@ def needed_by(item: pytest.Item) -> set[str]:
     return needed
 
 
+def served_by(item: pytest.Item) -> set[str]:
+    """Returns what the test needs, by the names of ``scripts/services``."""
+    return {_SERVED_BY.get(service, service) for service in needed_by(item)}
+
+
 def _missing(item: pytest.Item) -> set[str]:
     return {service for service in needed_by(item) if not os.environ.get(VARIABLES[f"{service}_url"])}
 

@@ -1,0 +1,86 @@
+"""What `make test` admits, and when its budget fails it."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from bothends.config.schemes import SCHEMES
+from tests.planted.listed import faults
+from tests.suite import costs
+from tests.suite.costs import Cost
+from tests.suite.gate import TABLE, Gate
+from tests.suite.tiers import matches
+
+ROOT = Path(__file__).parents[2]
+SMALL = {
+    "quick": {"processor_s": 0.1, "elapsed_s": 1},
+    "budget": {"processor_s": 10, "elapsed_s": 20},
+    "unrecorded_max": 1,
+    "kept": {"promises": {"P1": ["a.py::kept"]}},
+}
+RECORDED = {"a.py::quick": Cost(0.1, 1), "a.py::computes": Cost(9, 1), "a.py::waits": Cost(0, 9), "a.py::kept[1]": Cost(9, 9)}
+
+
+def test_it_admits_what_is_quick_or_kept_or_new():
+    assert Gate(SMALL, RECORDED).chosen([*RECORDED, "a.py::new"]) == ["a.py::quick", "a.py::kept[1]", "a.py::new"]
+    assert list(Gate(SMALL, RECORDED).complaints([*RECORDED, "a.py::new"])) == []
+
+
+@pytest.mark.parametrize(
+    ("more", "gone", "said"),
+    [
+        ({f"b.py::quick[{n}]": Cost(0.1, 0) for n in range(20)}, "", "processor_s = 11 on record, and the budget is 10"),
+        ({"a.py::kept[2]": Cost(0, 11)}, "", "elapsed_s = 21 on record, and the budget is 20"),
+        ({"asking/test_kills.py::smoke": Cost(2, 2)}, "", "processor_s = 11 on record"),
+        (
+            {"b.py::new": None, "c.py::new": None},
+            "",
+            "2 cases have no record, and 1 may lack one (b.py, c.py); run `make costs`",
+        ),
+        ({}, "a.py::kept[1]", "keeps 'a.py::kept', and no such test runs"),
+    ],
+    ids=["many quick ones", "waiting", "the smoke tier", "many new ones", "a kept test is gone"],
+)
+def test_it_complains(more, gone, said):
+    gate = Gate(SMALL, RECORDED | {case: cost for case, cost in more.items() if cost})
+    [complaint] = gate.complaints({*RECORDED, *more} - {gone})
+    assert said in complaint
+
+
+@pytest.mark.parametrize(("allowed", "status"), [(2, 0), (1, 1)])
+def test_a_run_counts_the_new_cases_of_all_its_lanes(suite, allowed, status):
+    suite.makepyfile(test_a="def test_new(): pass\ndef test_slow(): assert False", test_b="def test_new(): pass")
+    (suite.path / TABLE).parent.mkdir(parents=True)
+    limit = "{ processor_s = 1, elapsed_s = 1 }"
+    (suite.path / TABLE).write_text(f"quick = {limit}\nbudget = {limit}\nunrecorded_max = {allowed}\n[kept]")
+    (suite.path / costs.RECORD).write_text(costs.written({"test_a.py::test_slow": Cost(2, 2)}))
+    result = suite.runpytest_subprocess("--gate", "--lanes")
+    result.assert_outcomes(passed=2)
+    assert (result.ret, "THE GATE FAILS: 2 cases have no record" in result.stdout.str()) == (status, bool(status))
+
+
+def test_the_record_keeps_any_name(tmp_path):
+    table = {"a/test_b.py::TestC::test_d[a b::c # é ]": Cost(0.012, 3.4), "test_e.py::test_f[x.py]": Cost(0, 0.001)}
+    (tmp_path / "costs").write_text(costs.written(table), "utf-8")
+    assert costs.read(tmp_path / "costs") == table
+
+
+def test_a_conflict_in_the_record_is_named(tmp_path):
+    (tmp_path / "costs").write_text("test_a.py\n<<<<<<< HEAD\n 1 1 test_b\n")
+    with pytest.raises(ValueError, match=r"costs:2 is no record: '<<<<<<< HEAD'; take the file from git"):
+        costs.read(tmp_path / "costs")
+
+
+def test_ours_keeps_tests_of_every_promise_and_every_broker():
+    kept = Gate.of(ROOT).table["kept"]
+    promises = re.findall(r"^## (P\d+|Retention)\b", (ROOT / "docs/explanation/promises.md").read_text(), re.MULTILINE)
+    assert [promise for promise, patterns in kept["promises"].items() if patterns] == promises
+    adapters = {SCHEMES[scheme].module for scheme, patterns in kept["brokers"].items() if patterns}
+    assert adapters == {scheme.module for scheme in SCHEMES.values()}
+
+
+def test_ours_keeps_the_tests_of_the_engines_planted_faults():
+    kept = Gate.of(ROOT).kept
+    tests = [fault.test for fault in faults() if fault.of_engine]
+    assert [test for test in tests if not any(matches(pattern, test) for pattern in kept)] == []

@@ -1,0 +1,191 @@
+"""tests/runs: which files an area depends on, and which results stand."""
+
+import signal
+import subprocess
+import sys
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.runs.areas import Selection, areas_of, homeless, idle_patterns, too_large
+from tests.runs.dependencies import Tree
+from tests.runs.ledger import Ledger
+from tests.runs.renewal import renewed
+from tests.runs.steps import Step
+from tests.suite.costs import Cost
+
+ROOT = Path(__file__).parents[2]
+TABLE = {
+    "order_only": ["tests/suite/costs.txt"],
+    "parts": {"src/leaf": "leaf", "docs": ""},
+    "reads": {"tests/c/test_all.py": ["docs"]},
+}
+FILES = {
+    ".gitignore": "build\nran",
+    "src/engine.py": "",
+    "src/leaf/x.py": "",
+    "docs/guide.md": "",
+    "docs/other.md": "",
+    "tests/conftest.py": "from tests.waiting import until",
+    "tests/waiting.py": "",
+    "tests/suite/costs.txt": "",
+    "tests/a/test_a.py": 'from tests.b import (\n    helper,\n)\nPAGE = "docs/guide.md"',
+    "tests/a/data/input.json": "",
+    "tests/b/conftest.py": "",
+    "tests/b/helper.py": 'SCRIPT = Path(__file__).with_name("script.py")',
+    "tests/b/script.py": "import leaf",
+    "tests/b/test_b.py": "",
+    "tests/c/test_all.py": 'PROGRAMS = Path(__file__).parents[1] / "a"',
+}
+AREAS = areas_of({name: [name] for name in "abc"})
+# A step notes its name and seed, and does what its file in the folder of its tests says.
+STEP = """
+import os, pathlib, sys
+name, seed = sys.argv[1], next(one for one in sys.argv if one.startswith("--seed"))
+print(name, seed, file=open("ran", "a"), flush=True)
+for deed in pathlib.Path().glob(f"tests/{name}/deed"):
+    exec(deed.read_text())
+print("2 passed, 1 warning in 0.01s")
+"""
+STEPS = [Step(name, "area", (sys.executable, "-Sc", STEP, name), area) for name, area in AREAS.items()]
+
+
+@pytest.fixture
+def root(tmp_path):
+    for name, text in FILES.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    subprocess.run(["git", "init", "-q"], cwd=tmp_path, check=True)
+    return tmp_path
+
+
+def resumed(root, seed=None):
+    ledger = Ledger(root, partial(Tree, root, TABLE), seed)
+    with ledger.open():
+        if passed := ledger.resume("all", STEPS):
+            ledger.close()
+    return passed
+
+
+def ran(root):
+    """Returns the names and the seeds of the steps since the last call."""
+    lines = [line.split() for line in (root / "ran").read_text().splitlines()]
+    (root / "ran").write_text("")
+    return "".join(name for name, _ in lines), {seed for _, seed in lines}
+
+
+@pytest.mark.parametrize(
+    ("path", "affected"),
+    [
+        ("src/engine.py", "abc"),
+        ("a-file-that-nobody-lists", "abc"),
+        ("tests/waiting.py", "abc"),
+        ("tests/suite/costs.txt", ""),
+        ("src/leaf/x.py", "ab"),
+        ("src/leaf/deleted.py", "ab"),
+        ("docs/guide.md", "ac"),
+        ("docs/other.md", "c"),
+        ("tests/a/test_a.py", "a"),
+        ("tests/a/data/input.json", "ac"),
+        ("tests/b/conftest.py", "b"),
+        ("tests/b/helper.py", "ab"),
+        ("tests/b/script.py", "ab"),
+        ("tests/b/test_deleted.py", "b"),
+    ],
+)
+def test_a_file_affects(root, path, affected):
+    tree = Tree(root, TABLE, gone=[path])
+    assert "".join(name for name, area in AREAS.items() if path in tree.needed_by(area)) == affected
+
+
+def test_only_what_has_changed_runs_again(root, capsys):
+    assert (resumed(root), ran(root)[0]) == (True, "abc")
+    assert (resumed(root), ran(root)[0]) == (True, "")
+    (root / "tests/b/helper.py").write_text("# changed")
+    assert (resumed(root), ran(root)[0]) == (True, "ab")
+    assert capsys.readouterr().out.splitlines()[-1].startswith("all: passed, 6 cases (SEED=")
+    assert (resumed(root, seed=2**20), ran(root)) == (True, ("abc", {f"--seed={2**20}"}))
+
+
+def test_a_killed_run_goes_on_with_its_seed(root):
+    (root / "tests/b/deed").write_text("os.path.exists('build/killed') or (open('build/killed', 'w'), os.killpg(0, 9))")
+    program = f"import pathlib, tests.project.test_runs as t; t.resumed(pathlib.Path({str(root)!r}))"
+    assert subprocess.run([sys.executable, "-c", program], cwd=ROOT, start_new_session=True).returncode == -signal.SIGKILL
+    names, seeds = ran(root)
+    assert (names, resumed(root), ran(root)) == ("ab", True, ("bc", seeds))
+
+
+@pytest.mark.parametrize(
+    "deed",
+    ["print('1 failed, 1 passed in 61.00s (0:01:01)'); sys.exit(1)", "print('== 1 passed, 1 skipped in 1.0s =='); sys.exit(0)"],
+    ids=["failed", "skipped"],
+)
+def test_a_red_area_is_not_tried_again_until_something_changes(root, deed, capsys):
+    (root / "tests/b/deed").write_text(deed)
+    assert (resumed(root), ran(root)[0]) == (False, "abc")
+    assert (resumed(root), ran(root)[0]) == (False, "")
+    assert capsys.readouterr().out.splitlines()[-1].startswith("all: FAILED: b (SEED=")
+    (root / "tests/b/deed").unlink()
+    assert (resumed(root), ran(root)[0]) == (True, "b")
+
+
+def test_a_pass_does_not_replace_a_failure_of_the_same_tree(root):
+    (root / "tests/b/deed").write_text(
+        "os.path.exists('build/red') or (open('build/red', 'w'), print('1 error in 1s'), sys.exit(1))"
+    )
+    assert not resumed(root)
+    assert Ledger(root, partial(Tree, root, TABLE)).run(STEPS[1]).passed
+    assert not resumed(root)
+
+
+def test_a_step_that_ends_without_a_red_test_has_no_result(root):
+    (root / "tests/b/deed").write_text("sys.exit('the server does not install')")
+    assert (resumed(root), resumed(root), ran(root)[0]) == (False, False, "abcb")
+
+
+def test_a_file_that_changes_during_the_run_leaves_its_areas_unpassed(root, capsys):
+    (root / "tests/b/deed").write_text("pathlib.Path('docs/guide.md').write_text('new')")
+    assert not resumed(root)
+    assert capsys.readouterr().out.splitlines()[-1].startswith("all: FAILED: a (SEED=")
+
+
+def test_what_was_not_tested_is_said_and_the_next_run_tries_it(root, capsys):
+    (root / "tests/b/deed").write_text("""print('not tested, because missing: kafka, redis (eval "..." helps)')""")
+    assert resumed(root, seed=2**20)
+    assert capsys.readouterr().out.endswith("; NOT TESTED: kafka, redis\n")
+    assert (resumed(root), ran(root)[0]) == (True, "abcb")
+
+
+def test_a_second_run_in_the_checkout_is_refused(root):
+    with Ledger(root, partial(Tree, root, TABLE)).open(), pytest.raises(SystemExit, match="another run"):
+        resumed(root)
+
+
+def test_a_file_of_tests_has_exactly_one_area():
+    areas = areas_of({"most": ["a"], "rest": ["a/test_slow.py", "b"], "again": ["b"]})
+    assert areas["most"] == Selection(["tests/a"], ["tests/a/test_slow.py"])
+    files = ["tests/a/test_quick.py", "tests/a/test_slow.py", "tests/ab/test_new.py", "tests/ab/helper.py", "tests/b/test_b.py"]
+    said = [one.partition(";")[0] for one in homeless(files, areas)]
+    assert said == ["tests/ab/test_new.py is in no area", "tests/b/test_b.py is in rest and again"]
+
+
+def test_an_area_has_a_budget_and_a_tier_names_tests():
+    recorded = {"a/test_a.py::x": Cost(1, 1), "b/test_b.py::x": Cost(1200, 1)}
+    assert [one.partition(" on record")[0] for one in too_large(recorded, AREAS)] == ["the area b has processor_s = 1200"]
+    [complaint] = idle_patterns(recorded, {"alone": ["a/*::x", "b/test_b.py::y"]})
+    assert "'b/test_b.py::y' under `alone`" in complaint
+
+
+def test_a_renewal_drops_what_is_gone_and_takes_what_is_new_or_clearly_other():
+    recorded = {
+        "gone": Cost(1, 1),
+        "noisy": Cost(0.01, 0.1),
+        "similar": Cost(2, 9),
+        "slower": Cost(0.1, 1),
+        "unseen": Cost(1, 1),
+    }
+    seen = {"gone": Cost(9, 9), "noisy": Cost(0.04, 1), "similar": Cost(3, 5), "slower": Cost(0.3, 1), "new": Cost(0, 0)}
+    cases = ["noisy", "similar", "slower", "unseen", "new", "red"]
+    kept = {case: recorded[case] for case in ("noisy", "similar", "unseen")}
+    assert renewed(cases, recorded, seen) == kept | {"slower": seen["slower"], "new": seen["new"]}

@@ -1,0 +1,86 @@
+"""Reads ``areas.toml``, and says which area has a test."""
+
+import tomllib
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+
+from tests.suite.costs import Cost, file_of, total
+from tests.suite.tiers import TABLE as TIERS
+from tests.suite.tiers import listed_tier, matches
+
+TABLE = tomllib.loads(Path(__file__).with_name("areas.toml").read_text())
+ALONE = "alone"
+"""The area of the tiers that run one test at a time, whatever their folder."""
+
+
+def within(path: str, place: str) -> bool:
+    return f"{path}/".startswith(f"{place.rstrip('/')}/") or place == "."
+
+
+def is_test_file(path: str) -> bool:
+    return PurePosixPath(path).match("test_*.py")
+
+
+@dataclass(frozen=True)
+class Selection:
+    """Files and folders of tests, as paths from the root."""
+
+    tests: Sequence[str]
+    without: Sequence[str] = ()
+
+    def has(self, path: str) -> bool:
+        return any(within(path, one) for one in self.tests) and not any(within(path, one) for one in self.without)
+
+    def arguments(self) -> list[str]:
+        return [*self.tests, *(f"--ignore={one}" for one in self.without)]
+
+
+def areas_of(listed: Mapping[str, Sequence[str]]) -> dict[str, Selection]:
+    """What an area names is taken out of another's folder."""
+    places = {name: [f"tests/{one}" for one in tests] for name, tests in listed.items()}
+    everything = [one for tests in places.values() for one in tests]
+    return {
+        name: Selection(tests, [one for one in everything if one not in tests and Selection(tests).has(one)])
+        for name, tests in places.items()
+    }
+
+
+AREAS = areas_of(TABLE["areas"]) | {
+    ALONE: Selection(sorted({f"tests/{file_of(pattern)}" for tier in ("smoke", "alone") for pattern in TIERS[tier]}))
+}
+
+
+def homeless(files: Sequence[str], areas: Mapping[str, Selection] = AREAS) -> Iterator[str]:
+    """Complains of each file of tests that no area has, or several."""
+    for path in filter(is_test_file, files):
+        names = [name for name, area in areas.items() if name != ALONE and area.has(path)]
+        if within(path, "tests") and len(names) != 1:
+            yield f"{path} is in {' and '.join(names) or 'no area'}; give it one in tests/runs/areas.toml"
+
+
+def idle_patterns(recorded: Mapping[str, Cost], tiers: Mapping[str, Sequence[str]] = TIERS) -> Iterator[str]:
+    for tier, patterns in tiers.items():
+        for pattern in patterns:
+            if not any(matches(pattern, case) for case in recorded):
+                yield f"tiers.toml has {pattern!r} under `{tier}`, and no such test has a record; mend it, or run `make costs`"
+
+
+def cost_of(name: str, recorded: Mapping[str, Cost], areas: Mapping[str, Selection] = AREAS) -> Cost:
+    files = {file for file in {*map(file_of, recorded)} if areas[name].has(f"tests/{file}")}
+    return total(
+        cost
+        for case, cost in recorded.items()
+        if file_of(case) in files and (listed_tier(case) in ("smoke", "alone")) == (name == ALONE)
+    )
+
+
+def too_large(recorded: Mapping[str, Cost], areas: Mapping[str, Selection] = AREAS) -> Iterator[str]:
+    for name in areas:
+        budget = TABLE["budget"][ALONE if name == ALONE else "lanes"]
+        for field, seconds in cost_of(name, recorded, areas)._asdict().items():
+            if seconds > budget[field]:
+                yield (
+                    f"the area {name} has {field} = {seconds:.0f} on record, and the budget is {budget[field]}; "
+                    "make its tests cheaper, or divide it in tests/runs/areas.toml"
+                )

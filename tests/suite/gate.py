@@ -1,0 +1,128 @@
+"""``--gate`` chooses the cases of ``make test`` by their recorded cost, and fails the run if the budget is not kept.
+
+``gate.toml`` has the limits, and the cases that are kept whatever they cost. A case without a record runs too, and only a few
+may lack one. The smoke tier counts for the budget, but runs afterwards and alone.
+"""
+
+import tomllib
+from collections.abc import Collection, Generator, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.suite import costs
+from tests.suite.costs import Cost, case_of, file_of
+from tests.suite.lanes import WILL_RUN
+from tests.suite.tiers import listed_tier, matches
+
+TABLE = Path("tests/suite/gate.toml")
+_NAMED_MAX = 5
+
+
+@dataclass(frozen=True)
+class Gate:
+    table: Mapping[str, Any]
+    recorded: Mapping[str, Cost]
+
+    @classmethod
+    def of(cls, root: Path) -> "Gate":
+        return cls(tomllib.loads((root / TABLE).read_text()), costs.read(root / costs.RECORD))
+
+    @property
+    def kept(self) -> list[str]:
+        return [pattern for group in self.table["kept"].values() for patterns in group.values() for pattern in patterns]
+
+    def admits(self, case: str) -> bool:
+        """Says whether the case runs in a lane of the gate."""
+        if listed_tier(case) in ("smoke", "alone"):
+            return False
+        cost, quick = self.recorded.get(case, Cost(0, 0)), Cost(**self.table["quick"])
+        if cost.processor_s <= quick.processor_s and cost.elapsed_s <= quick.elapsed_s:
+            return True
+        return any(matches(pattern, case) for pattern in self.kept)
+
+    def chosen(self, cases: Collection[str]) -> list[str]:
+        return [case for case in cases if self.admits(case) or listed_tier(case) == "smoke"]
+
+    def cost(self, cases: Collection[str]) -> Cost:
+        return costs.total(self.recorded[case] for case in cases if case in self.recorded)
+
+    def complaints(self, cases: Collection[str]) -> Iterator[str]:
+        """``cases`` are all of the suite."""
+        chosen = self.chosen(cases)
+        for field, seconds in self.cost(chosen)._asdict().items():
+            if seconds > self.table["budget"][field]:
+                yield (
+                    f"its cases have {field} = {seconds:.0f} on record, and the budget is {self.table['budget'][field]}; "
+                    f"make tests cheaper, or keep fewer or lower `quick` in {TABLE}"
+                )
+        new = [case for case in cases if case not in self.recorded]
+        if len(new) > (allowed := self.table["unrecorded_max"]):
+            files = ", ".join(sorted({*map(file_of, new)})[:_NAMED_MAX])
+            yield f"{len(new)} cases have no record, and {allowed} may lack one ({files}); run `make costs`"
+        for pattern in self.kept:
+            if not any(matches(pattern, case) for case in chosen):
+                yield f"{TABLE} keeps {pattern!r}, and no such test runs in it; name the test that has taken its place"
+
+
+class _Gatekeeper:
+    def __init__(self, config: pytest.Config) -> None:
+        self._config, self._gate = config, Gate.of(config.rootpath)
+        self._cases: set[str] = set()
+        """Also those that are deselected."""
+        self._complaints: list[str] = []
+        config.stash[WILL_RUN] = self._gate.admits
+
+    def pytest_itemcollected(self, item: pytest.Item) -> None:
+        self._cases.add(case_of(item.nodeid))
+
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        _keep(self._config, items, {item for item in items if self._gate.admits(case_of(item.nodeid))})
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_testnodedown(self, node: object) -> None:
+        self._cases.update(getattr(node, "workeroutput", {}).get("cases", ()))
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        if (output := getattr(self._config, "workeroutput", None)) is not None:
+            output["cases"] = sorted(self._cases)
+        elif session.exitstatus == pytest.ExitCode.OK:  # else some cases may not have been collected
+            self._complaints = list(self._gate.complaints(self._cases))
+            if self._complaints:
+                session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> Generator[None]:
+        yield
+        chosen = self._gate.chosen(self._cases)
+        terminalreporter.write_line(
+            f"the gate has {len(chosen)} of {len(self._cases)} cases, with {self._gate.cost(chosen).processor_s:.0f} "
+            f"processor seconds on record; its budget is {self._gate.table['budget']['processor_s']}"
+        )
+        for complaint in self._complaints:
+            terminalreporter.write_line(f"THE GATE FAILS: {complaint}", red=True)
+
+
+def _keep(config: pytest.Config, items: list[pytest.Item], kept: set[pytest.Item]) -> None:
+    config.hook.pytest_deselected(items=[item for item in items if item not in kept])
+    items[:] = [item for item in items if item in kept]
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--gate", action="store_true", help="run what `make test` admits of the whole suite, and check its budget")
+    parser.addoption("--unrecorded", action="store_true", help="run only the cases whose cost has no record")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption("gate"):
+        if config.args_source == pytest.Config.ArgsSource.ARGS:
+            raise pytest.UsageError("--gate judges the whole suite; leave out the paths, or --gate")
+        config.pluginmanager.register(_Gatekeeper(config))
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if config.getoption("unrecorded"):
+        recorded = costs.read(config.rootpath / costs.RECORD)
+        _keep(config, items, {item for item in items if case_of(item.nodeid) not in recorded})
