@@ -35,9 +35,10 @@ demo: ## run a thousand orders under kills and audit them; installs only what th
 marketplace: $(STAMP) ## play the example of six services [ARGS="--kill --database postgresql://... --broker kafka://..."]
 	@$(BIN)/python -m examples.marketplace.play $(ARGS)
 
-test: $(STAMP) ## the gate: static checks, quick and essential tests, real kills; with ARGS="tests/core" or "-k name": those tests
+test: ## the gate: static checks, quick and essential tests, real kills; with ARGS="tests/core" or "-k name": those tests
 ifdef ARGS
-	@$(PYTEST) --lanes $(ARGS)
+	@$(MAKE) -s env
+	$(PYTEST) --lanes $(ARGS)
 else
 	@$(MAKE) prepared
 	$(PYTEST) --lanes --gate
@@ -62,11 +63,13 @@ costs: compiled ## renew the record of each test's cost: measures new tests, or 
 planted: compiled ## plant each known fault in a copy, and see its test turn red [ARGS=NAME]
 	@$(BIN)/python -m tests.planted $(ARGS)
 
-# The static checks. Meanwhile the servers start.
-prepared: $(STAMP)
-	@scripts/services up >/dev/null &
+# The environment and the static checks, each of which takes one core. The other starts the servers, the slow ones first.
+prepared:
+	@trap wait EXIT
+	scripts/services up kafka rabbitmq registry pubsub >/dev/null &
+	$(MAKE) -s env
+	scripts/services up >/dev/null &
 	$(MAKE) compiled &
-	trap wait EXIT
 	$(MAKE) check
 
 # Hundreds of the tests' processes read this bytecode, also where they may not write it.
