@@ -9,7 +9,9 @@ BIN := .venv/bin
 # A service that cannot be started leaves its variable unset: tests/suite/services.py decides what that means.
 SERVICES := eval "$$(scripts/services up)"
 PYTEST = PYTHONHASHSEED=$(or $(SEED),0) $(BIN)/pytest -q --start-services --durations=15 $(if $(SEED),--seed $(SEED))
-RUNS := $(BIN)/python -m tests.runs
+# What these variables would change in a run does not show in its verdict.
+PLAIN := env $(addprefix -u ,PYTEST_ADDOPTS PYTHONPATH HYPOTHESIS_PROFILE PROVE_PIPELINE DJANGO_PYTHON BOTHENDS_TEST_LETTERS MAKEFLAGS)
+RUNS := $(PLAIN) $(BIN)/python -m tests.runs
 TYPED := src scripts/services scripts/versions scripts/serving $(wildcard tests/typing)
 # What the demo's options can ask for.
 DEMO_EXTRAS := postgresql,kafka,redis,rabbitmq,sqs,pubsub,servicebus,mqtt,web
@@ -36,13 +38,13 @@ marketplace: $(STAMP) ## play the example of six services [ARGS="--kill --databa
 	@$(BIN)/python -m examples.marketplace.play $(ARGS)
 
 test: ## the gate: static checks, quick and essential tests, real kills; with ARGS="tests/core" or "-k name": those tests
-ifdef ARGS
+ifeq ($(if $(ARGS),$(origin ARGS)),command line)
 	@$(MAKE) -s env
 	$(PYTEST) --lanes $(ARGS)
 else
 	@$(MAKE) prepared
-	$(PYTEST) --lanes --gate
-	$(PYTEST) --tier smoke
+	$(PLAIN) $(PYTEST) --lanes --gate
+	$(PLAIN) $(PYTEST) --tier smoke
 endif
 
 test-changed: compiled ## the areas that your changes can affect [BASE=COMMIT; else the branch's upstream, or HEAD]

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
-import types
 from pathlib import Path
 from typing import Any
 
@@ -33,9 +31,7 @@ def pretended(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[tuple[int
             goals=[goal("relay", ratio, "at least", 0.6)],
         )
 
-    module: Any = types.ModuleType("bench.enqueue")
-    module.measure = measure
-    monkeypatch.setitem(sys.modules, "bench.enqueue", module)
+    monkeypatch.setattr("bench.enqueue.measure", measure)
     monkeypatch.setattr(command, "RESULTS", tmp_path / "results")
     monkeypatch.setattr(command, "PAGE", tmp_path / "results" / "benchmarks.md")
     monkeypatch.setattr(machine, "_QUIET_LOOKS", 1)

@@ -3,6 +3,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.suite.turns import HOLDER
+
 ROOT = Path(__file__).parents[2]
 
 
@@ -10,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 def suite(pytester, monkeypatch, tmp_path):
     """An empty suite with our ``conftest.py``, on a machine without services."""
     for name in list(os.environ):
-        if name.startswith(("BOTHENDS_TEST_", "PYTEST_XDIST_")) or name == "CI":
+        if name.startswith(("BOTHENDS_TEST_", "PYTEST_XDIST_")) or name in ("CI", HOLDER):
             monkeypatch.delenv(name)
     monkeypatch.setenv("BOTHENDS_TEST_ORDERS", str(tmp_path / "absent"))
     monkeypatch.setenv("BOTHENDS_SERVICES_DIR", str(pytester.path))

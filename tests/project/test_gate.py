@@ -7,9 +7,9 @@ import pytest
 
 from bothends.config.schemes import SCHEMES
 from tests.planted.listed import faults
-from tests.suite import costs
+from tests.suite import costs, outcomes
 from tests.suite.costs import Cost
-from tests.suite.gate import TABLE, Gate
+from tests.suite.gate import TABLE, TIERS, Gate
 from tests.suite.tiers import matches
 
 ROOT = Path(__file__).parents[2]
@@ -23,8 +23,8 @@ RECORDED = {"a.py::quick": Cost(0.1, 1), "a.py::computes": Cost(9, 1), "a.py::wa
 
 
 def test_it_admits_what_is_quick_or_kept_or_new():
-    assert Gate(SMALL, RECORDED).chosen([*RECORDED, "a.py::new"]) == ["a.py::quick", "a.py::kept[1]", "a.py::new"]
-    assert list(Gate(SMALL, RECORDED).complaints([*RECORDED, "a.py::new"])) == []
+    assert Gate(SMALL, RECORDED, {}).chosen([*RECORDED, "a.py::new"]) == ["a.py::quick", "a.py::kept[1]", "a.py::new"]
+    assert list(Gate(SMALL, RECORDED, {}).complaints([*RECORDED, "a.py::new"])) == []
 
 
 @pytest.mark.parametrize(
@@ -39,25 +39,37 @@ def test_it_admits_what_is_quick_or_kept_or_new():
             "2 cases have no record, and 1 may lack one (b.py, c.py); run `make costs`",
         ),
         ({}, "a.py::kept[1]", "keeps 'a.py::kept', and no such test runs"),
+        ({}, "a.py::waits", "tiers.toml has 'a.py::waits', and there is no such test"),
     ],
-    ids=["many quick ones", "waiting", "the smoke tier", "many new ones", "a kept test is gone"],
+    ids=["many quick ones", "waiting", "the smoke tier", "many new ones", "a kept test is gone", "a tier's test is gone"],
 )
 def test_it_complains(more, gone, said):
-    gate = Gate(SMALL, RECORDED | {case: cost for case, cost in more.items() if cost})
+    gate = Gate(SMALL, RECORDED | {case: cost for case, cost in more.items() if cost}, {"alone": ["a.py::waits"]})
     [complaint] = gate.complaints({*RECORDED, *more} - {gone})
     assert said in complaint
 
 
-@pytest.mark.parametrize(("allowed", "status"), [(2, 0), (1, 1)])
-def test_a_run_counts_the_new_cases_of_all_its_lanes(suite, allowed, status):
-    suite.makepyfile(test_a="def test_new(): pass\ndef test_slow(): assert False", test_b="def test_new(): pass")
+@pytest.mark.parametrize(
+    ("allowed", "body", "passed", "said"),
+    [
+        (2, "pass", 2, None),
+        (1, "pass", 2, "THE GATE FAILS: 2 cases have no record"),
+        (0, "pass", 0, "ERROR: 1 cases have no record"),
+        (2, "raise __import__('unittest').SkipTest", 1, "THE GATE FAILS: 1 of its cases have not run, as test_b.py::test_new"),
+    ],
+    ids=["passes", "counts the new cases of all lanes", "stops early", "takes no skip"],
+)
+def test_a_run(suite, allowed, body, passed, said):
+    suite.makepyfile(test_a="def test_new(): pass\ndef test_slow(): assert False", test_b=f"def test_new(): {body}")
     (suite.path / TABLE).parent.mkdir(parents=True)
     limit = "{ processor_s = 1, elapsed_s = 1 }"
     (suite.path / TABLE).write_text(f"quick = {limit}\nbudget = {limit}\nunrecorded_max = {allowed}\n[kept]")
+    (suite.path / TIERS).touch()
     (suite.path / costs.RECORD).write_text(costs.written({"test_a.py::test_slow": Cost(2, 2)}))
-    result = suite.runpytest_subprocess("--gate", "--lanes")
-    result.assert_outcomes(passed=2)
-    assert (result.ret, "THE GATE FAILS: 2 cases have no record" in result.stdout.str()) == (status, bool(status))
+    result = suite.runpytest_subprocess("--gate", "--lanes", "--outcomes=outcomes")
+    assert (result.ret == 0, len(outcomes.read(suite.path / "outcomes", "passed"))) == (said is None, passed)
+    assert len(outcomes.read(suite.path / "outcomes", "red")) == (body != "pass")
+    assert (said or "the gate has 2 of 3 cases") in result.stdout.str() + result.stderr.str()
 
 
 def test_the_record_keeps_any_name(tmp_path):

@@ -94,22 +94,24 @@ def test_ctrl_c_reaches_the_lanes_and_their_fixtures_end(suite):
     assert len(list(suite.path.glob("*.ended"))) == 2
 
 
-def test_a_test_of_a_shared_server_has_it_to_itself(suite, monkeypatch):
+def test_a_test_has_its_broker_to_itself_and_a_smoke_test_the_machine(suite, monkeypatch):
     monkeypatch.setenv("BOTHENDS_TEST_MQTT_URL", "mqtt://127.0.0.1:1")
-    suite.makepyfile(f"""
+    source = f"""
         import fcntl
 
-        def is_taken():
-            with open("{suite.path}/turn-mqtt") as lock:
+        def is_taken(name):
+            with open("{suite.path}/turn-" + name, "a") as lock:
                 try:
-                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
                 except BlockingIOError:
                     return True
 
-        def test_with_it(mqtt_url): assert is_taken()
-        def test_without_it(): assert not is_taken()
-    """)
-    suite.runpytest_subprocess().assert_outcomes(passed=2)
+        def test_with_it(mqtt_url): assert is_taken("mqtt") and not is_taken("machine")
+        def test_without_it(): assert not is_taken("mqtt")
+    """
+    smoke = 'from test_a import is_taken\ndef test_it(): assert is_taken("machine")'
+    suite.makepyfile(**{"test_a": source, "asking/test_kills": smoke})
+    suite.runpytest_subprocess().assert_outcomes(passed=3)
 
 
 def test_a_case_is_charged_its_children_and_its_share_of_a_fixture_and_a_red_one_nothing(suite):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.runs.areas import Selection, areas_of, homeless, idle_patterns, too_large
+from tests.runs.areas import Selection, areas_of, homeless, too_large
 from tests.runs.dependencies import Tree
 from tests.runs.ledger import Ledger
 from tests.runs.renewal import renewed
@@ -44,9 +44,12 @@ STEP = """
 import os, pathlib, sys
 name, seed = sys.argv[1], next(one for one in sys.argv if one.startswith("--seed"))
 print(name, seed, file=open("ran", "a"), flush=True)
+def say(line):
+    print(line, file=open(next(one for one in sys.argv if one.startswith("--outcomes")).partition("=")[2], "a"), flush=True)
+say("passed one")
 for deed in pathlib.Path().glob(f"tests/{name}/deed"):
     exec(deed.read_text())
-print("2 passed, 1 warning in 0.01s")
+say("passed two")
 """
 STEPS = [Step(name, "area", (sys.executable, "-Sc", STEP, name), area) for name, area in AREAS.items()]
 
@@ -66,6 +69,11 @@ def resumed(root, seed=None):
         if passed := ledger.resume("all", STEPS):
             ledger.close()
     return passed
+
+
+def killed(root):
+    program = f"import pathlib, tests.project.test_runs as t; t.resumed(pathlib.Path({str(root)!r}))"
+    assert subprocess.run([sys.executable, "-c", program], cwd=ROOT, start_new_session=True).returncode == -signal.SIGKILL
 
 
 def ran(root):
@@ -110,16 +118,15 @@ def test_only_what_has_changed_runs_again(root, capsys):
 
 def test_a_killed_run_goes_on_with_its_seed(root):
     (root / "tests/b/deed").write_text("os.path.exists('build/killed') or (open('build/killed', 'w'), os.killpg(0, 9))")
-    program = f"import pathlib, tests.project.test_runs as t; t.resumed(pathlib.Path({str(root)!r}))"
-    assert subprocess.run([sys.executable, "-c", program], cwd=ROOT, start_new_session=True).returncode == -signal.SIGKILL
+    killed(root)
     names, seeds = ran(root)
     assert (names, resumed(root), ran(root)) == ("ab", True, ("bc", seeds))
 
 
 @pytest.mark.parametrize(
     "deed",
-    ["print('1 failed, 1 passed in 61.00s (0:01:01)'); sys.exit(1)", "print('== 1 passed, 1 skipped in 1.0s =='); sys.exit(0)"],
-    ids=["failed", "skipped"],
+    ["say('red two'); sys.exit(1)", "say('red two'); sys.exit(0)", "say('red two'); os.kill(os.getpid(), 9)"],
+    ids=["failed", "skipped", "killed"],
 )
 def test_a_red_area_is_not_tried_again_until_something_changes(root, deed, capsys):
     (root / "tests/b/deed").write_text(deed)
@@ -131,9 +138,7 @@ def test_a_red_area_is_not_tried_again_until_something_changes(root, deed, capsy
 
 
 def test_a_pass_does_not_replace_a_failure_of_the_same_tree(root):
-    (root / "tests/b/deed").write_text(
-        "os.path.exists('build/red') or (open('build/red', 'w'), print('1 error in 1s'), sys.exit(1))"
-    )
+    (root / "tests/b/deed").write_text("os.path.exists('build/red') or (open('build/red', 'w'), say('red two'), sys.exit(1))")
     assert not resumed(root)
     assert Ledger(root, partial(Tree, root, TABLE)).run(STEPS[1]).passed
     assert not resumed(root)
@@ -144,17 +149,36 @@ def test_a_step_that_ends_without_a_red_test_has_no_result(root):
     assert (resumed(root), resumed(root), ran(root)[0]) == (False, False, "abcb")
 
 
-def test_a_file_that_changes_during_the_run_leaves_its_areas_unpassed(root, capsys):
-    (root / "tests/b/deed").write_text("pathlib.Path('docs/guide.md').write_text('new')")
+@pytest.mark.parametrize(
+    ("deed", "failed"),
+    [("open('docs/guide.md', 'w').write('new')", "a"), ("os.utime('tests/b/conftest.py', (0, 0))", "b")],
+    ids=["of an earlier area", "and changes back"],
+)
+def test_a_file_that_changes_during_the_run_leaves_its_areas_unpassed(root, deed, failed, capsys):
+    (root / "tests/b/deed").write_text(deed)
     assert not resumed(root)
-    assert capsys.readouterr().out.splitlines()[-1].startswith("all: FAILED: a (SEED=")
+    assert capsys.readouterr().out.splitlines()[-1].startswith(f"all: FAILED: {failed} (SEED=")
+
+
+def test_a_red_test_stands_although_the_whole_run_is_killed(root):
+    (root / "tests/b/deed").write_text("say('red two'); os.killpg(0, 9)")
+    killed(root)
+    assert (resumed(root), ran(root)[0]) == (False, "abc")
+
+
+@pytest.mark.parametrize("name", ["seed", "a.json"])
+def test_a_damaged_file_is_named(root, name):
+    (root / "build/runs").mkdir(parents=True)
+    (root / "build/runs" / name).write_text("")
+    with pytest.raises(SystemExit, match=f"{name} is damaged"):
+        resumed(root)
 
 
 def test_what_was_not_tested_is_said_and_the_next_run_tries_it(root, capsys):
-    (root / "tests/b/deed").write_text("""print('not tested, because missing: kafka, redis (eval "..." helps)')""")
+    (root / "tests/b/deed").write_text("say('untested kafka')")
     assert resumed(root, seed=2**20)
-    assert capsys.readouterr().out.endswith("; NOT TESTED: kafka, redis\n")
-    assert (resumed(root), ran(root)[0]) == (True, "abcb")
+    assert capsys.readouterr().out.endswith(f"all: passed in part, 6 cases (SEED={2**20}); NOT TESTED: kafka\n")
+    assert (resumed(root, seed=2**20), ran(root)[0]) == (True, "abcb")
 
 
 def test_a_second_run_in_the_checkout_is_refused(root):
@@ -170,11 +194,9 @@ def test_a_file_of_tests_has_exactly_one_area():
     assert said == ["tests/ab/test_new.py is in no area", "tests/b/test_b.py is in rest and again"]
 
 
-def test_an_area_has_a_budget_and_a_tier_names_tests():
+def test_an_area_has_a_budget():
     recorded = {"a/test_a.py::x": Cost(1, 1), "b/test_b.py::x": Cost(1200, 1)}
     assert [one.partition(" on record")[0] for one in too_large(recorded, AREAS)] == ["the area b has processor_s = 1200"]
-    [complaint] = idle_patterns(recorded, {"alone": ["a/*::x", "b/test_b.py::y"]})
-    assert "'b/test_b.py::y' under `alone`" in complaint
 
 
 def test_a_renewal_drops_what_is_gone_and_takes_what_is_new_or_clearly_other():
@@ -189,3 +211,8 @@ def test_a_renewal_drops_what_is_gone_and_takes_what_is_new_or_clearly_other():
     cases = ["noisy", "similar", "slower", "unseen", "new", "red"]
     kept = {case: recorded[case] for case in ("noisy", "similar", "unseen")}
     assert renewed(cases, recorded, seen) == kept | {"slower": seen["slower"], "new": seen["new"]}
+
+
+def test_a_renewal_sees_that_many_cases_have_grown_a_little():
+    recorded, seen = ({str(number): Cost(seconds, 1) for number in range(100)} for seconds in (1, 1.5))
+    assert renewed(recorded, recorded, seen) == seen

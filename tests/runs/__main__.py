@@ -4,7 +4,7 @@ all [--seed N]                 every step that has no result for this tree
 changed [--base COMMIT]        the static checks, and the areas that the difference to that commit can affect
 area NAME [--seed N]           one area, whatever its last result
 costs [OPTIONS FOR PYTEST]     renew the record of costs
-check                          fail if a file of tests has no area, an area passes its budget, or a tier names no test
+check                          fail if a file of tests has no area, or an area passes its budget
 list                           print the areas with their recorded costs
 """
 
@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from tests.runs import renewal, steps
-from tests.runs.areas import AREAS, TABLE, cost_of, homeless, idle_patterns, too_large
+from tests.runs.areas import AREAS, TABLE, cost_of, homeless, too_large
 from tests.runs.dependencies import Tree, git
 from tests.runs.ledger import Ledger
 from tests.runs.steps import ROOT, STATIC
@@ -37,7 +37,7 @@ def _changed(ledger: Ledger, base: str) -> bool:
     }
     tree = Tree(ROOT, TABLE, gone=changed)
     affected = [step for step in steps.areas() if step.needs(tree) & changed]
-    names = ", ".join(step.name for step in affected) or "no area; BASE=COMMIT compares with another"
+    names = ", ".join(step.name for step in affected) or "no area, so no test runs; BASE=COMMIT compares with another"
     print(f"test-changed: {len(changed)} files differ from {base[:8]}, and can affect {names}")
     return ledger.resume("test-changed", [STATIC, *affected])
 
@@ -50,7 +50,7 @@ def _area(ledger: Ledger, name: str) -> bool:
 def _check() -> bool:
     files = [path.relative_to(ROOT).as_posix() for path in (ROOT / "tests").rglob("test_*.py")]
     recorded = costs.read(ROOT / costs.RECORD)
-    complaints = [*homeless(files), *too_large(recorded), *idle_patterns(recorded)]
+    complaints = [*homeless(files), *too_large(recorded)]
     for complaint in complaints:
         print(complaint, file=sys.stderr)
     return not complaints

@@ -7,7 +7,7 @@ from pathlib import Path, PurePosixPath
 
 from tests.suite.costs import Cost, file_of, total
 from tests.suite.tiers import TABLE as TIERS
-from tests.suite.tiers import listed_tier, matches
+from tests.suite.tiers import listed_tier
 
 TABLE = tomllib.loads(Path(__file__).with_name("areas.toml").read_text())
 ALONE = "alone"
@@ -57,13 +57,6 @@ def homeless(files: Sequence[str], areas: Mapping[str, Selection] = AREAS) -> It
         names = [name for name, area in areas.items() if name != ALONE and area.has(path)]
         if within(path, "tests") and len(names) != 1:
             yield f"{path} is in {' and '.join(names) or 'no area'}; give it one in tests/runs/areas.toml"
-
-
-def idle_patterns(recorded: Mapping[str, Cost], tiers: Mapping[str, Sequence[str]] = TIERS) -> Iterator[str]:
-    for tier, patterns in tiers.items():
-        for pattern in patterns:
-            if not any(matches(pattern, case) for case in recorded):
-                yield f"tiers.toml has {pattern!r} under `{tier}`, and no such test has a record; mend it, or run `make costs`"
 
 
 def cost_of(name: str, recorded: Mapping[str, Cost], areas: Mapping[str, Selection] = AREAS) -> Cost:

@@ -76,8 +76,12 @@ class Tree:
         return (always | suite | used | named) - {*self._table["order_only"]}
 
     def digest(self, paths: Iterable[str]) -> str:
-        lines = (f"{path}\0{hashlib.sha256(self._content(path)).hexdigest()}\0" for path in sorted(paths))
-        return hashlib.sha256("".join(lines).encode(errors="surrogateescape")).hexdigest()
+        files = [(path, os.access(self._root / path, os.X_OK), hashlib.sha256(self._content(path)).digest()) for path in paths]
+        return hashlib.sha256(repr(sorted(files)).encode()).hexdigest()
+
+    def written_at(self, paths: Iterable[str]) -> dict[str, int]:
+        """Tells of a file that was changed, and changed back."""
+        return {path: (self._root / path).stat().st_mtime_ns for path in paths if (self._root / path).exists()}
 
     def _own(self, selection: Selection) -> Iterator[str]:
         """Yields the chosen tests, whatever lies beside them but other tests, and each ``conftest.py`` above them."""

@@ -1,6 +1,7 @@
 """Runs steps, and keeps each one's result with the hash of what it depends on.
 
-A result stands until that hash changes. So does a failure: to run it again unchanged would hide a race.
+A result stands until that hash changes. So does a red test, however its run has ended: to run it again unchanged would hide a
+race. A pass with untested parts is not kept.
 """
 
 import fcntl
@@ -12,39 +13,42 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
+from typing import TypeVar
 
 from tests.runs.dependencies import Tree
 from tests.runs.steps import Step
-from tests.suite import stopwatch
+from tests.suite import outcomes, stopwatch
 
+T = TypeVar("T")
 FOLDER = Path("build/runs")
-_CLOSING = re.compile(r"(?m)^=* ?((?:\d+ [a-z]+,? )+)in [\d.]+s")
-_UNTESTED = re.compile(r"(?m)^not tested, because missing: (.*) \(eval|^versions: (\S+): NOT TESTED")
+_SHOW_EVERY_S = 0.2
 
 
 @dataclass(frozen=True)
 class Result:
     digest: str
     seed: int
-    passed: bool
-    cases: int
-    """That have passed."""
-    red: int
-    """Cases that have failed, or were skipped."""
-    untested: list[str]
-    seconds: int
+    passed: bool = False
+    cases: int = 0
+    seconds: int = 0
+    red: list[str] = field(default_factory=list)
+    untested: list[str] = field(default_factory=list)
 
 
-def _counted(output: str, outcomes: str) -> int:
-    return sum(int(number) for line in _CLOSING.findall(output) for number in re.findall(rf"(\d+) (?:{outcomes})\b", line))
-
-
-def _replace(path: Path, text: str) -> None:
-    path.with_suffix(".new").write_text(text)
+def write_at_once(path: Path, text: str) -> None:
+    """A kill leaves the old text or the new."""
+    path.with_suffix(".new").write_text(text, "utf-8")
     path.with_suffix(".new").replace(path)
+
+
+def _read(path: Path, parse: Callable[[str], T]) -> T | None:
+    try:
+        return parse(path.read_text("utf-8")) if path.exists() else None
+    except (TypeError, ValueError):
+        sys.exit(f"{path} is damaged, or from another version of the suite; delete it")
 
 
 class Ledger:
@@ -54,18 +58,21 @@ class Ledger:
         self._root, self._folder, self._tree, self._asked = root, root / FOLDER, tree, seed
         self._folder.mkdir(parents=True, exist_ok=True)
         self._kept_seed = self._folder / "seed"
-        kept = int(self._kept_seed.read_text()) if self._kept_seed.exists() else random.randrange(2**15)
-        self.seed = kept if seed is None else seed
+        kept = _read(self._kept_seed, int) if seed is None else seed
+        self.seed = random.randrange(2**15) if kept is None else kept
+        self._partial: dict[str, Result] = {}
+        """This run's passes with untested parts."""
 
     @contextmanager
     def open(self) -> Iterator[None]:
-        """Keeps other runs of this checkout out, and the seed for a run that resumes this one."""
+        """Keeps other runs of this checkout out."""
         with (self._folder / "lock").open("w") as lock:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 sys.exit("another run of areas works in this checkout; wait for it, or stop it")
-            _replace(self._kept_seed, str(self.seed))
+            if not self._kept_seed.exists():
+                write_at_once(self._kept_seed, str(self.seed))
             yield
 
     def close(self) -> None:
@@ -73,51 +80,64 @@ class Ledger:
         self._kept_seed.unlink()
 
     def result(self, step: Step, tree: Tree) -> Result | None:
-        """Returns what stands for this tree. A pass with untested parts stands only for the run that it belongs to."""
+        """Returns what stands for this tree."""
         path = self._folder / f"{step.name}.json"
-        found = Result(**json.loads(path.read_text())) if path.exists() else None
+        found = self._partial.get(step.name) or _read(path, lambda text: Result(**json.loads(text)))
         if found is None or found.digest != step.digest(tree):
             return None
-        needs_this_seed = found.untested or (self._asked is not None and step.kind == "area")
-        return None if found.passed and needs_this_seed and found.seed != self.seed else found
+        if not found.passed:
+            red = outcomes.read(path.with_suffix(".outcomes"), "red")
+            return replace(found, red=red) if red else None
+        return None if step.kind == "area" and self._asked not in (None, found.seed) else found
 
     def run(self, step: Step) -> Result:
-        """Keeps a pass, and a failure in which a test was red. Others, as a server that does not install, say nothing."""
-        tree = self._tree()
-        digest, before, started = step.digest(tree), self.result(step, tree), time.monotonic()
-        earlier_failure = before is not None and not before.passed
-        status, output = self._output_of(step, self._folder / f"{step.name}.{'again.log' if earlier_failure else 'log'}")
-        red = _counted(output, "failed|errors?|skipped|xfailed")
-        untested = sorted({"".join(found) for found in _UNTESTED.findall(output)})
+        """A failure without a red test, as of a server that does not install, is no result. Nor is a second try of a red step."""
+        tree, started = self._tree(), time.monotonic()
+        before, written_at = self.result(step, tree), tree.written_at(step.needs(tree))
+        name = f"{step.name}-again" if before and not before.passed else step.name
+        path, begun = self._folder / f"{name}.json", Result(step.digest(tree), self.seed)
+        for old in (".json", ".outcomes", ".costs"):
+            path.with_suffix(old).unlink(missing_ok=True)
+        write_at_once(path, json.dumps(asdict(begun)))
+        status = self._execute(step, path)
+        passed, red, untested = (outcomes.read(path.with_suffix(".outcomes"), one) for one in ("passed", "red", "untested"))
+        untested += re.findall(r"(?m)^versions: (\S+): NOT TESTED", path.with_suffix(".log").read_text(errors="replace"))
         seconds = round(time.monotonic() - started)
-        result = Result(digest, self.seed, status == red == 0, _counted(output, "passed"), red, untested, seconds)
-        if (result.passed or (red and status in (0, 1))) and not earlier_failure and digest == step.digest(self._tree()):
-            _replace(self._folder / f"{step.name}.json", json.dumps(asdict(result)))
+        result = replace(begun, passed=not (status or red), cases=len(passed), seconds=seconds, red=red, untested=untested)
+        after = self._tree()
+        if after.written_at(step.needs(after)) != written_at:
+            path.unlink()
+        elif result.passed and not untested:
+            write_at_once(path, json.dumps(asdict(result)))
+        elif result.passed and name == step.name:
+            self._partial[name] = result
         return result
 
-    def _output_of(self, step: Step, log: Path) -> tuple[int, str]:
-        command = [*step.command]
-        variables = {name: value for name, value in os.environ.items() if name not in ("PYTEST_ADDOPTS", "SEED")}
+    def _execute(self, step: Step, path: Path) -> int:
+        """Shows the output as it comes. It goes through a file, since a server that outlives the step would hold a pipe open."""
+        command, variables = [*step.command], {**os.environ}
+        if step.kind != "static":
+            command += [f"--outcomes={path.with_suffix('.outcomes')}"]
         if step.kind == "area":
-            measured = self._folder / f"{step.name}.costs"
-            measured.unlink(missing_ok=True)
-            command += ["--durations=5", "--color=no", f"--seed={self.seed}"] + [f"--measure={measured}"] * stopwatch.POSSIBLE
+            command += ["--durations=5", f"--seed={self.seed}"] + [
+                f"--measure={path.with_suffix('.costs')}"
+            ] * stopwatch.POSSIBLE
             variables["PYTHONHASHSEED"] = str(self.seed)
         with (
-            log.open("wb", buffering=0) as file,
-            subprocess.Popen(
-                command, cwd=self._root, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
-            ) as process,
+            path.with_suffix(".log").open("wb") as log,
+            path.with_suffix(".log").open("rb") as shown,
+            subprocess.Popen(command, cwd=self._root, env=variables, stdout=log, stderr=log) as process,
         ):
-            assert process.stdout is not None
-            while piece := os.read(process.stdout.fileno(), 65536):
-                file.write(piece)
-                sys.stdout.buffer.write(piece)
+            while process.returncode is None:
+                with suppress(subprocess.TimeoutExpired):
+                    process.wait(_SHOW_EVERY_S)
+                sys.stdout.buffer.write(shown.read())
                 sys.stdout.flush()
-        return process.returncode, log.read_text(errors="replace")
+        return process.returncode
 
     def resume(self, title: str, steps: Sequence[Step]) -> bool:
         """Runs the steps that have no result, also after one has failed. Returns whether all have passed on today's tree."""
+        write_at_once(self._kept_seed, str(self.seed))
         print(f"{title}: SEED={self.seed}", flush=True)
         for number, step in enumerate(steps, 1):
             known = self.result(step, self._tree())
@@ -139,7 +159,7 @@ class Ledger:
         cases, again = (sum(result.cases for step, result in passes if step.kind == kind) for kind in ("area", "leg"))
         untested = "; ".join(sorted({one for _, result in passes for one in result.untested}))
         print(
-            f"{title}: passed, {cases} cases"
+            f"{title}: {'passed in part' if untested else 'passed'}, {cases} cases"
             + f", and {again} with other versions" * bool(again)
             + f" (SEED={self.seed})"
             + f"; NOT TESTED: {untested}" * bool(untested)
@@ -153,4 +173,7 @@ class Ledger:
         if result.passed:
             counted = f"{result.cases} cases in " * bool(result.cases)
             return f"has passed, {counted}{result.seconds} s" + f", SEED={result.seed}" * (step.kind == "area")
-        return f"has {result.red} red, SEED={result.seed}: see {path}.log. If the machine was the cause, delete {path}.json"
+        return (
+            f"has {len(result.red)} red, SEED={result.seed}, first {result.red[0]}: see {path}.log. "
+            f"If the machine was the cause, delete {path}.json"
+        )

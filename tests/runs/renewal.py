@@ -9,12 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.runs.ledger import FOLDER
+from tests.runs.ledger import FOLDER, write_at_once
 from tests.runs.steps import ONE_AT_A_TIME, PYTEST, ROOT, SIDE_BY_SIDE
 from tests.suite import costs
 from tests.suite.costs import Cost, file_of
+from tests.suite.gate import Gate
 
 _NOISE = Cost(0.05, 2.0)
+_DRIFT = 0.2
+"""By which share the sum of many cases may differ from their records."""
+_DRIFT_MIN_S = 10.0
 _LISTING = """
 import sys, pytest
 
@@ -34,7 +38,9 @@ def differs(old: Cost, new: Cost) -> bool:
 
 def renewed(cases: Iterable[str], recorded: Mapping[str, Cost], seen: Mapping[str, Cost]) -> dict[str, Cost]:
     """Drops the records of cases that are gone. What was seen replaces a record only if it differs: diffs stay small."""
-    news = {case: cost for case, cost in seen.items() if case not in recorded or differs(recorded[case], cost)}
+    then, now = (sum(table[case].processor_s for case in seen.keys() & recorded.keys()) for table in (recorded, seen))
+    drifted = abs(now - then) > max(_DRIFT * then, _DRIFT_MIN_S)
+    news = {case: cost for case, cost in seen.items() if drifted or case not in recorded or differs(recorded[case], cost)}
     return {case: cost for case in cases if (cost := news.get(case) or recorded.get(case))}
 
 
@@ -58,17 +64,22 @@ def renew(arguments: Sequence[str]) -> bool:
     """Takes over what the areas have measured since the last time. Then measures the tests that ``arguments`` choose, or else
     those without a record. Returns whether they have passed: a red test gets no record."""
     record, files = ROOT / costs.RECORD, sorted((ROOT / FOLDER).glob("*.costs"))
+    before = Gate.of(ROOT)
     with tempfile.TemporaryDirectory() as scratch:
         cases = _all_cases(Path(scratch))
         table = renewed(
             cases, costs.read(record), {case: cost for one in files for case, cost in costs.measured_in(one).items()}
         )
-        record.write_text(costs.written(table), "utf-8")
+        write_at_once(record, costs.written(table))
         for file in files:
             file.unlink()
         new = sorted({f"tests/{file_of(case)}" for case in cases if case not in table})
         passed = not (arguments or new) or _measure(arguments or ["--unrecorded", *new], Path(scratch, "costs"))
         table |= costs.measured_in(Path(scratch, "costs"))
-    record.write_text(costs.written(table), "utf-8")
-    print(f"costs: {costs.RECORD} has {len(table)} of {len(cases)} cases; commit it")
+    write_at_once(record, costs.written(table))
+    was, now = ({*gate.chosen(cases)} for gate in (before, Gate.of(ROOT)))
+    print(
+        f"costs: {len(table)} of {len(cases)} cases are on record; {len(now - was)} enter the gate, {len(was - now)} leave it"
+    )
+    print(f"costs: commit {costs.RECORD}")
     return passed

@@ -5,6 +5,7 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import date
 from pathlib import Path
 from typing import Literal
 
@@ -30,7 +31,8 @@ class Step:
 
     def digest(self, tree: Tree) -> str:
         """Returns a hash of all that the step depends on."""
-        return hashlib.sha256(repr((sys.version, self.command, tree.digest(self.needs(tree)))).encode()).hexdigest()
+        day = date.today() if self.name == "versions-newest" else None  # it installs the packages of that day
+        return hashlib.sha256(repr((sys.version, day, self.command, tree.digest(self.needs(tree)))).encode()).hexdigest()
 
 
 STATIC = Step("static", "static", ("make", "check"))
@@ -46,6 +48,6 @@ def areas() -> list[Step]:
 def legs() -> list[Step]:
     listed = subprocess.check_output([ROOT / "scripts/versions", "--paths"], text=True)
     return [
-        Step(f"versions-{leg}", "leg", ("scripts/versions", leg), Selection(paths))
+        Step(f"versions-{leg}", "leg", ("scripts/versions", leg, "--"), Selection(paths))
         for leg, *paths in map(str.split, listed.splitlines())
     ]

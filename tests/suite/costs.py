@@ -61,4 +61,5 @@ def written(costs: Mapping[str, Cost]) -> str:
 
 def measured_in(path: Path) -> dict[str, Cost]:
     """Reads what ``pytest --measure PATH`` has written."""
-    return {case: Cost(*cost) for case, *cost in map(json.loads, path.read_text().splitlines())} if path.exists() else {}
+    lines = path.read_text().split("\n")[:-1] if path.exists() else []  # a kill can cut the last line
+    return {case: Cost(*cost) for case, *cost in map(json.loads, lines)}

@@ -5,7 +5,7 @@ may lack one. The smoke tier counts for the budget, but runs afterwards and alon
 """
 
 import tomllib
-from collections.abc import Collection, Generator, Iterator, Mapping
+from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -15,9 +15,11 @@ import pytest
 from tests.suite import costs
 from tests.suite.costs import Cost, case_of, file_of
 from tests.suite.lanes import WILL_RUN
+from tests.suite.services import UNTESTED
 from tests.suite.tiers import listed_tier, matches
 
 TABLE = Path("tests/suite/gate.toml")
+TIERS = TABLE.with_name("tiers.toml")
 _NAMED_MAX = 5
 
 
@@ -25,10 +27,12 @@ _NAMED_MAX = 5
 class Gate:
     table: Mapping[str, Any]
     recorded: Mapping[str, Cost]
+    tiers: Mapping[str, Sequence[str]]
 
     @classmethod
     def of(cls, root: Path) -> "Gate":
-        return cls(tomllib.loads((root / TABLE).read_text()), costs.read(root / costs.RECORD))
+        table, tiers = (tomllib.loads((root / path).read_text()) for path in (TABLE, TIERS))
+        return cls(table, costs.read(root / costs.RECORD), tiers)
 
     @property
     def kept(self) -> list[str]:
@@ -58,13 +62,19 @@ class Gate:
                     f"its cases have {field} = {seconds:.0f} on record, and the budget is {self.table['budget'][field]}; "
                     f"make tests cheaper, or keep fewer or lower `quick` in {TABLE}"
                 )
+        yield from self.too_many_new(cases)
+        for pattern in self.kept:
+            if not any(matches(pattern, case) for case in chosen):
+                yield f"{TABLE} keeps {pattern!r}, and no such test runs in it; name the test that has taken its place"
+        for pattern in (pattern for patterns in self.tiers.values() for pattern in patterns):
+            if not any(matches(pattern, case) for case in cases):
+                yield f"{TIERS} has {pattern!r}, and there is no such test; name the test that has taken its place"
+
+    def too_many_new(self, cases: Collection[str]) -> Iterator[str]:
         new = [case for case in cases if case not in self.recorded]
         if len(new) > (allowed := self.table["unrecorded_max"]):
             files = ", ".join(sorted({*map(file_of, new)})[:_NAMED_MAX])
             yield f"{len(new)} cases have no record, and {allowed} may lack one ({files}); run `make costs`"
-        for pattern in self.kept:
-            if not any(matches(pattern, case) for case in chosen):
-                yield f"{TABLE} keeps {pattern!r}, and no such test runs in it; name the test that has taken its place"
 
 
 class _Gatekeeper:
@@ -72,6 +82,7 @@ class _Gatekeeper:
         self._config, self._gate = config, Gate.of(config.rootpath)
         self._cases: set[str] = set()
         """Also those that are deselected."""
+        self._passed: set[str] = set()
         self._complaints: list[str] = []
         config.stash[WILL_RUN] = self._gate.admits
 
@@ -79,7 +90,13 @@ class _Gatekeeper:
         self._cases.add(case_of(item.nodeid))
 
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        if complaints := list(self._gate.too_many_new(self._cases)):  # in one lane alone; they could take hours
+            raise pytest.UsageError(*complaints)
         _keep(self._config, items, {item for item in items if self._gate.admits(case_of(item.nodeid))})
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.when == "call" and report.passed:
+            self._passed.add(case_of(report.nodeid))
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: object) -> None:
@@ -90,6 +107,9 @@ class _Gatekeeper:
             output["cases"] = sorted(self._cases)
         elif session.exitstatus == pytest.ExitCode.OK:  # else some cases may not have been collected
             self._complaints = list(self._gate.complaints(self._cases))
+            left_out = sorted(filter(self._gate.admits, self._cases - self._passed))
+            if left_out and not (self._config.stash[UNTESTED] or self._config.getoption("collectonly")):
+                self._complaints.append(f"{len(left_out)} of its cases have not run, as {left_out[0]}; skip and filter none")
             if self._complaints:
                 session.exitstatus = pytest.ExitCode.TESTS_FAILED
 

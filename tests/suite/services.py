@@ -37,7 +37,7 @@ VARIABLES = {
 ORDERS = Path(os.environ.get("BOTHENDS_TEST_ORDERS") or ROOT / ".." / "shared" / "data" / "online-retail").resolve()
 _SERVED_BY = {"kafka_proxied": "kafka", "amqp": "rabbitmq"}
 """The names that ``scripts/services`` has for them, where they differ."""
-_UNTESTED = pytest.StashKey[set[str]]()
+UNTESTED = pytest.StashKey[set[str]]()
 
 
 def needed_by(item: pytest.Item) -> set[str]:
@@ -74,7 +74,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.stash[_UNTESTED] = set()
+    config.stash[UNTESTED] = set()
     config.addinivalue_line("markers", "needs(*services): needs these services; see tests/suite/services.py")
     config.addinivalue_line("markers", "orders: needs the real order data; deselected where the folder is absent")
     config.addinivalue_line("markers", "history: runs the code of a release; deselected in a clone without git's history")
@@ -93,7 +93,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             missing.add("the order data")
         if item.get_closest_marker("history") and not has_history():
             missing.add("git's history")
-        config.stash[_UNTESTED] |= missing
+        config.stash[UNTESTED] |= missing
         (deselected if missing else kept).append(item)
     if deselected:
         config.hook.pytest_deselected(items=deselected)
@@ -108,16 +108,16 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
     if (output := getattr(session.config, "workeroutput", None)) is not None:  # a process of pytest-xdist
-        output["untested"] = sorted(session.config.stash[_UNTESTED])
+        output["untested"] = sorted(session.config.stash[UNTESTED])
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_testnodedown(node: pytest.Session) -> None:
-    node.config.stash[_UNTESTED] |= set(getattr(node, "workeroutput", {}).get("untested", ()))
+    node.config.stash[UNTESTED] |= set(getattr(node, "workeroutput", {}).get("untested", ()))
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    if untested := config.stash[_UNTESTED]:
+    if untested := config.stash[UNTESTED]:
         names = ", ".join(sorted(untested))
         terminalreporter.write_line(f'not tested, because missing: {names} (eval "$(scripts/services up)" helps)')

@@ -28,6 +28,7 @@ def _compiled(pattern: str) -> re.Pattern[str]:
     return re.compile(fnmatch.translate(f"{pattern.replace('[', '[[]')}*"))
 
 
+@functools.cache
 def listed_tier(nodeid: str) -> str | None:
     """Returns the tier that the table gives to a test, if any."""
 

@@ -76,14 +76,17 @@ def test_three_workers_that_each_read_everything(desk: Desk, broker: Broker, top
             raise ValueError("now and then")
         desk.note(ctx)
 
+    def count() -> int:
+        return desk.sql("select count(*) from log where consumer = :name", name=desk.service.name)[0][0]
+
     desk.declare(handler, topic=topic, retry=Retry(attempts=None, first_s=0.02, factor=1.0))
     overlapping: Any = Overlapping(broker)
     runs = []
     try:
-        for behind in (0, MESSAGES // 10, MESSAGES // 5):  # the later ones begin at the start, where the first has been
-            until(lambda least=behind: len(desk.effects()) >= least)
-            runs.append(Run(desk, overlapping))
-        until(lambda: len(desk.effects()) >= MESSAGES)
+        for done in range(0, MESSAGES + 1, MESSAGES // 10):  # in steps: on a busy machine the whole takes as long as a hang
+            until(lambda least=done: count() >= least)
+            if len(runs) < 3:  # the later ones begin at the start, where the first has been
+                runs.append(Run(desk, overlapping))
     finally:
         for run in runs:
             run.stop()
