@@ -9,25 +9,36 @@ T = TypeVar("T")
 HANG_S = 90.0
 """Whatever takes longer hangs. No test chooses a limit of its own: give this one to ``join``, ``wait`` and ``result`` too."""
 _LOOK_AGAIN_S = 0.005
+_PAUSE_MAX_S = 0.2
+_SLEEP = time.sleep
 
 
-def _pause() -> None:
-    time.sleep(_LOOK_AGAIN_S)
+def _pause(asking_s: float) -> None:
+    """A costly question is asked less often, so that a test that waits leaves the processors to others. Not on simulated time,
+    where the pause is an input."""
+    time.sleep(min(max(_LOOK_AGAIN_S, 4 * asking_s), _PAUSE_MAX_S) if time.sleep is _SLEEP else _LOOK_AGAIN_S)
 
 
-def until(what: Callable[[], T], *, said: Callable[[], object] | None = None, meanwhile: Callable[[], object] = _pause) -> T:
+def until(
+    what: Callable[[], T], *, said: Callable[[], object] | None = None, meanwhile: Callable[[], object] | None = None
+) -> T:
     """Returns the first true answer of ``what``.
 
     ``meanwhile`` runs between two questions, in place of a short pause: it may move a simulation on, or poll a client. After
     ``HANG_S`` the test fails with the source of ``what``, its last answer and what ``said`` returns, a process's output say.
     """
     deadline = time.monotonic() + HANG_S
-    while not (found := what()):
+    while True:
+        before_s = time.thread_time()
+        if found := what():
+            return found
         if time.monotonic() > deadline:
             more = f"\n{said()}" if said else ""
             raise AssertionError(f"waited {HANG_S:.0f} s for {_named(what)}; its last answer was {found!r}{more}")
-        meanwhile()
-    return found
+        if meanwhile:
+            meanwhile()
+        else:
+            _pause(time.thread_time() - before_s)
 
 
 def _named(what: Callable[[], object]) -> str:

@@ -91,7 +91,7 @@ class Ledger:
         return None if step.kind == "area" and self._asked not in (None, found.seed) else found
 
     def run(self, step: Step) -> Result:
-        """A failure without a red test, as of a server that does not install, is no result. Nor is a second try of a red step."""
+        """A failure without a red test, as of a server that does not install, is no result. Nor is a second try."""
         tree, started = self._tree(), time.monotonic()
         before, written_at = self.result(step, tree), tree.written_at(step.needs(tree))
         name = f"{step.name}-again" if before and not before.passed else step.name
@@ -119,9 +119,8 @@ class Ledger:
         if step.kind != "static":
             command += [f"--outcomes={path.with_suffix('.outcomes')}"]
         if step.kind == "area":
-            command += ["--durations=5", f"--seed={self.seed}"] + [
-                f"--measure={path.with_suffix('.costs')}"
-            ] * stopwatch.POSSIBLE
+            command += ["--durations=5", f"--seed={self.seed}"]
+            command += [f"--measure={path.with_suffix('.costs')}"] if stopwatch.POSSIBLE else []
             variables["PYTHONHASHSEED"] = str(self.seed)
         with (
             path.with_suffix(".log").open("wb") as log,

@@ -1,4 +1,4 @@
-"""``--outcomes FILE`` appends a line for each case as soon as it has ended, so that a run that is killed still tells of red ones.
+"""``--outcomes FILE`` appends a line for each case as soon as it has ended, so that a killed run still tells of red ones.
 
 A line is ``passed``, ``red`` or ``untested``, and then a case or what was missing. A skipped case is red.
 """

@@ -1,8 +1,8 @@
 """Lets tests take turns where they would disturb each other, across lanes and across runs on this machine.
 
-A test has its brokers to itself, since it may change their settings or count what they hold. A test of the smoke and alone tiers
-has the machine to itself. Neighbours in a file that need the same keep the turn, since they may share a fixture. Waiting for a
-turn counts neither for a test's timeout nor for its cost.
+A test has its brokers to itself, since it may change their settings or count what they hold. A test of the smoke and alone
+tiers has the machine to itself. Neighbours in a file that need the same keep the turn, since they may share a fixture. Waiting
+for a turn counts neither for a test's timeout nor for its cost.
 """
 
 import fcntl
