@@ -114,7 +114,7 @@ class Ledger:
         return result
 
     def _execute(self, step: Step, path: Path) -> int:
-        """Shows the output as it comes. It goes through a file, since a server that outlives the step would hold a pipe open."""
+        """Shows the output as it comes. It goes through a file: a server that outlives the step would hold a pipe open."""
         command, variables = [*step.command], {**os.environ}
         if step.kind != "static":
             command += [f"--outcomes={path.with_suffix('.outcomes')}"]
