@@ -76,6 +76,9 @@ def _load_database(site, dump):
     import psycopg
 
     with psycopg.connect(site.database) as connection:
+        [methods] = connection.execute("select enumvals from pg_settings where name = 'default_toast_compression'").fetchone()
+        if "lz4" not in methods:  # as the tests' build of PostgreSQL 18; pg_restore also goes on without that line
+            dump = re.sub(r"(?m)^ALTER TABLE .* SET COMPRESSION lz4;$", "", dump)
         connection.execute(dump)
 
 
