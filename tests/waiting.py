@@ -41,6 +41,12 @@ def until(
             _pause(time.thread_time() - before_s)
 
 
+def until_none_left(left: Callable[[], int], *, wait: Callable[[Callable[[], bool]], object] = until) -> None:
+    """Waits for the end of much work, which on a busy machine takes longer than ``HANG_S``. It hangs if it gets no less."""
+    while before := left():
+        wait(lambda before=before: left() < before)
+
+
 def _named(what: Callable[[], object]) -> str:
     try:
         return f"`{' '.join(inspect.getsource(what).split())}`" if what.__name__ == "<lambda>" else what.__qualname__

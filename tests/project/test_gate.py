@@ -23,7 +23,8 @@ RECORDED = {"a.py::quick": Cost(0.1, 1), "a.py::computes": Cost(9, 1), "a.py::wa
 
 
 def test_it_admits_what_is_quick_or_kept_or_new():
-    assert Gate(SMALL, RECORDED, {}).chosen([*RECORDED, "a.py::new"]) == ["a.py::quick", "a.py::kept[1]", "a.py::new"]
+    cases = [*RECORDED, "a.py::new", "ownership/test_long.py::new"]
+    assert Gate(SMALL, RECORDED, {}).chosen(cases) == ["a.py::quick", "a.py::kept[1]", "a.py::new"]
     assert list(Gate(SMALL, RECORDED, {}).complaints([*RECORDED, "a.py::new"])) == []
 
 

@@ -1,7 +1,7 @@
 """``--gate`` chooses the cases of ``make test`` by their recorded cost, and fails the run if the budget is not kept.
 
-``gate.toml`` has the limits, and the cases that are kept whatever they cost. A case without a record runs too, and only a few
-may lack one. The smoke tier counts for the budget, but runs afterwards and alone.
+``gate.toml`` has the limits, and the cases that are kept whatever they cost. A case without a record runs too, unless it is
+of the long tier, and only a few may lack one. The smoke tier counts for the budget, but runs afterwards and alone.
 """
 
 import tomllib
@@ -42,10 +42,12 @@ class Gate:
         """Says whether the case runs in a lane of the gate."""
         if listed_tier(case) in ("smoke", "alone"):
             return False
-        cost, quick = self.recorded.get(case, Cost(0, 0)), Cost(**self.table["quick"])
-        if cost.processor_s <= quick.processor_s and cost.elapsed_s <= quick.elapsed_s:
-            return True
-        return any(matches(pattern, case) for pattern in self.kept)
+        cost, quick = self.recorded.get(case), Cost(**self.table["quick"])
+        if cost is None:
+            is_quick = listed_tier(case) != "long"
+        else:
+            is_quick = cost.processor_s <= quick.processor_s and cost.elapsed_s <= quick.elapsed_s
+        return is_quick or any(matches(pattern, case) for pattern in self.kept)
 
     def chosen(self, cases: Collection[str]) -> list[str]:
         return [case for case in cases if self.admits(case) or listed_tier(case) == "smoke"]

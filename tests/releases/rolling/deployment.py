@@ -17,7 +17,7 @@ from bothends.brokers.contract import Outgoing
 from bothends.stores import open_store
 from bothends.testing.conformance.members import publish
 from tests.programs.processes import running
-from tests.waiting import HANG_S, until
+from tests.waiting import HANG_S, until, until_none_left
 
 CONSUMERS = ("charge", "ledger")
 """Each reads the topic of its name, and writes the table of its name."""
@@ -194,6 +194,9 @@ class Deployment:
 
         return until(what, said=said, meanwhile=check)
 
+    def until_none_left(self, left):
+        until_none_left(left, wait=self.until)
+
     def see_work(self, *codes):
         """Waits until the producer, the relays and both consumers of each code have done more, and then more again. So their
         work overlaps, and a count that was logged late proves nothing."""
@@ -224,4 +227,4 @@ class Deployment:
             return [lag for name in self._names for lag in self._broker.lag(name, [name])]
 
         ends = {(lag.topic, lag.partition): lag.high for lag in lags()}
-        self.until(lambda: all(lag.position >= ends[lag.topic, lag.partition] for lag in lags()))
+        self.until_none_left(lambda: sum(max(ends[lag.topic, lag.partition] - lag.position, 0) for lag in lags()))

@@ -61,7 +61,7 @@ def test_nothing_is_lost_or_doubled(release, request, tmp_path, topic_prefix, da
         shop.stop("old")
         shop.see_work("new")
         shop.stop_producer("new")
-        shop.until(lambda: not unfinished(shop))
+        shop.until_none_left(lambda: unfinished(shop))
         shop.see_all_read()
         shop.stop("new")
         audit(shop)
@@ -86,10 +86,8 @@ def park_keys(shop, code):
 def take_over(shop, killed, *, by):
     """Leaves one code alone with the other's parked keys, stored results and inbox rows."""
     shop.kill(killed)
-    shop.until(
-        lambda: all(
-            orders_of(shop.journal(f"{consumer} jammed", killed)) <= orders_of(shop.rows(consumer)) for consumer in CONSUMERS
-        )
+    shop.until_none_left(
+        lambda: sum(len(orders_of(shop.journal(f"{one} jammed", killed)) - orders_of(shop.rows(one))) for one in CONSUMERS)
     )
     shop.unjam(killed)
     finished = orders_of(row for row in shop.rows("charge") if row.code == by)
@@ -101,9 +99,8 @@ def take_over(shop, killed, *, by):
 def unfinished(shop):
     orders = shop.rows("orders")
     declined = [row for row in orders if row.value]
-    return orders_of(orders) - orders_of(declined) - orders_of(shop.rows("ledger")) or len(
-        shop.ours("1", "dead_letters")
-    ) < len(declined)
+    unbooked = orders_of(orders) - orders_of(declined) - orders_of(shop.rows("ledger"))
+    return len(unbooked) + max(len(declined) - len(shop.ours("1", "dead_letters")), 0)
 
 
 def audit(shop):
