@@ -78,7 +78,7 @@ def test_a_member_is_shown_only_if_it_is_listed(monkeypatch: pytest.MonkeyPatch)
     page = with_tables(PAGE)
     assert "| `Outbox.check_reply` | Raises" in page
     assert re.search(r":members: .*check_reply", page)
-    assert "| `bothends.ids.new` |" in page
+    assert "| `ids.new` |" in page
 
 
 def test_every_name_has_its_summary_for_readers_outside_the_site() -> None:
