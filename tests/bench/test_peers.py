@@ -22,6 +22,8 @@ from bench.peers.records import Arrived, Records, number, records
 from bench.peers.rounds import Sizes, drop_slots, one_round
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.durable
+
 FIGURES = {
     "drain_per_s": 1000.0,
     "cpu_s": 20.0,
@@ -151,8 +153,6 @@ def test_a_command_that_fails_is_a_reason() -> None:
 
 BUSY = """
 import subprocess, sys, time
-
-pytestmark = pytest.mark.durable
 child = subprocess.Popen([sys.executable, "-c", "import sys; print('up', flush=True); sys.stdin.read()"],
                          stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 child.stdout.readline()
