@@ -43,8 +43,12 @@ def until(
 
 def until_none_left(left: Callable[[], int], *, wait: Callable[[Callable[[], bool]], object] = until) -> None:
     """Waits for the end of much work, which on a busy machine takes longer than ``HANG_S``. It hangs if it gets no less."""
+
+    def is_less() -> bool:
+        return left() < before
+
     while before := left():
-        wait(lambda before=before: left() < before)
+        wait(is_less)
 
 
 def _named(what: Callable[[], object]) -> str:
