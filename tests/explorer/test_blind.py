@@ -63,19 +63,10 @@ def test_the_bug_is_found_and_real(name, tmp_path, request):
     assert (done := program.proof()).returncode == 1, done.stdout + done.stderr
 
 
-@pytest.fixture(scope="module")
-def judged():
-    """The causes and the proof's result, by program and text: some remedies lead to the twin, letter for letter."""
-    return {}
-
-
 @pytest.mark.parametrize("variant", ["right", "mended"])
 @pytest.mark.parametrize("name", NAMES)
-def test_the_twin_and_the_remedy_are_silent_and_right(name, variant, tmp_path, request, judged):
-    key = name, (BLIND / name / f"{variant}.py").read_text()
-    if key not in judged:
-        program = Program(name, variant, tmp_path, request)
-        judged[key] = program.causes(), program.proof()
-    causes, done = judged[key]
-    assert causes == []
+def test_the_twin_and_the_remedy_are_silent_and_right(name, variant, tmp_path, request):
+    program = Program(name, variant, tmp_path, request)
+    assert program.causes() == []
+    done = program.proof()
     assert done.returncode == 0, done.stdout + done.stderr
