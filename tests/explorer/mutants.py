@@ -25,6 +25,7 @@ from bothends.handling.running import once as effects
 from bothends.handling.running.runner import Runner
 from bothends.handling.running.scope import HandlerScope
 from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Control
 from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.relay.pipeline import Pipeline
@@ -213,6 +214,13 @@ def _swallowing_commit(plain: Any) -> Any:
     return commit
 
 
+def _rolling_back(plain: Any) -> Any:
+    def commit(self: HandlerTransaction, transaction: str, *, last: bool) -> Any:
+        yield Control.ROLLBACK
+
+    return commit
+
+
 def _outage_is_done(plain: Any) -> Any:
     """An outage ends a batch as if it had gone well."""
 
@@ -297,9 +305,9 @@ def _window_is_done(plain: Any) -> Any:
 
 
 def _stores_what_was_handed_out(plain: Any) -> Any:
-    def hand_out(self: Any, partition: Any, offset: int) -> None:
-        plain(self, partition, offset)
-        self.settle(partition, offset)
+    def hand_out(self: Any, partition: Any, *offsets: int) -> None:
+        plain(self, partition, *offsets)
+        self.settle(partition, *offsets)
 
     return hand_out
 
@@ -366,7 +374,7 @@ MUTANTS = [
     Mutant("the key retry goes on behind a failure", KeyRetry, "_fail", _goes_on_behind_a_failure),
     Mutant("a failed COMMIT passes", HandlerTransaction, "_commit", _swallowing_commit),
     Mutant("an outage ends a batch as done", Batch, "commands", _outage_is_done),
-    Mutant("COMMIT rolls back", SqliteConnection, "commit", lambda plain: SqliteConnection.rollback),
+    Mutant("COMMIT rolls back", HandlerTransaction, "_commit", _rolling_back),
     Mutant("a failed run is not charged", HandlerTransaction, "_charge", nothing),
     Mutant("a failed run is not rolled back", SqliteConnection, "rollback", _without_rollback),
     Mutant("emitted events are not written", SqliteOutbox, "add", answers(None)),

@@ -150,21 +150,20 @@ def right() -> Right:
 
 
 def caught(make: Callable[[], Service], right: Right, only: Container[tuple[Kind, Fault]] | None = None) -> str | None:
-    """The first history that ends otherwise than it should, of all or of those with ``only`` these faults."""
+    """The first history that ends otherwise than it should, of all or of those with ``only`` these faults.
+
+    An exception is no catch: a mutant that no longer fits the code raises one too."""
     undisturbed, masks = right[make.__name__]
-    try:
-        with opened(make) as simulation:
-            ending = simulation.run({})
-            if not judge(undisturbed, ending, masks).ok:
-                return "undisturbed"
-            for candidate in singles(ending.recording.boundaries, set()):
-                if only is not None and (ending.recording.boundaries[candidate.number].kind, candidate.fault) not in only:
-                    continue
-                plan = {candidate.number: candidate.fault}
-                if not judge(undisturbed, simulation.run(plan), masks).ok:
-                    return f"{candidate.fault.value} at {ending.recording.boundaries[candidate.number].text[:40]}"
-    except Exception as error:  # a mutant that breaks down shows as well
-        return f"{type(error).__name__}: {error}"
+    with opened(make) as simulation:
+        ending = simulation.run({})
+        if not judge(undisturbed, ending, masks).ok:
+            return "undisturbed"
+        for candidate in singles(ending.recording.boundaries, set()):
+            if only is not None and (ending.recording.boundaries[candidate.number].kind, candidate.fault) not in only:
+                continue
+            plan = {candidate.number: candidate.fault}
+            if not judge(undisturbed, simulation.run(plan), masks).ok:
+                return f"{candidate.fault.value} at {ending.recording.boundaries[candidate.number].text[:40]}"
     return None
 
 
