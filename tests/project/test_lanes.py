@@ -55,6 +55,12 @@ def test_each_file_is_collected_once_and_a_long_one_by_those_that_share_it(suite
     assert len({pid for pid, what in logged(log, "ran") if what.startswith("test_long")}) == 3
 
 
+def test_fewer_lanes_can_be_asked_for(suite):
+    suite.makepyfile(**{f"test_{name}": LOGGING.format(log=str(suite.path / "log")) for name in "abc"})
+    suite.runpytest_subprocess("--lanes", "--maxprocesses=2").assert_outcomes(passed=12)
+    assert len({pid for pid, _ in logged(suite.path / "log", "ran")}) == 2
+
+
 def test_named_files_and_cases_run_once(suite):
     suite.makepyfile(**{f"test_{name}": LOGGING.format(log=str(suite.path / "log")) for name in "abc"})
     suite.runpytest_subprocess("--lanes", "test_a.py", "test_b.py::test_it[1]").assert_outcomes(passed=5)

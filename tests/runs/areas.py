@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 from tests.suite.costs import Cost, file_of, total
+from tests.suite.lanes import LANES
 from tests.suite.tiers import TABLE as TIERS
 from tests.suite.tiers import listed_tier
 
@@ -51,6 +52,10 @@ AREAS = areas_of(TABLE["areas"]) | {
 }
 
 
+def lanes_of(name: str) -> int:
+    return 1 if name == ALONE else TABLE["lanes"].get(name, LANES)
+
+
 def homeless(files: Sequence[str], areas: Mapping[str, Selection] = AREAS) -> Iterator[str]:
     """Complains of each file of tests that no area has, or several."""
     for path in filter(is_test_file, files):
@@ -70,7 +75,7 @@ def cost_of(name: str, recorded: Mapping[str, Cost], areas: Mapping[str, Selecti
 
 def too_large(recorded: Mapping[str, Cost], areas: Mapping[str, Selection] = AREAS) -> Iterator[str]:
     for name in areas:
-        budget = TABLE["budget"][ALONE if name == ALONE else "lanes"]
+        budget = {"processor_s": TABLE["budget"]["processor_s"], "elapsed_s": TABLE["budget"]["lane_s"] * lanes_of(name)}
         for field, seconds in cost_of(name, recorded, areas)._asdict().items():
             if seconds > budget[field]:
                 yield (

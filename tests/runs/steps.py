@@ -9,7 +9,7 @@ from datetime import date
 from pathlib import Path
 from typing import Literal
 
-from tests.runs.areas import ALONE, AREAS, Selection
+from tests.runs.areas import ALONE, AREAS, Selection, lanes_of
 from tests.runs.dependencies import Tree
 
 ROOT = Path(__file__).parents[2]
@@ -38,11 +38,12 @@ class Step:
 STATIC = Step("static", "static", ("make", "check"))
 
 
+def _options(name: str) -> Sequence[str]:
+    return ONE_AT_A_TIME if name == ALONE else (*SIDE_BY_SIDE, f"--maxprocesses={lanes_of(name)}")
+
+
 def areas() -> list[Step]:
-    return [
-        Step(name, "area", (*PYTEST, *(ONE_AT_A_TIME if name == ALONE else SIDE_BY_SIDE), *area.arguments()), area)
-        for name, area in AREAS.items()
-    ]
+    return [Step(name, "area", (*PYTEST, *_options(name), *area.arguments()), area) for name, area in AREAS.items()]
 
 
 def legs() -> list[Step]:

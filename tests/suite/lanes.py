@@ -156,14 +156,14 @@ class _Lane:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--lanes", action="store_true", help=f"run in up to {LANES} processes")
+    parser.addoption("--lanes", action="store_true", help=f"run in up to {LANES} processes, or --maxprocesses")
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_cmdline_main(config: pytest.Config) -> Generator[None, Any, Any]:
     """Sets the options of pytest-xdist before it reads them."""
     if config.getoption("lanes") and not hasattr(config, "workerinput"):
-        lanes = min(LANES, len(_files_asked_for(config)))
+        lanes = min(config.option.maxprocesses or LANES, LANES, len(_files_asked_for(config)))
         config.option.numprocesses, config.option.dist = (lanes, "each") if lanes > 1 else (0, "no")
         config.option.maxworkerrestart = "0"
     return (yield)
