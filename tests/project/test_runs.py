@@ -125,8 +125,15 @@ def test_a_killed_run_goes_on_with_its_seed(root):
 
 @pytest.mark.parametrize(
     "deed",
-    ["say('red two'); sys.exit(1)", "say('red two'); sys.exit(0)", "say('red two'); os.kill(os.getpid(), 9)"],
-    ids=["failed", "skipped", "killed"],
+    [
+        "say('red two'); sys.exit(1)",
+        "say('red two'); sys.exit(0)",
+        "say('red two'); os.kill(os.getpid(), 9)",
+        "say('began two'); os._exit(0)",
+        "say('began two'); os._exit(70)",
+        "say('red two'); os.utime('tests/b/conftest.py', (0, 0)); sys.exit(1)",
+    ],
+    ids=["failed", "skipped", "killed", "ended early", "crashed", "while a file was saved"],
 )
 def test_a_red_area_is_not_tried_again_until_something_changes(root, deed, capsys):
     (root / "tests/b/deed").write_text(deed)
@@ -135,6 +142,9 @@ def test_a_red_area_is_not_tried_again_until_something_changes(root, deed, capsy
     assert capsys.readouterr().out.splitlines()[-1].startswith("all: FAILED: b (SEED=")
     (root / "tests/b/deed").unlink()
     assert (resumed(root), ran(root)[0]) == (True, "b")
+    assert "unless a change has mended it: two (1 red, see build/runs/b.red.log)" in capsys.readouterr().out
+    assert resumed(root)
+    assert "red" not in capsys.readouterr().out
 
 
 def test_a_pass_does_not_replace_a_failure_of_the_same_tree(root):

@@ -67,7 +67,8 @@ def _list() -> bool:
 
 def main(arguments: Sequence[str]) -> bool:
     if arguments[:1] == ["costs"]:
-        return renewal.renew(arguments[1:])
+        with Ledger(ROOT, partial(Tree, ROOT, TABLE)).open():
+            return renewal.renew(arguments[1:])
     parser = argparse.ArgumentParser("make test-AREA", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("act", choices=["all", "changed", "area", "check", "list"])
     parser.add_argument("name", nargs="?", choices=list(AREAS), metavar="AREA")

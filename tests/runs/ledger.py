@@ -1,7 +1,8 @@
 """Runs steps, and keeps each one's result with the hash of what it depends on.
 
 A result stands until that hash changes. So does a red test, however its run has ended: to run it again unchanged would hide a
-race. A pass with untested parts is not kept.
+race. Since any change gives it a second try, each report names the earlier red tests until all has passed. A pass with untested
+parts is not kept.
 """
 
 import fcntl
@@ -57,7 +58,7 @@ class Ledger:
     def __init__(self, root: Path, tree: Callable[[], Tree], seed: int | None = None) -> None:
         self._root, self._folder, self._tree, self._asked = root, root / FOLDER, tree, seed
         self._folder.mkdir(parents=True, exist_ok=True)
-        self._kept_seed = self._folder / "seed"
+        self._kept_seed, self._were_red = self._folder / "seed", self._folder / "were-red"
         kept = _read(self._kept_seed, int) if seed is None else seed
         self.seed = random.randrange(2**15) if kept is None else kept
         self._partial: dict[str, Result] = {}
@@ -78,6 +79,7 @@ class Ledger:
     def close(self) -> None:
         """Ends a run in which all has passed. The next draws a new seed."""
         self._kept_seed.unlink()
+        self._were_red.unlink(missing_ok=True)
 
     def result(self, step: Step, tree: Tree) -> Result | None:
         """Returns what stands for this tree."""
@@ -96,22 +98,32 @@ class Ledger:
         before, written_at = self.result(step, tree), tree.written_at(step.needs(tree))
         name = f"{step.name}-again" if before and not before.passed else step.name
         path, begun = self._folder / f"{name}.json", Result(step.digest(tree), self.seed)
-        for old in (".json", ".outcomes", ".costs"):
-            path.with_suffix(old).unlink(missing_ok=True)
+        self._clear(path)
         write_at_once(path, json.dumps(asdict(begun)))
         status = self._execute(step, path)
+        for case in outcomes.unfinished(path.with_suffix(".outcomes")):
+            outcomes.append(path.with_suffix(".outcomes"), "red", case)
         passed, red, untested = (outcomes.read(path.with_suffix(".outcomes"), one) for one in ("passed", "red", "untested"))
         untested += re.findall(r"(?m)^versions: (\S+): NOT TESTED", path.with_suffix(".log").read_text(errors="replace"))
         seconds = round(time.monotonic() - started)
         result = replace(begun, passed=not (status or red), cases=len(passed), seconds=seconds, red=red, untested=untested)
         after = self._tree()
         if after.written_at(step.needs(after)) != written_at:
-            path.unlink()
+            if not red:
+                path.unlink()
         elif result.passed and not untested:
             write_at_once(path, json.dumps(asdict(result)))
         elif result.passed and name == step.name:
             self._partial[name] = result
         return result
+
+    def _clear(self, path: Path) -> None:
+        """Removes what the step's last run has left. If that had red tests, their names and the log stay."""
+        if (red := outcomes.read(path.with_suffix(".outcomes"), "red")) and path.with_suffix(".log").exists():
+            log = path.with_suffix(".log").replace(path.with_suffix(".red.log"))
+            outcomes.append(self._were_red, "red", f"{red[0]} ({len(red)} red, see {log.relative_to(self._root)})")
+        for old in (".json", ".outcomes", ".costs"):
+            path.with_suffix(old).unlink(missing_ok=True)
 
     def _execute(self, step: Step, path: Path) -> int:
         """Shows the output as it comes. It goes through a file: a server that outlives the step would hold a pipe open."""
@@ -150,6 +162,8 @@ class Ledger:
         results = [(step, self.result(step, tree)) for step in steps]
         for step, result in results:
             print(f"  {step.name:<20} {self._said(step, result)}")
+        for earlier in outcomes.read(self._were_red, "red"):
+            print(f"  red in an earlier try, and a race unless a change has mended it: {earlier}")
         passes = [(step, result) for step, result in results if result and result.passed]
         if len(passes) < len(steps):
             names = " ".join(step.name for step, result in results if not (result and result.passed))

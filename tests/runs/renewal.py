@@ -78,6 +78,10 @@ def renew(arguments: Sequence[str]) -> bool:
         table |= costs.measured_in(Path(scratch, "costs"))
     write_at_once(record, costs.written(table))
     was, now = ({*gate.chosen(cases)} for gate in (before, Gate.of(ROOT)))
+    for case in sorted(before.recorded.keys() - {*cases}):
+        print(f"costs: no longer collected: {case}")
+    for case in sorted(was - now):
+        print(f"costs: leaves the gate: {case}")
     print(
         f"costs: {len(table)} of {len(cases)} cases are on record; {len(now - was)} enter the gate, {len(was - now)} leave it"
     )
