@@ -16,9 +16,34 @@ from bothends.brokers import open_broker
 from tests.releases.surface.lines import Surface
 
 _PACKAGE = Path(bothends.__file__).parent
-_URLS = {"embedded": "embedded:///events.db", "redis": "redis://broker.invalid", "amqp": "amqp://broker.invalid/"}
-_OPTIONS = ("retention_days=1", "persistence=unchecked", "segment_mb=1")
-"""All other options of a URL are the client library's."""
+_URLS = {
+    "embedded": "embedded:///events.db",
+    "redis": "redis://broker.invalid",
+    "amqp": "amqp://broker.invalid/",
+    "mqtt": "mqtt://127.0.0.1:1",
+    "mqtts": "mqtts://127.0.0.1:1",
+    "sqs": "sqs://dummy:dummy@127.0.0.1:1",
+    "pubsub": "pubsub://127.0.0.1:1/depot?emulator=true",
+    "servicebus": "servicebus://dummy:dummy@127.0.0.1:1?tls=false",
+}
+_OPTIONS = [
+    "retention_days=1",
+    "persistence=unchecked",
+    "segment_mb=1",
+    "lease_s=15",
+    "wait_s=1",
+    "probe=0",
+    "cafile=ca",
+    "certfile=cert",
+    "keyfile=key",
+    "region=eu-west-1",
+    "account=000000000000",
+    "tls=false",
+    "emulator=true",
+    "sessions=1",
+    "message_bytes=262144",
+]
+"""Those that bothends reads itself. Kafka and PostgreSQL are not asked: they hand any other option to their client, later."""
 
 
 def declared(tree: Path) -> Surface:
@@ -99,9 +124,10 @@ def _settings() -> Surface:
 
 def _options(scheme: str) -> Iterator[str]:
     """Yields the options of bothends that a broker accepts in its URL. Opening a broker does no I/O."""
+    url = _URLS[scheme]
     for option in _OPTIONS:
         with suppress(bothends.ConfigError):
-            open_broker(f"{_URLS[scheme]}?{option}").close()
+            open_broker(f"{url}{'&' if '?' in url else '?'}{option}").close()
             yield option
 
 

@@ -11,6 +11,8 @@ Surface = dict[str, set[str]]
 
 _INPUT = re.compile(r"(.*)\([^()]+\)")
 _LIMITS = {"min": float.__le__, "max": float.__ge__}
+_RENAMED = {"python bothends.testing.conformance.stores.StoreConformance.lease(drainer)": "worker"}
+"""Parameters that have left their position to a successor with the same meaning, and its name."""
 
 
 def path_of(release) -> Path:
@@ -32,8 +34,10 @@ def breaks(then: Surface, now: Surface) -> list[str]:
         if name in gone:
             if not any(name[: part.start()] in gone for part in re.finditer(r"[ .(\[]|->", name)):
                 found.append(f"{name} is gone")
-        elif lost := sorted(fact for fact in facts if not _holds(fact, now[name] | _as_renamed(name, then, now))):
+        elif lost := sorted(fact for fact in facts if not _holds(fact, now[name] | _as_renamed(name, now))):
             found.append(f"{name} is no longer {', '.join(lost)} (today: {' '.join(sorted(now[name]))})")
+        elif demands := sorted(fact for fact in now[name] if _is_new_demand(fact, facts)):
+            found.append(f"{name} is now {', '.join(demands)}")
     for name, facts in now.items():
         owner = _INPUT.fullmatch(name)
         if owner and name not in then and "optional" not in facts and "call" in then.get(owner[1], ()):
@@ -41,12 +45,15 @@ def breaks(then: Surface, now: Surface) -> list[str]:
     return sorted(found)
 
 
-def _as_renamed(name: str, then: Surface, now: Surface) -> set[str]:
-    """Returns the positions of new parameters beside ``name``, if that has become a mere keyword: one is its successor."""
-    if _positions(now[name]) or not _positions(then[name]):
-        return set()
-    beside = name.rpartition("(")[0] + "("
-    return {one for other in now.keys() - then.keys() if other.startswith(beside) for one in _positions(now[other])}
+def _is_new_demand(fact: str, then: set[str]) -> bool:
+    """Says whether the fact is a first limit or list of choices, or makes a function of a value."""
+    kind = fact.partition("=")[0]
+    return kind in ("sync", "async", "takes", *_LIMITS) and not any(one.partition("=")[0] == kind for one in then)
+
+
+def _as_renamed(name: str, now: Surface) -> set[str]:
+    """Returns the position of the parameter that has taken the place of ``name``."""
+    return _positions(now.get(f"{name.rpartition('(')[0]}({_RENAMED.get(name)})", set()))
 
 
 def _positions(facts: set[str]) -> set[str]:

@@ -88,6 +88,7 @@ json status .lag: type=number
 python Error: call is=Exception
 python add: call sync
 python add(key): keyword optional position=1
+python ok
 """
 
 
@@ -106,7 +107,10 @@ python add(key): keyword optional position=1
         ("sync\n", "sync\npython add(tx): keyword\n", "python add(tx) is new and required"),
         ("sync\n", "sync\npython add(tx): keyword optional\npython put: call\npython put(tx): keyword\n", None),
         (" position=1\n", "\n", "python add(key) is no longer position=1"),
-        (" position=1\n", "\npython add(successor): keyword optional position=1\n", None),
+        (" position=1\n", "\npython add(successor): keyword optional position=1\n", "python add(key) is no longer position=1"),
+        ("python ok", "python ok: call sync", "python ok is now sync"),
+        ("keyword optional", "keyword optional takes=a", "python add(key) is now takes=a"),
+        ("keyword optional", "keyword optional max=9", "python add(key) is now max=9"),
         ("max=10 min=1", "max=11", None),
         (": type=number", "", None),
     ],

@@ -3,6 +3,7 @@
 With the argument ``restored`` it runs as ``bothends run --adopt`` does, which data from a dump needs.
 """
 
+import os
 import shlex
 import sys
 import time
@@ -54,8 +55,9 @@ def upgrade(before):
         loader = MigrationLoader(connection)
         same(set(loader.applied_migrations), set(loader.disk_migrations))
         same({one.codename for one in Group.objects.get().permissions.all()}, {"view_dashboard", "operate_dashboard"})
-    lags = {one["consumer"]: one["lag"] for one in command("status")["consumers"] if not one.get("uncounted")}
-    same(lags, {name: 3 if name == story.SHELVES else 1 for name in lags})
+    lags = {one["consumer"]: None if one.get("uncounted") else one["lag"] for one in command("status")["consumers"]}
+    counts = not os.environ.get("BOTHENDS_BROKER_URL", "").startswith(("mqtt:", "pubsub:"))
+    same(lags, {story.SHELVES: 3 if counts else None} | ({f"{app.NAME}.tasks.default": 1} if app.DJANGO else {}))
     missing = command("missing", "list")
     same((missing["missing"], len(missing["events"]), missing["manifests_missing"]), (2, 2, 0))
     return missing["repairs"]

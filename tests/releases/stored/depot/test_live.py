@@ -13,7 +13,12 @@ def test_django_with_postgresql_as_the_broker(release, tmp_path, pg_database):
     assert depot.take_over(restored=False) == "taken over\n"
 
 
-def test_the_queues_of_a_real_broker(release, tmp_path, mqtt_url, topic_prefix):
-    depot = Depot(release, Kind(False, mqtt_url), tmp_path, name=f"depot-{topic_prefix}live")
+@pytest.mark.parametrize(
+    "broker", [pytest.param(name, marks=pytest.mark.needs(name)) for name in ("mqtt", "sqs", "pubsub", "servicebus")]
+)
+def test_the_queues_of_each_broker(release, broker, request, tmp_path, topic_prefix):
+    """Their names, tags and labels are stored data too. The clouds' brokers are emulators or stand-ins."""
+    kind = Kind(False, request.getfixturevalue(f"{broker}_url"))
+    depot = Depot(release, kind, tmp_path, name=f"depot-{topic_prefix}live")
     depot.leave()
     assert depot.take_over(restored=False) == "taken over\n"
