@@ -154,7 +154,7 @@ def leave_messages():
     make_tables()
     command("topics", "create")
     add("done-1")
-    while_running(lambda: wait_for("select name from handled", "done-1", "done-1"))
+    while_running(lambda: wait_for("select name from handled where consumer <> 'tick'", "done-1", "done-1"))
     add("waiting-1", "waiting-2")
 
 
