@@ -1,6 +1,7 @@
 """Scenario: rounds, failures, lost acknowledgements and ticks, on the product's own engine."""
 
 import gc
+import os
 import weakref
 from typing import Any
 
@@ -171,3 +172,27 @@ def test_a_scenario_that_nobody_holds_is_closed() -> None:
     assert gone() is None
     with pytest.raises(Exception, match="closed"):
         connection.execute("select 1")
+
+
+def test_an_ending_scenario_takes_back_only_its_own_variable(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The garbage collector can end it at any moment, also in another test."""
+    monkeypatch.setenv("SHOP_DATABASE", "production")
+    monkeypatch.delenv("no_proxy", raising=False)
+    first, second = Scenario(shop()), Scenario(shop())
+    monkeypatch.delenv("SHOP_DATABASE")
+    monkeypatch.setenv("SHOP_SET_LATER", "1")
+    first.close()
+    assert [os.environ.get(name) for name in ("SHOP_DATABASE", "SHOP_SET_LATER", "no_proxy")] == [None, "1", "*"]
+    second.close()
+    assert "no_proxy" not in os.environ
+
+
+def test_an_ending_scenario_leaves_the_inbox_to_a_later_one_of_its_service() -> None:
+    service = shop()
+    own = service.inbox._store
+    first, second = Scenario(service), Scenario(service)
+    of_second = service.inbox._store
+    first.close()
+    assert service.inbox._store is of_second
+    second.close()
+    assert service.inbox._store is own

@@ -17,7 +17,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from email.parser import BytesParser
 from typing import Any, TypeAlias
-from unittest import mock
 from urllib.parse import parse_qsl, urlsplit
 
 from bothends.errors import ConfigError
@@ -195,7 +194,8 @@ def http_answered(servers: Sequence[RecordedPort], others: Find = lambda host, p
     def find(host: str, port: int) -> Answering | None:
         return places.get((host, port)) or others(host, port)
 
-    with replacing() as put, mock.patch.dict(os.environ, no_proxy="*"):  # a proxy would hide the server's name
+    with replacing() as put:
+        put(os.environ, "no_proxy", "*")  # a proxy would hide the server's name
         # Every new client reads the system's certificates. That takes longer than a whole run, and stand-ins need none.
         put(ssl.SSLContext, "load_verify_locations", lambda *_, **__: None)
         for module in filter(None, map(sys.modules.get, ("http.client", "urllib3.connection"))):

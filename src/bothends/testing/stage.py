@@ -25,6 +25,7 @@ from bothends.testing.guard import Action, OutsideGuard
 from bothends.testing.http import Answering, http_answered
 from bothends.testing.intake import Intake
 from bothends.testing.publishing import Publishing
+from bothends.testing.replacing import replacing
 from bothends.testing.snapshots import Snapshot
 
 __all__ = ["Stage", "refuse_django"]
@@ -191,9 +192,9 @@ class Stage:
             database.open()
             policies = {service.source: service.publish for service in services}
             self._publishings.append(Publishing(database, self.broker, policies))
+        put = self._kept.enter_context(replacing())
         for service in self.services:
-            self._kept.callback(setattr, service.inbox, "_store", service.inbox._store)
-            service.inbox._store = self.database_of(service).store
+            put(service.inbox, "_store", self.database_of(service).store)
             for consumer in service.consumers.values():
                 if consumer.handlers:
                     self._create_topics(consumer.topics)
