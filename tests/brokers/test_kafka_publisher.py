@@ -203,8 +203,8 @@ def test_a_record_that_is_larger_than_the_whole_queue_is_to_blame_itself(nowhere
     """No report will ever make room for it: its relay waited, and began anew, for ever."""
     publisher = KafkaBroker(f"kafka://{nowhere}/?queue.buffering.max.kbytes=100").publisher("p")
     publisher.send(0, [Outgoing("t", b"k", b"x" * 200_000, []), Outgoing("t", b"k", b"small", [])])
-    [report] = publisher.poll(0)
-    assert [(n, f.blame, f.reason) for n, f in sorted(report.failures.items())] == [
+    [failures] = reports_of(publisher, 1).values()  # the queue seems in use while it holds the error of a refused connection
+    assert [(n, f.blame, f.reason) for n, f in sorted(failures.items())] == [
         (0, Blame.MESSAGE, "too_large"),
         (1, Blame.MESSAGE, "not_sent"),
     ]

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import gc
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -47,6 +48,7 @@ def deliver(desk: Desk, ids: list[str] = IDS, **options: Any) -> list[str]:
 
 @pytest.fixture
 def trips(monkeypatch: pytest.MonkeyPatch) -> list[None]:
+    gc.collect()  # the pipelines that earlier tests have abandoned wait once more when they are collected
     counted: list[None] = []
     plain = psycopg.Connection.wait
     monkeypatch.setattr(psycopg.Connection, "wait", lambda *given, **named: (counted.append(None), plain(*given, **named))[1])
