@@ -213,7 +213,7 @@ def test_old_records_go_by_whole_tables_and_a_backup_only_delays_that(broker: An
     grow_older(url, topic, 8)
     broker.create_topic(other := f"{topic}-busy", 1)
     until(
-        lambda: len(set(tables_of(url, topic)) & {old, new}) == 0 and broker.lag("g", [topic])[0][3:] == (6, 6),
+        lambda: len(set(tables_of(url, topic)) & {old, new}) == 0 and broker.lag("g", [topic])[0][3:5] == (6, 6),
         meanwhile=lambda: publish(broker, numbered(other, 0, 1)),
     )
     assert sql(url, "select to_regclass(%s)", old) == [(None,)]

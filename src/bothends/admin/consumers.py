@@ -154,7 +154,7 @@ def unread_retries(console: Console, service: Service, row: Recorded) -> dict[st
         return {"retries": None}
     return {
         "retries": sum(
-            max(0, lag.high - max(lag.low, lag.position, note.positions.get(f"{lag.topic}:{lag.partition}", -1)))
+            lag._replace(position=max(lag.position, note.positions.get(f"{lag.topic}:{lag.partition}", -1))).unread
             for lag in lags
         )
     }
@@ -233,7 +233,7 @@ class Move(NamedTuple):
     to: int
 
     def as_json(self) -> dict[str, object]:
-        return self.lag._asdict() | {"to": self.to}
+        return self.lag.as_json() | {"to": self.to}
 
 
 class Effect(NamedTuple):
@@ -277,6 +277,9 @@ def moves(broker: Broker, consumer: Recorded, topics: Sequence[str], to: StartAt
         [lag] = lags
         if not lag.low <= to <= lag.high:
             raise ConfigError(f"{lag.topic}[{lag.partition}] has the offsets {lag.low} to {lag.high}, not {to}")
+        for first, end in lag.gaps:
+            if first < to < end:
+                raise ConfigError(f"{lag.topic}[{lag.partition}] has no offset {to}: its offsets leap from {first} to {end}")
         starts = {Partition(lag.topic, lag.partition): to}
     else:
         starts = broker.starts(topics, to)
@@ -289,9 +292,9 @@ def effect(database: Database, broker: Broker, consumer: Recorded, declared: Con
     again = dropped = skipped = looked_at = 0
     note = database.ask(carried(database.store.admin, consumer))
     declared = declared and as_carried(declared, note)
-    for (topic, partition, position, low, high), to in moves:
-        before = min(max(position, low), high)
-        for page in pages(broker, topic, partition, min(before, to), max(before, to)):
+    for lag, to in moves:
+        before = min(max(lag.position, lag.low), lag.high)
+        for page in pages(broker, lag.topic, lag.partition, min(before, to), max(before, to)):
             if looked_at >= LOOKED_AT_MAX:
                 return Effect(again, dropped, skipped, whole=False)
             looked_at += len(page)
@@ -335,11 +338,15 @@ def _skipping(admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequ
     """Returns the steps that record which events of one topic are skipped: their ids, or the time if they are too many.
     A resent copy says nothing about its event: it may be for another consumer."""
     topic, spans = moves[0].lag.topic, [(move.lag.partition, max(move.lag.position, move.lag.low), move.to) for move in moves]
-    if sum(to - begin for _, begin, to in spans) > LOOKED_AT_MAX or not has_manifests(broker, topic):
-        return [partial(note_start, admin, consumer.id, topic, skipped=True)]
-    names = (
-        [_name(None, record) for record in page if resent.find(record.headers) is None]
-        for span in spans
-        for page in pages(broker, topic, *span)
-    )
-    return [partial(note_dropped, admin, consumer.id, list(filter(None, some))) for some in names]
+    by_time: list[Callable[[], Steps[None]]] = [partial(note_start, admin, consumer.id, topic, skipped=True)]
+    if not has_manifests(broker, topic):
+        return by_time
+    by_id: list[Callable[[], Steps[None]]] = []
+    looked_at = 0
+    for page in (page for span in spans for page in pages(broker, topic, *span)):
+        looked_at += len(page)
+        if looked_at > LOOKED_AT_MAX:
+            return by_time
+        names = [_name(None, record) for record in page if resent.find(record.headers) is None]
+        by_id.append(partial(note_dropped, admin, consumer.id, list(filter(None, names))))
+    return by_id

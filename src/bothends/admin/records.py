@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from bothends.brokers.contract import Broker
+from bothends.brokers.contract import Broker, Lag
+from bothends.errors import PositionLost
 from bothends.message import Record
 
-__all__ = ["newest", "pages"]
+__all__ = ["has_unread", "newest", "pages"]
 
 _PAGE = 500
+_SURPLUS = 4
+"""``newest`` ends a range when it has read so many times more records than it was asked for."""
 
 
 def pages(broker: Broker, topic: str, partition: int, begin: int, end: int) -> Iterator[list[Record]]:
@@ -24,6 +27,28 @@ def pages(broker: Broker, topic: str, partition: int, begin: int, end: int) -> I
 
 
 def newest(broker: Broker, topic: str, most: int) -> Iterator[list[Record]]:
-    """Yields the ``most`` newest records of each partition, in pages. Raises PublishError if the broker does not answer."""
-    for one in broker.lag("bothends-reader", [topic]):
-        yield from pages(broker, topic, one.partition, max(one.low, one.high - most), one.high)
+    """Yields the ``most`` newest records of each partition, in pages. Where offsets have gaps that the broker does not tell,
+    earlier ranges follow later ones, and the last range may bring more records. Raises PublishError."""
+    for lag in broker.lag("bothends-reader", [topic]):
+        wanted, width, end = most, most, lag.high
+        while wanted > 0 and end > lag.low:  # the width doubles, so there are fewer than 64 rounds
+            begin = lag.back(end, width)
+            for page in pages(broker, topic, lag.partition, begin, end):
+                wanted -= len(page)
+                yield page
+                if wanted <= -_SURPLUS * most:
+                    break
+            width, end = 2 * width, begin
+
+
+def has_unread(broker: Broker, lag: Lag, end: int) -> bool:
+    """Returns whether a record lies between the group's position and the offset ``end``. Offsets alone do not tell: no position
+    passes the marker of a Kafka transaction, or its aborted records, while no worker runs."""
+    position = max(lag.position, lag.low)
+    if position >= min(end, lag.high):
+        return False
+    try:
+        found = broker.read(lag.topic, partition=lag.partition, offset=position, max_records=1)
+    except PositionLost:  # they have just expired; the next answer has the new ``low``
+        return True
+    return bool(found) and found[0].origin.offset < end

@@ -14,6 +14,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from typing import Literal
 
 from bothends.admin.audit import Actor, Refused, audit, consumer_row
@@ -241,21 +242,19 @@ def _overtaken(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], r
         by_key.setdefault(letter.record_key, []).append((letter.id, offset))
     begin = min(offset for letters in by_key.values() for _, offset in letters) + 1
     expired = begin < min(low, position)
-    begin = max(begin, low)
-    end = min(position, begin + read_max)
     ignored = set((yield from seen(admin, "ignored", one.consumer_id)))
     ignored -= set((yield from seen(admin, "received", one.consumer_id)))
     found = set[int]()
-    for page in pages(broker, topic, partition, begin, end):
-        for record in page:
-            for id_, offset in by_key.get(record.key, ()):
-                if (
-                    offset < record.origin.offset
-                    and id_ not in found
-                    and (yield from _was_processed(admin, one.consumer_id, record.headers, ignored))
-                ):
-                    found.add(id_)
-    return found, end >= position and not expired
+    records = (record for page in pages(broker, topic, partition, max(begin, low), position) for record in page)
+    for record in islice(records, read_max):
+        for id_, offset in by_key.get(record.key, ()):
+            if (
+                offset < record.origin.offset
+                and id_ not in found
+                and (yield from _was_processed(admin, one.consumer_id, record.headers, ignored))
+            ):
+                found.add(id_)
+    return found, not expired and next(records, None) is None
 
 
 def _is_held(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:

@@ -187,7 +187,7 @@ def _add_lag(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFindi
     consumer["positions_lost"] = [
         f"{one.topic}[{one.partition}]"
         for one in partitions
-        if one.position >= 0 and not one.low <= one.position <= one.high and not consumer["worker_alive"]
+        if one.position >= 0 and not one.has(one.position) and not consumer["worker_alive"]
     ]
     if gaps:
         consumer["troubles"].append(
@@ -199,7 +199,7 @@ def _add_lag(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFindi
             )._asdict()
         )
         return
-    lags = [(one.topic, max(0, one.high - max(one.position, one.low))) for one in partitions]
+    lags = [(one.topic, one.unread) for one in partitions]
     consumer["lag"] = sum(lag for _, lag in lags)
     # How many workers can share the lag: a partition has one reader, a queue any number.
     consumer["lag_shares"] = sum(min(1, lag) if queue_of(topic) is None else lag for topic, lag in lags)
@@ -262,9 +262,9 @@ def _waited_s(broker: Broker, partitions: Sequence[Lag]) -> float:
     """Returns the age of the oldest next record in the partitions with the most lag. Lag alone says too little: it may be a
     record that has just come, or the marker of a Kafka transaction."""
     behind = sorted(
-        (offset - one.high, one.topic, one.partition, offset)
+        (-one.unread, one.topic, one.partition, max(one.position, one.low))
         for one in partitions
-        if (offset := max(one.position, one.low)) < one.high and queue_of(one.topic) is None
+        if one.unread and queue_of(one.topic) is None
     )
     records = [
         record

@@ -216,6 +216,30 @@ class Lag(NamedTuple):
     position: int
     low: int
     high: int
+    gaps: tuple[tuple[int, int], ...] = ()
+    """Ranges of offsets (first, behind the last) that the broker knows to have no records, in ascending order. It may have
+    further gaps, so only reading tells the exact number of records."""
+
+    @property
+    def unread(self) -> int:
+        """The number of records from the position on, at most."""
+        begin = max(self.position, self.low)
+        return max(0, self.high - begin - sum(max(0, end - max(first, begin)) for first, end in self.gaps))
+
+    def has(self, position: int) -> bool:
+        """Returns whether a group can go on from ``position``. Inside a gap it is that of records which were lost."""
+        return self.low <= position <= self.high and not any(first < position < end for first, end in self.gaps)
+
+    def back(self, offset: int, count: int) -> int:
+        """Returns the offset that lies ``count`` offsets outside of gaps before ``offset``, or ``low``."""
+        begin = offset - count
+        for first, end in reversed(self.gaps):
+            if first < offset and begin < end:
+                begin -= min(end, offset) - first
+        return max(self.low, begin)
+
+    def as_json(self) -> dict[str, object]:
+        return dict(zip(self._fields, self[:5], strict=False)) | {"lag": self.unread}
 
 
 class Broker(Protocol):

@@ -16,7 +16,7 @@ from typing import Any, cast
 
 import msgspec
 
-from bothends.brokers.contract import DatabaseId, Outgoing, Partition
+from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
 from bothends.brokers.log.log import Topic
 from bothends.brokers.log.refusing import refusals, refused_topics
@@ -27,7 +27,7 @@ from bothends.core.risks import Risk
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import Headers, Record, RecordPosition
 from bothends.stores import open_store
-from bothends.stores.log_tables import Appended, LogPage, LogRow, LogTables, TopicUnusable
+from bothends.stores.log_tables import LEAP_MIN, Appended, LogPage, LogRow, LogTables, TopicUnusable
 from bothends.stores.receipts import Fate, Receipt
 from bothends.stores.rows import pack_headers, unpack_headers
 from bothends.telemetry import logs
@@ -167,6 +167,9 @@ class DatabaseRecords:
     def ends(self, topic: str) -> list[tuple[int, int]]:
         return self._tables.ends(topic)
 
+    def leaps(self, topic: str) -> list[tuple[int, int, int]]:
+        return self._tables.leaps(topic)
+
     def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
         if self._quiet.get(partition) == (log, offset):
             return []
@@ -272,6 +275,16 @@ class DatabaseBroker(RecordsBroker):
     def fate(self, receipt: Receipt) -> Fate:
         with self._using:
             return cast(DatabaseRecords, self._records).fate(receipt)
+
+    def lag(self, group: str, topics: Sequence[str]) -> list[Lag]:
+        with self._using:
+            found = super().lag(group, topics)
+            wide = {lag.topic for lag in found if lag.high - lag.low >= LEAP_MIN}
+            leaps = [(topic, *leap) for topic in wide for leap in cast(DatabaseRecords, self._records).leaps(topic)]
+        # A leap behind ``high`` has come since that was read.
+        return [
+            lag._replace(gaps=tuple(leap[2:] for leap in leaps if leap[:2] == lag[:2] and leap[3] < lag.high)) for lag in found
+        ]
 
     def window(self, topic: str) -> Window:
         keep_s = super().window(topic).keep_s

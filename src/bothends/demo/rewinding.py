@@ -56,10 +56,10 @@ class Rewinding:
         broker = deployment.broker_of(consumer)
         group, topic = deployment.groups[consumer], deployment.topics[names.CONSUMERS[consumer]]
         lag = max(broker.lag(group, [topic]), key=lambda lag: lag.position - lag.low)
-        to = max(lag.low, lag.position - self._size)
+        to = lag.back(lag.position, self._size)
         if lag.position <= to:
             self.how = f"{consumer} had no acknowledgements to lose"
             return
         broker.set_position(group, RecordPosition(topic, lag.partition, to))
-        self.forgotten = lag.position - to
+        self.forgotten = lag._replace(position=to).unread - lag.unread
         self.how = f"{consumer} lost {self.forgotten} acknowledgements (partition {lag.partition}: {lag.position} -> {to})"

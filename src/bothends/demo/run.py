@@ -328,7 +328,7 @@ class _Run:
                 result.published += len(effects[consumer])
                 continue
             lags = deployment.broker_of(consumer).lag(deployment.groups[consumer], [deployment.topics[topic]])
-            result.published += sum(lag.high - lag.low for lag in lags)
+            result.published += sum(lag._replace(position=-1).unread for lag in lags)
         result.parked, result.dead = self._last.parked, self._last.dead
         result.sources = self._fleet.sources()
         outcomes = self._fleet.outcomes()

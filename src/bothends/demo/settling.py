@@ -114,4 +114,4 @@ def _unread(schema: str, connection: Connection, marks: dict[str, str], *, above
 
 def behind(lag: Lag) -> int:
     """Returns the number of records in one partition that the group has not finished."""
-    return lag.high - max(lag.position, lag.low)
+    return lag.unread

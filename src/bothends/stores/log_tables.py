@@ -8,7 +8,10 @@ from typing import NamedTuple, Protocol
 from bothends.core.risks import Risk
 from bothends.errors import Blame, PublishError
 
-__all__ = ["Appended", "LogPage", "LogRow", "LogTables", "TopicUnusable"]
+__all__ = ["LEAP_MIN", "Appended", "LogPage", "LogRow", "LogTables", "TopicUnusable"]
+
+LEAP_MIN = 1_000_000_000
+"""After a failover or a restore, offsets leap by at least so much."""
 
 
 class TopicUnusable(PublishError):
@@ -82,6 +85,9 @@ class LogTables(Protocol):
         """Appends all rows or none, durably. No lock may wait for this process. Raises TopicUnusable."""
 
     def ends(self, topic: str) -> list[tuple[int, int]]: ...
+
+    def leaps(self, topic: str) -> list[tuple[int, int, int]]:
+        """Returns each leap of the topic's offsets that records follow, in order: its partition, ``follows`` and ``starts``."""
 
     def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
         """Returns None if there is no such partition."""

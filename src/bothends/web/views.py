@@ -249,7 +249,7 @@ def consumer(visit: Visit, asked: inputs.OneConsumer) -> Data:
         raise NotThere(f"no worker has run {name}; start one with `bothends work`")
     broker = None if row["lag"] is None else visit.console.broker_or_none(service)
     positions = not row["topics"] or visit.console.has_positions(service)
-    lags = None if broker is None or not positions else [one._asdict() for one in broker.lag(row["group"], row["topics"])]
+    lags = None if broker is None or not positions else [one.as_json() for one in broker.lag(row["group"], row["topics"])]
     database = visit.console.database(service)
     return {
         **row,

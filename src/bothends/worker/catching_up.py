@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
+from bothends.admin.records import has_unread
 from bothends.brokers.contract import Broker, Lag, Partition, Queues
 
 __all__ = ["ByPositions", "ByQuiet", "CatchingUp"]
@@ -71,12 +72,7 @@ class ByPositions:
         return state.state == "missing" or sum(one.topic == topic for one in noted.ends) >= max(1, state.partitions)
 
     def _has_read(self, lag: Lag, end: int) -> bool:
-        position, end = max(lag.position, lag.low), min(end, lag.high)
-        if position != end - 1:
-            return position >= end
-        # The last offset may be the marker of a Kafka transaction, which no position passes.
-        found = self._broker.read(lag.topic, partition=lag.partition, offset=position, max_records=1)
-        return not found or found[0].origin.offset >= end
+        return not has_unread(self._broker, lag, end)
 
     def arrived(self, manifest: int, *, whole: bool) -> None:
         """Positions say all."""

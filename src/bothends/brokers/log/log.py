@@ -10,6 +10,7 @@ from __future__ import annotations
 import uuid
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -224,7 +225,7 @@ def since(records: Records, partition: Partition, low: int, high: int, at_ms: in
 def _by_halves(records: Records, partition: Partition, low: int, high: int, at_ms: int) -> int:
     while low < high:
         middle = (low + high) // 2
-        behind = _between(records, partition, middle, min(high, middle + _NEIGHBOURS))
+        behind = islice(_between(records, partition, middle, high), _NEIGHBOURS)
         found = next((record for record in behind if record.timestamp_ms >= 0), None)
         if found is not None and found.timestamp_ms < at_ms:
             low = found.origin.offset + 1

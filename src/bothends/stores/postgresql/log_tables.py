@@ -14,7 +14,7 @@ from bothends.config.urls import mask
 from bothends.core.risks import Risk
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.stores.faults import fault_of, sqlstate_of
-from bothends.stores.log_tables import Appended, LogPage, LogRow, TopicUnusable
+from bothends.stores.log_tables import LEAP_MIN, Appended, LogPage, LogRow, TopicUnusable
 from bothends.stores.postgresql.dialect import texts
 from bothends.stores.postgresql.log_connection import Binary, LogConnection, Value
 
@@ -42,6 +42,13 @@ _TROUBLES = {
 _SERVER = """select current_setting('fsync') = 'off' and coalesce(current_setting('neon.timeline_id', true), '') = '',
     pg_is_in_recovery(), current_setting('synchronous_standby_names') = '' and exists (
         select from pg_stat_replication r join pg_stat_activity a using (pid) where a.datid is null)"""
+_LEAPS = f"""with recursive walk (number, follows, starts, stops, high) as (
+        select i::int - 1, low, low, low, high from bothends_broker.ends($1) with ordinality e (low, high, i)
+        union all
+        select number, r.follows, r.starts, r.stops, w.high from walk w, bothends_broker.read($1, number, w.stops, 0, 0) r
+        where w.high - w.stops >= {LEAP_MIN} and r.stops > w.stops)
+    select number, follows, starts from walk where starts > follows order by 1, 2"""
+"""Goes from table to table of each partition, as long as a leap can lie ahead."""
 _RISKS = (
     Risk("error", "broker-fsync", "fsync is off, so a crash of the server can lose confirmed events", "set fsync = on"),
     Risk("error", "broker-standby", "this server is a standby, and takes no events", "use the URL of the primary"),
@@ -180,6 +187,9 @@ class PostgresqlLogTables:
 
     def ends(self, topic: str) -> list[tuple[int, int]]:
         return self._call_if_made("select * from bothends_broker.ends($1)", topic)
+
+    def leaps(self, topic: str) -> list[tuple[int, int, int]]:
+        return self._call_if_made(_LEAPS, topic)
 
     def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
         rows = self._call_if_made(
