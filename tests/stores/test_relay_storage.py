@@ -1,4 +1,4 @@
-"""Rotation and identity: what is done is truncated, what is not never is; another cluster's cursors mean nothing."""
+"""Rotation and identity: what is done is truncated, what is not never is; a restore publishes nothing again."""
 
 from __future__ import annotations
 
@@ -162,11 +162,13 @@ def test_progress_is_kept_as_long_as_a_lane_needs_it(outbox: Outbox) -> None:
     assert len(found) == 64
 
 
-def test_another_cluster_starts_over_above_everything_that_is_stored(outbox: Outbox) -> None:
-    """What a dump and restore, or a failover, leaves: cursors and rows of another history."""
+def test_another_cluster_goes_on_above_everything_that_is_stored(outbox: Outbox) -> None:
+    """What a dump of a much older cluster leaves, without its sequence. The rows "w" were committed after the cursor."""
     outbox.sql.execute(INSERT, ["a"])
-    outbox.settle_all()
-    outbox.sql.execute("update bothends.outbox set xid = '900000000000'")
+    outbox.sql.execute(INSERT, ["w"])
+    outbox.sql.execute(
+        "update bothends.outbox set xid = case when id like 'a%' then '899999999999' else '900000000000' end::xid8"
+    )
     outbox.sql.execute(
         "insert into bothends.relay_progress (relay, lanes, hwm, snapshot) values (1, -1, 500000, '900000000000:900000000000:')"
     )
@@ -181,7 +183,7 @@ def test_another_cluster_starts_over_above_everything_that_is_stored(outbox: Out
     outbox.sql.execute(INSERT, ["b"])
     cursors = run(leases.cursors(EVERY_LANE), outbox.connection)
     page = run(outbox.steps.rows.fetch([Stream(EVERY_LANE, *cursors[0])], limit=100), outbox.connection)
-    assert len(page.rows) == 20, "what is visible is published again, and what is new is found"
+    assert [row[3][:1] for row in page.rows] == [b"w"] * 10 + [b"b"] * 10
     assert min(row[1] for row in page.rows if row[3].startswith(b"b")) > 500_000
     covered = outbox.sql.execute("select bool_and(pg_visible_in_snapshot(xid, pg_current_snapshot())) from bothends.outbox")
     assert covered.fetchone() == (True,), "no row looks unfinished for years"
@@ -194,6 +196,21 @@ def test_two_relays_that_find_another_cluster_start_over_once(outbox: Outbox) ->
         outbox.connection.begin()
         assert run(leases.rewind_all("cluster", "mine"), outbox.connection) is expected
         outbox.connection.commit()
+
+
+def test_rows_of_a_dump_in_which_no_relay_has_run_are_published_once(outbox: Outbox) -> None:
+    outbox.sql.execute(INSERT, ["a"])
+    outbox.sql.execute("update bothends.outbox set xid = '900000000000'")
+    leases = outbox.steps.leases
+    identity = run(leases.identity(), outbox.connection)
+    assert not run(leases.is_current(identity), outbox.connection)
+    outbox.connection.begin()
+    assert not run(leases.rewind_all("cluster", identity), outbox.connection), "a first start is no restore"
+    outbox.connection.commit()
+    assert run(leases.is_current(identity), outbox.connection)
+    first = run(outbox.steps.rows.fetch([Stream(EVERY_LANE, 0, "1:1:")], limit=100), outbox.connection)
+    second = run(outbox.steps.rows.fetch(first.streams, limit=100), outbox.connection)
+    assert (len(first.rows), second.rows) == (10, [])
 
 
 def test_a_lease_from_the_future_is_over_too(outbox: Outbox) -> None:

@@ -46,6 +46,8 @@ class Resent(msgspec.Struct, frozen=True, omit_defaults=True):
     """The newest kept page that was searched for later events. The relay adds those published since, and removes this."""
     overtaken: bool = False
     """Whether the key has too many later events to ask for."""
+    rewound: bool = False
+    """Whether no operator has sent it: a restore has brought it back, and this may well be its first delivery."""
 
 
 _UNREADABLE = Resent("", first=0.0, sent=0.0, overtaken=True)

@@ -151,14 +151,16 @@ class Relay:
         schema.need(self._store, connection=connection)
 
     def _check_identity(self, steps: RelaySteps, connection: Connection) -> None:
-        """Publishes all stored events again if another database server stored the cursors (a restored backup, a failover)."""
+        """Makes the cursors fit if they were stored elsewhere: before a failover, an upgrade or a restore."""
         identity = run(steps.leases.identity(), connection)
-        if run(steps.leases.stamp(IDENTITY, identity), steps.executor(connection)) == identity:
+        if run(steps.leases.is_current(identity), steps.executor(connection)):
             return
         connection.begin()
         try:
             if run(steps.leases.rewind_all(IDENTITY, identity), connection):
-                _log.warning("database_restored", effect="all stored events are published again")
+                _log.warning(
+                    "database_restored", effect="the relay goes on with the events that this database has not published"
+                )
             connection.commit()
         finally:
             connection.rollback()

@@ -4,7 +4,6 @@ with what a consumer needs to decide whether it may run (ADR 56)."""
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator
-from datetime import datetime
 from itertools import groupby
 from typing import Any
 
@@ -18,7 +17,7 @@ from bothends.core.times import rfc3339
 from bothends.ids import uuid7
 from bothends.relay.choosing import Chosen
 from bothends.relay.listing import epoch_of
-from bothends.relay.records import SOURCE, TIME, outgoing
+from bothends.relay.records import SOURCE, added_at, outgoing
 from bothends.stores import Store, kept
 from bothends.stores.resend_plan import Planned, ResendPlan
 from bothends.stores.steps import Run
@@ -41,7 +40,8 @@ def copies(store: Store, run: Run, chosen: Chosen, common: Resent) -> Iterator[O
             raise Refused("the oldest of the chosen events were purged meanwhile; run the command again")
         for place, event in events:
             row = tuple(kept_events[event.position])
-            said = replace(common, first=min(event.first, _time_of(row)), overtaken=event.first < chosen.whole_since)
+            # A relay may have published it, and died, long before it was kept.
+            said = replace(common, first=min(event.first, added_at(row)), overtaken=event.first < chosen.whole_since)
             later = _chunks(plan.later(event, place)) if event.key is not None else iter(())
             ids, more = next(later, []), next(later, None)
             if more is None or event.key is None:
@@ -80,14 +80,6 @@ def _chunks(later: Iterable[tuple[int, str]]) -> Iterator[list[tuple[int, str]]]
         size += resent.bytes_of(one[1])
     if some:
         yield some
-
-
-def _time_of(row: tuple[Any, ...]) -> float:
-    """Returns when the event was added. A relay may have published it, and died, long before it was kept."""
-    try:
-        return max(0.0, datetime.fromisoformat(row[TIME].decode()).timestamp())
-    except (ValueError, OverflowError, OSError):
-        return 0.0
 
 
 def _copy(row: tuple[Any, ...], said: Resent) -> OutboxRow:

@@ -23,8 +23,10 @@ from bothends.relay.overtaking import Overtaking
 from bothends.relay.receipts import Receipts
 from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, TYPE, Row, is_resent, judged, outgoing
 from bothends.relay.registering import Registering
+from bothends.relay.rewound import marked
 from bothends.relay.settings import Policies, RelaySettings
 from bothends.relay.tracing import Traced
+from bothends.stores import restores
 from bothends.stores.contract import AdminSteps, RelaySteps
 from bothends.stores.steps import Executor, Steps, run
 from bothends.telemetry import traces
@@ -63,12 +65,13 @@ class Pipeline:
         receipts: Receipts | None = None,
     ) -> None:
         self.me, self.steps, self.broker, self.settings, self.name = me, steps, broker, settings, name
-        self._executor, self._renew, self._receipts = executor, renew, receipts
+        self._admin, self._executor, self._renew, self._receipts = admin, executor, renew, receipts
         self._publisher: Publisher | None = None
         self._number = 0
         self.fetcher = Fetcher(steps, executor, settings)
         self.policies = Policies(steps.leases, self.run, settings)
         self.keeper, self.overtaking = Keeper(me, admin, steps.held, self._fenced), Overtaking(admin)
+        self._restores = self.run(restores.recorded(admin))
         self.alone: Callable[[], list[Row]] = list
         """Returns the rows that ``Retries`` has in flight."""
         self.window: deque[RowBatch] = deque()
@@ -199,6 +202,8 @@ class Pipeline:
             self.keeper.flush()
             in_flight = [*self.alone(), *(row for batch in self.window for row in batch.rows)]
             rows = self.run(self.overtaking.completed(rows, in_flight, self.keeper.on))
+        if self._restores:
+            rows = self.run(marked(self._admin, self._restores, rows))
         return outgoing(rows)
 
     def send(self, batch: RowBatch) -> bool:

@@ -4,6 +4,7 @@ headers that repeat from row to row are made once."""
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from datetime import datetime
 from typing import Any
 
 from bothends.brokers.contract import Checked, Outgoing
@@ -25,6 +26,7 @@ __all__ = [
     "TOPIC",
     "TYPE",
     "Row",
+    "added_at",
     "is_resent",
     "judged",
     "outgoing",
@@ -106,6 +108,14 @@ def outgoing(rows: Sequence[Row]) -> Checked:
             headers += own_pairs
         append(new(cls, (topic, key, body, headers)))
     return records
+
+
+def added_at(row: Row) -> float:
+    """Returns the event's own time in Unix seconds, which the application's clock has set; 0 if it cannot be read."""
+    try:
+        return max(0.0, datetime.fromisoformat(row[TIME].decode()).timestamp())
+    except (ValueError, OverflowError, OSError):
+        return 0.0
 
 
 def is_resent(row: Row) -> bool:

@@ -68,6 +68,8 @@ def objection(
     consumer, resent = config.consumer, delivery.resent
     if resent is None or consumer.built_in:  # a request's row recognises copies of its reply
         return None
+    if resent.rewound and not consumer.inbox:  # it has chosen to run copies rather than to prove anything
+        return None
     if (why := (yield from _unproven(config, delivery, resent))) is not None:
         return UNPROVEN, f"it was resent, and may have been handled before: {why}; {_UNPROVEN_FIX}"
     key = delivery.record.key
@@ -90,10 +92,10 @@ def objection(
 def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent) -> Steps[str | None]:
     """Returns why the lack of an inbox row does not prove that the event is new, or None."""
     consumer, topic, headers = config.consumer, delivery.record.origin.topic, dict(delivery.record.headers)
-    if not consumer.inbox or consumer.at_most_once:
+    if not consumer.inbox or (consumer.at_most_once and not resent.rewound):
         return f"this consumer has {'at_most_once=True' if consumer.at_most_once else 'inbox=False'}"
     own_name = tuple(part.encode(errors="replace") for part in delivery.name)
-    if consumer.format is not None or (headers.get("ce_source"), headers.get("ce_id")) != own_name:
+    if not resent.rewound and (consumer.format is not None or (headers.get("ce_source"), headers.get("ce_id")) != own_name):
         return "this consumer's format= may have given it another id"
     if not resent.resend:
         return "its header bothends-resent cannot be read"

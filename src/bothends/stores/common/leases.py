@@ -145,8 +145,12 @@ class LeaseSteps(ABC):
 
     @abstractmethod
     def identity(self) -> Steps[str]:
-        """Returns a text that changes if cursors become invalid, because the database was restored from a backup or a stand-by
-        took over. Returns a constant if that cannot happen."""
+        """Returns a text that changes if the database was restored from a backup or a stand-by took over. Returns a constant if
+        that cannot be told."""
+
+    def is_current(self, identity: str) -> Steps[bool]:
+        """Returns whether the cursors were stored under this ``identity``. If not, ``rewind_all`` must run first."""
+        return (yield from self.stamp(IDENTITY, identity)) == identity
 
     def stamp(self, name: str, value: str) -> Steps[str]:
         """Records ``value`` under ``name`` if there is none yet. Returns the recorded value. May be repeated."""
@@ -166,6 +170,6 @@ class LeaseSteps(ABC):
 
     @abstractmethod
     def rewind_all(self, name: str, identity: str) -> Steps[bool]:
-        """Inside. Starts over in a database whose ``identity`` has changed: ends all registrations, forgets all cursors, so
-        that every stored event is published again, and lets new rows have higher numbers than all stored ones. Records the
-        identity under ``name``. Returns False, and changes nothing, if another relay has done it."""
+        """Inside. Goes on in a database whose ``identity`` has changed: ends all registrations, and makes the cursors fit, so
+        that only those events are published that were not before. Events that were added since the change follow the older
+        ones. Records the identity under ``name``. Returns False if another relay has done it, or if none was recorded."""

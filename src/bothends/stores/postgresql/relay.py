@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from bothends.core.relaying import Cursor, lanes_of, signed
-from bothends.errors import ConfigError
+from bothends.core.relaying import Cursor, lanes_of
+from bothends.stores import restores
 from bothends.stores.common.held import HeldSteps
-from bothends.stores.common.leases import LeaseSteps
+from bothends.stores.common.leases import IDENTITY, LeaseSteps
 from bothends.stores.contract import RelaySteps
+from bothends.stores.postgresql import moved_outbox
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
 from bothends.stores.postgresql.identity import identity
 from bothends.stores.postgresql.relay_connection import RelayConnection, RelayExecutor
 from bothends.stores.postgresql.relay_rows import FENCE, ME, PostgresqlRows
-from bothends.stores.postgresql.wal.pgoutput import MESSAGE_SEQ
 from bothends.stores.postgresql.wal.relay_log import LogSteps
 from bothends.stores.steps import Sql, Steps
 
@@ -27,6 +27,10 @@ __all__ = ["PostgresqlRelay"]
 CLOCK_MARGIN_S = 1.0
 """Seconds by which a lease may end later than the database's clock allows. Beyond that, the clock was set back."""
 _PAGE = 500
+_TABLE, _OID = "outbox table", "'{s}.outbox'::regclass::oid::text"
+"""The row of ``meta`` with the number of the table for which the cursors hold, and the SQL for that number."""
+_LOCK_S, _SILENT_S = 2.0, 10.0
+"""Seconds for which a relay that repairs the outbox waits for a lock, and for which it may freeze while it has one."""
 
 
 class PostgresqlLeases(LeaseSteps):
@@ -36,7 +40,7 @@ class PostgresqlLeases(LeaseSteps):
 
     def __init__(self, texts: PostgresqlAdmin) -> None:
         super().__init__(texts)
-        self._schema, self._s = texts.schema, texts.quoted
+        self._admin, self._s = texts, texts.quoted
 
     def register(self, *, former: int | None, **registration: Any) -> Steps[int]:
         if former is not None:
@@ -104,57 +108,39 @@ class PostgresqlLeases(LeaseSteps):
     def identity(self) -> Steps[str]:
         return (yield from identity()).text
 
+    def is_current(self, identity: str) -> Steps[bool]:
+        """``pg_restore --clean`` keeps the identity, and makes the tables anew."""
+        found = yield self._admin.sql(
+            f"select count(*) from {{s}}.meta where (name, value) in ((:cluster, :identity), (:table, {_OID}))",
+            cluster=IDENTITY,
+            identity=identity,
+            table=_TABLE,
+        )
+        return bool(found.rows[0][0] == 2)
+
     def rewind_all(self, name: str, identity: str) -> Steps[bool]:
-        held = yield Sql(f"select value from {self._s}.meta where name = :name for update", {"name": name})
-        if held.rows and held.rows[0][0] == identity:
+        admin = self._admin
+        yield from admin.give_way(_LOCK_S, _SILENT_S)
+        yield from self.stamp(name, "")
+        [(before, table)] = (
+            yield admin.sql(f"select value, {_OID} from {{s}}.meta where name = :name {{lock}}", name=name)
+        ).rows
+        same_table = (yield from self.stamp(_TABLE, table)) == table
+        if before == identity and same_table:
             return False
-        yield Sql(f"delete from {self._s}.relays", rows=False)
-        yield Sql(
-            f"select setval('{self._s}.outbox_seq', greatest((select last_value from {self._s}.outbox_seq), "
-            f"(select max(seq) from {self._s}.outbox), (select max(seq) from {self._s}.held where seq < :messages), "
-            f"(select max(seq) from {self._s}.delayed), (select max(hwm) from {self._s}.relay_progress)) + 1), "
-            f"setval('{self._s}.relay_progress_seq', greatest((select last_value from {self._s}.relay_progress_seq), "
-            f"(select max(id) from {self._s}.relay_progress)) + 1)",
-            {"messages": MESSAGE_SEQ},
-        )
-        yield from self._adopt_rows()
-        yield Sql(
-            f"insert into {self._s}.relay_progress (relay, lanes, hwm, snapshot) "
-            "values (0, :every::bigint, 0, pg_current_snapshot())",
-            {"every": signed((1 << 64) - 1)},
-            rows=False,
-        )
+        yield admin.change("delete from {s}.relays")
+        # The system identifier and the database's number, around the timeline
+        was_promoted = same_table and before.split("/")[::2] == identity.split("/")[::2]
+        quiet_since = yield from restores.quiet_since(admin)
+        last_seq = yield from (moved_outbox.last_seq if was_promoted else moved_outbox.repair)(admin)
+        if before and quiet_since is not None:
+            yield from restores.note(admin, last_seq, quiet_since)
         # Positions in another cluster's log mean nothing here. A promoted stand-by continues the same log, so they stay.
-        if not held.rows or str(held.rows[0][0]).partition("/")[0] != identity.partition("/")[0]:
-            yield Sql(f"update {self._s}.relay_log set position = null", rows=False)
+        if before and before.partition("/")[0] != identity.partition("/")[0]:
+            yield admin.change("update {s}.relay_log set position = null")
         yield from self.restamp(name, identity)
-        return True
-
-    def _adopt_rows(self) -> Steps[None]:
-        """Gives rows from a cluster with higher transaction ids the id of this transaction. They would look uncommitted for
-        years. A failover leaves no such rows.
-
-        If a publication has the outbox's updates, as one FOR ALL TABLES does, PostgreSQL refuses even an update of no rows
-        until the tables have a replica identity."""
-        foreign = "xid >= pg_snapshot_xmax(pg_current_snapshot()) and xid <> pg_current_xact_id()"
-        if not (yield Sql(f"select exists (select from {self._s}.outbox where {foreign})")).rows[0][0]:
-            return
-        lacking = yield Sql(
-            "select c.oid::regclass::text, pg_has_role(c.relowner, 'usage') from pg_inherits i join pg_class c on c.oid = "
-            "i.inhrelid where i.inhparent = :outbox::text::regclass and c.relreplident in ('d', 'n') and exists (select from "
-            "pg_publication_tables t join pg_publication p using (pubname) where p.pubupdate and "
-            "t.schemaname = :schema and t.tablename in (c.relname, 'outbox')) order by 1",
-            {"outbox": f"{self._s}.outbox", "schema": self._schema},
-        )
-        changes = [f"alter table {table} replica identity full" for table, _ in lacking.rows]
-        if not all(owns for _, owns in lacking.rows):
-            raise ConfigError(
-                "the outbox was restored from another server, and a publication forbids the update that its rows need; let the "
-                f"tables' owner run this, and start the relay again: {'; '.join(changes)}"
-            )
-        for change in changes:
-            yield Sql(change, rows=False)
-        yield Sql(f"update {self._s}.outbox set xid = pg_current_xact_id() where {foreign}", rows=False)
+        yield from self.restamp(_TABLE, table)
+        return bool(before)
 
 
 class PostgresqlHeld(HeldSteps):

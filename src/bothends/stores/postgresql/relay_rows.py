@@ -24,7 +24,7 @@ from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.dialect import PostgresqlAdmin
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["CHILD_ROWS", "FENCE", "ME", "PostgresqlRows"]
+__all__ = ["CHILD_ROWS", "CURSORS", "FENCE", "ME", "PostgresqlRows"]
 
 ME = "me as materialized (select id from {s}.relays where id = :me for key share)"
 """Begins a fenced statement: locks the relay's own registration. ``me`` is empty if that has ended."""
@@ -38,7 +38,7 @@ _SEQ, _BODY = 1, 8
 CHILD_ROWS = 1_048_576
 """Sequence numbers that go to one child table of the outbox, before the next of the three has its turn."""
 _PROGRESS_ROWS = 65_536
-_CURSORS = (
+CURSORS = (
     "select l.lane, c.hwm, c.snapshot from {s}.relay_lanes l cross join lateral (select p.hwm, p.snapshot from "
     "{s}.relay_progress p where ((p.lanes >> l.lane) & 1) <> 0 order by p.id desc limit 1) c"
 )
@@ -159,7 +159,7 @@ class PostgresqlRows:
         # `xid >=`, not `xid =`, makes PostgreSQL read the index, whatever the statistics say.
         # PostgreSQL 14 has no min and max of xid8.
         return (
-            f"with c as materialized ({_CURSORS.format(s=self._s)}) select (select count(*) = 64 from c) and coalesce("
+            f"with c as materialized ({CURSORS.format(s=self._s)}) select (select count(*) = 64 from c) and coalesce("
             f"(select max(seq) from {self._s}.{child}) <= (select min(hwm) from c) and "
             f"(select xid from {self._s}.{child} order by xid desc limit 1) < "
             "(select pg_snapshot_xmax(snapshot) from c order by 1 limit 1) and not exists ("

@@ -142,8 +142,8 @@ def _of_identity() -> Steps[list[Risk]]:
         Risk(
             "warning",
             "timeline",
-            "the server does not tell its position in the log, so relays may notice a failover "
-            "only at a later start, and publish the stored events again then",
+            "the server does not tell its position in the log, so a restore to a point in time may be noticed only "
+            "minutes later, when the events that waited in it have gone out without being marked as possible copies",
             "let the role execute pg_current_wal_lsn and pg_walfile_name (on Aurora, set rds.logical_replication = 1)",
         )
     ]

@@ -135,18 +135,10 @@ def deliver_again():
     same(sql("select state from {s}dead_letters"), [("done",)] * (2 + app.DJANGO))
 
 
-def forget_published_rows():
-    """On PostgreSQL published rows stay in the outbox until their table is emptied, and after a restore the relay publishes
-    them all again. That would bring the lost parcels back without the kept events."""
-    sql("delete from {s}outbox where position('waiting'::bytea in body) = 0")
-
-
-def take_over(*, restored):
+def take_over():
     before = tables(app.DATABASE)
     check_every_kind_is_there(before)
     repairs = upgrade(before)
-    if restored and not app.DATABASE.startswith("sqlite"):
-        forget_published_rows()
     if max(at for (at,) in sql("select at from {s}kept")) > time.time():  # this machine's clock is behind the recording's
         sql(f"update {{s}}blocked_keys set next_at = {_LONG_AGO} where next_at is not null")
     send("new")
@@ -161,5 +153,5 @@ def take_over(*, restored):
 if __name__ == "__main__":
     threads, adopt = Assembly.threads, sys.argv[1:] == ["restored"]
     with story.set_up(), patch.object(Assembly, "threads", lambda self, task: threads(self, task | {"adopt": adopt})):
-        take_over(restored=adopt)
+        take_over()
     print("taken over")

@@ -1,0 +1,149 @@
+"""An administrator moves a database whose inbox has forgotten events that its outbox still has."""
+
+from datetime import timedelta
+
+import psycopg
+import pytest
+
+from tests.acceptance.aged import AgedServer
+from tests.releases.aged import shop
+from tests.releases.listed import RELEASES
+
+pytestmark = pytest.mark.needs("postgresql")
+
+OLD = [f"old-{number}" for number in range(20)]
+LAST = RELEASES[-1]
+
+
+def promote(site):
+    site.server.fail_over()
+
+
+def upgrade(site):
+    site.server.upgrade()
+
+
+def restore_into_a_new_database(site):
+    dump, site.database = site.server.dump("shop"), "restored"
+    site.server.create("restored")
+    site.server.restore(dump, "restored")
+
+
+def restore_over_the_old(site):
+    site.server.restore(site.server.dump("shop"), "shop", "--clean", "--if-exists")
+
+
+def _restore_elsewhere(site, *, ids_ahead):
+    dump, site.server = site.server.dump("shop"), AgedServer(15, site.servers, "second")
+    site.server.up()
+    site.server.create("shop")
+    site.burn_transaction_ids(ids_ahead)
+    site.server.restore(dump, "shop")
+
+
+def restore_into_a_younger_cluster(site):
+    _restore_elsewhere(site, ids_ahead=0)
+
+
+def restore_into_an_older_cluster(site):
+    _restore_elsewhere(site, ids_ahead=10_000)
+
+
+def copy_without_the_sequence(site):
+    restore_into_a_younger_cluster(site)
+    site.sql("alter sequence bothends.outbox_seq restart")
+
+
+def copy_without_the_sequence_and_set_it_late(site):
+    [last] = site.sql("select last_value from bothends.outbox_seq")
+    restore_into_an_older_cluster(site)
+    site.sql("alter sequence bothends.outbox_seq restart")
+    site.place("early")
+    site.sql(f"select setval('bothends.outbox_seq', {last})")
+    return ["early"]
+
+
+TOOLS = [promote, upgrade, restore_into_a_new_database, restore_over_the_old]
+COPIES = [
+    restore_into_a_younger_cluster,
+    restore_into_an_older_cluster,
+    copy_without_the_sequence,
+    copy_without_the_sequence_and_set_it_late,
+]
+
+
+def forget_the_old(site):
+    """Ten days pass. The purge counts from activity that is older than its grace."""
+    site.age(10)
+    site.place("young")
+    site.work_until("young")
+    site.age(0.01)
+    site.command("purge", "--yes")
+    assert site.sql("select id from bothends.inbox") == ["young"]
+
+
+@pytest.mark.parametrize(
+    ("move", "broker", "release"),
+    [
+        *(pytest.param(move, "embedded", None, id=move.__name__) for move in TOOLS + COPIES),
+        *(pytest.param(move, "postgresql", LAST, id=f"{move.__name__}-{LAST}", marks=pytest.mark.history) for move in TOOLS),
+    ],
+)
+def test_no_effect_is_repeated_or_lost(site, move):
+    site.burn_transaction_ids(3_000)
+    site.place(*OLD)
+    site.work_until(OLD[-1])
+    forget_the_old(site)
+    with psycopg.connect(site.url) as slow:
+        shop.place(slow, "late")
+        site.place("passes")
+        site.work_until("passes")
+    site.place("waits")
+    assert site.sql("select count(*) from bothends.outbox where id like 'old-%'") == [20]
+    site.release = None
+    early = move(site) or []
+    with psycopg.connect(site.url) as connection, connection.transaction(), connection.transaction():  # in a savepoint
+        shop.place(connection, "new")
+    site.work_until("new")
+    site.place("last")
+    site.work_until("last")
+    assert site.effects() == [*OLD, "young", "passes", "late", "waits", *early, "new", "last"]
+    assert site.dead() == []
+    published = site.published()
+    assert len(published) == len(set(published)), "workers of earlier releases get no copies either"
+
+
+@pytest.mark.parametrize("options", [(), ("--clean", "--if-exists")], ids=["new", "clean"])
+def test_events_that_waited_in_an_old_backup_do_not_run_twice(site, options):
+    """Only the producer's tables go back: the consumer stands for another service."""
+    site.place("first")
+    site.work_until("first")
+    site.place("waited")
+    site.place("delayed", delay=timedelta(days=1))
+    site.place("not-yet-due", delay=timedelta(days=15))
+    producer = [f"--table=bothends.{name}" for name in ("outbox*", "relay*", "meta", "held", "delayed")]
+    dump = site.server.dump("shop", "old", "--data-only", *producer)
+    site.age(2)
+    site.work_until("delayed")
+    forget_the_old(site)
+    site.sql("truncate bothends.outbox, bothends.relay_progress, bothends.meta, bothends.delayed, bothends.relays cascade")
+    site.server.restore(dump, "shop")
+    (restore_over_the_old if options else restore_into_a_new_database)(site)
+    site.place("new")
+    with site.at_work():
+        site.until(lambda: "new" in site.effects() and len(site.dead()) == 2)
+    assert sorted(site.dead()) == ["delayed maybe_handled", "waited maybe_handled"]
+    site.age(10)
+    site.work_until("not-yet-due")
+    assert site.effects() == ["first", "waited", "delayed", "young", "new", "not-yet-due"]
+
+
+def test_first_deliveries_run_however_old_they_are(site):
+    site.place("first")
+    site.work_until("first")
+    site.place("waited")
+    site.age(40)
+    promote(site)
+    site.command("purge", "--yes")
+    site.work_until("waited")
+    assert site.effects() == ["first", "waited"]
