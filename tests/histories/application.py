@@ -1,0 +1,121 @@
+"""The application of every history: ``shop`` adds events, and each handler of ``stock`` writes one row for each of them."""
+
+import sys
+from dataclasses import dataclass, make_dataclass, replace
+from datetime import datetime, timedelta
+from types import ModuleType
+
+from bothends import ForeignJson, Permanent, Retry, Service, event
+from tests.histories.clock import DAY_S, HOUR_S
+
+MODULE = "histories_application"
+RETENTION_S, INBOX_KEEP_S, OUTBOX_KEEP_S = 7 * DAY_S, 9 * DAY_S, 30 * DAY_S
+TOPIC_OF = {"placed": "orders", "cancelled": "orders", "noted": "orders", "paid": "payments", "disputed": "payments"}
+TYPE_OF = {
+    "reserve": "placed",
+    "refund": "cancelled",
+    "note": "noted",
+    "thank": "paid",
+    "freeze": "disputed",
+    "count": "placed",
+}
+"""Each handler function that a release can have, with the type of its events."""
+CLASS_OF = {
+    type_: event(type_, key="key", topic=topic)(make_dataclass(type_.title(), [("key", str), ("label", str)]))
+    for type_, topic in TOPIC_OF.items()
+}
+TABLES = {"shop": "orders (label text)", "stock": "effects (label text, handler text, consumer text, has_inbox integer)"}
+
+
+@dataclass(frozen=True)
+class Consumer:
+    first_name: str
+    handlers: tuple[str, ...]
+    start: str | datetime = "earliest"
+    inbox: bool = True
+    has_format: bool = False
+    is_renamed: bool = False
+
+    @property
+    def name(self):
+        return f"new-{self.first_name}" if self.is_renamed else self.first_name
+
+    @property
+    def full_name(self):
+        return f"stock.{self.name}"
+
+    @property
+    def group(self):
+        return f"stock.{self.first_name}"
+
+    @property
+    def topics(self):
+        return sorted({TOPIC_OF[TYPE_OF[handler]] for handler in self.handlers})
+
+
+@dataclass(frozen=True)
+class Release:
+    consumers: tuple[Consumer, ...] = (Consumer("orders", ("reserve", "refund")), Consumer("mails", ("thank",)))
+    keeps: bool = True
+    suffix: str = ""
+    """Ends the name of the function ``refund``."""
+
+    def consumer(self, first_name):
+        return next((one for one in self.consumers if one.first_name == first_name), None)
+
+    def consumer_of(self, handler):
+        return next((one for one in self.consumers if handler in one.handlers), None)
+
+    def with_consumer(self, consumer):
+        """Adds or replaces it. One without handlers is removed."""
+        by_name = {one.first_name: one for one in (*self.consumers, consumer)}
+        return replace(self, consumers=tuple(one for one in by_name.values() if one.handlers))
+
+    def with_handler(self, handler, consumer):
+        return self.with_consumer(replace(consumer, handlers=(*consumer.handlers, handler)))
+
+    def without_handler(self, handler):
+        consumer = self.consumer_of(handler)
+        return self.with_consumer(replace(consumer, handlers=tuple(one for one in consumer.handlers if one != handler)))
+
+
+def declare(release, urls, failures):
+    """Makes ``release`` the code of commands and new processes. ``failures`` has, by label, what an event's handler raises."""
+    module = sys.modules[MODULE] = ModuleType(MODULE)
+    vars(module).update(CLASS_OF)
+    keep = timedelta(seconds=OUTBOX_KEEP_S) if release.keeps else None
+    module.shop = Service("shop", database=urls["shop"], broker=urls["broker"], outbox_keep=keep, relay_source="poll")
+    module.stock = Service("stock", database=urls["stock"], broker=urls["broker"], relay_source="poll")
+    for one in release.consumers:
+        consumer = module.stock.consumer(
+            one.name,
+            start=one.start,
+            aliases=[one.first_name] if one.is_renamed else [],
+            inbox=one.inbox,
+            inbox_keep=timedelta(seconds=INBOX_KEEP_S) if one.inbox else None,
+            format=ForeignJson(id="id", type_field="type") if one.has_format else None,
+            retry=Retry(first_s=HOUR_S, cap_s=HOUR_S),
+            concurrency=1,
+        )
+        for handler in one.handlers:
+            function = _function(handler, one, failures)
+            function.__qualname__ = handler + (release.suffix if handler == "refund" else "")
+            function.__module__ = MODULE  # `topics create` would search the files around this one
+            consumer.handle(CLASS_OF[TYPE_OF[handler]])(function)
+    return module
+
+
+def _function(handler, consumer, failures):
+    def handle(happened, ctx):
+        if happened.label in failures:
+            raise failures[happened.label]("its cause is not mended yet")
+        insert = f"insert into effects select '{happened.label}', '{handler}', '{consumer.first_name}', {int(consumer.inbox)}"
+        if not consumer.inbox:  # "your handler must detect duplicates"
+            insert += f" where not exists (select 1 from effects where label = '{happened.label}' and handler = '{handler}')"
+        ctx.connection.execute(insert)
+
+    return handle
+
+
+FOR_GOOD, FOR_NOW = Permanent, TimeoutError
+"""The values of ``failures``: a dead letter at once, or a retry in an hour."""

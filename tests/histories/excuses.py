@@ -1,0 +1,120 @@
+"""Everything that the oracle forgives. Each rule quotes the words with which the manual or a command gives it up.
+
+A rule is applied at the moment of the step that gives something up, and covers only effects that are missing then.
+"""
+
+import time
+from enum import Enum
+
+from tests.histories.application import INBOX_KEEP_S, OUTBOX_KEEP_S, TYPE_OF
+from tests.histories.ledger import effects_of
+
+_HOMES = {"refund": "orders", "note": "orders"}
+"""The consumers that read the events of these handlers while no release has them."""
+
+
+class Excuse(Enum):
+    NO_HANDLER = "It ignores event types that it has no handler for."
+    BEFORE_ITS_START = (
+        'A new consumer starts at the oldest event, unless you set start="latest". A queue gets only later events.'
+    )
+    SKIPPED = "N skipped, and never handled"
+    DISCARDED = "Close dead letters: their messages will not be handled."
+    DISMISSED = "Give up a consumer's missing events and manifests."
+    NOT_KEPT = "Without that option, bothends is only as durable as your broker."
+    NOT_VERIFIED = "Not verified: consumers with inbox=False, at_most_once=True or format=."
+    RESTORED = "A consumer's database is restored: recent effects are lost."
+    RESTORED_UNDER_OTHER_CODE = "The same, if a reset cannot bring them back, since the handlers have changed."
+
+
+STILL_CLAIMED = {Excuse.DISMISSED, Excuse.NOT_KEPT, Excuse.NOT_VERIFIED, Excuse.RESTORED}
+"""These events have never reached their consumer, so it must not call them verified."""
+
+
+def _give_up(world, excuse, effects):
+    if new := [one for one in effects if one not in world.ledger.given_up]:
+        there = world.effects()
+        world.ledger.given_up |= {one: excuse for one in new if one not in there}
+
+
+def standing(world, *, has_worked=False):
+    """Applies the rules that need no step, after the product has had time to work."""
+    release, published = world.release, world.ledger.published()
+    if has_worked or world.workers is not None:
+        absent = [handler for handler, home in _HOMES.items() if not release.consumer_of(handler) and home not in world.paused]
+        no_handler(world, absent)
+    lost = [event for event in published if event.is_lost]
+    _give_up(world, Excuse.NOT_KEPT, effects_of([event for event in lost if not event.is_kept], TYPE_OF))
+    for consumer in release.consumers:
+        if not consumer.inbox or consumer.has_format:
+            _give_up(world, Excuse.NOT_VERIFIED, effects_of(lost, consumer.handlers))
+
+
+def no_handler(world, handlers):
+    """A worker without these handlers has read what is published."""
+    _give_up(world, Excuse.NO_HANDLER, effects_of(world.ledger.published(), handlers))
+
+
+def before_its_start(world, handler, *, reads_the_past):
+    """A new handler is about to get a topic that its consumer has not read."""
+    within_reach = _in_the_log(world) if reads_the_past else set()
+    earlier = [event for event in world.ledger.published() if event not in within_reach]
+    _give_up(world, Excuse.BEFORE_ITS_START, effects_of(earlier, [handler]))
+
+
+def reset(world, consumer, answer):
+    """An operator has chosen a reset, whose preview was ``answer``. One that the product prints or does itself excuses nothing.
+
+    Backwards, "N messages will be handled (not in the inbox)" allows a repeat of what this inbox never had, or has forgotten.
+    """
+    handlers = {*consumer.handlers, *(handler for handler, home in _HOMES.items() if home == consumer.first_name)}
+    skipped, again = set(), set()
+    for move in answer["moves"]:
+        position = move["low"] if move["position"] < 0 else move["position"]
+        for offset, record in world.ground.records(move["topic"], move["partition"]):
+            if position <= offset < move["to"]:
+                skipped.add(world.ledger.event_of(record))
+            elif move["to"] <= offset:
+                again.add(world.ledger.event_of(record))
+    _give_up(world, Excuse.SKIPPED, effects_of(skipped, handlers & {*consumer.handlers, *_absent(world)}))
+    if answer["again"]:
+        rows = world.sql(
+            "stock", f"select label, handler from effects where consumer = '{consumer.first_name}' and has_inbox = 1"
+        )
+        recent = [event for event in again if time.time() - event.published_s < INBOX_KEEP_S]
+        in_inbox = set(map(tuple, rows)).intersection(effects_of(recent, consumer.handlers))
+        world.ledger.repeats.update(set(effects_of(again, consumer.handlers)).intersection(world.effects()) - in_inbox)
+
+
+def discarded(world, consumer, event):
+    _give_up(world, Excuse.DISCARDED, effects_of([event], consumer.handlers))
+
+
+def dismissed(world, consumer, named):
+    """``named`` are the events that `missing list` showed, by their ids or by their missing manifests."""
+    _give_up(world, Excuse.DISMISSED, effects_of(named, consumer.handlers))
+
+
+def restored_consumer(world, release_then):
+    """The manual's reset or resend must bring back whatever the log or the producer still has."""
+    published = world.ledger.published()
+    moved = [handler for handler in TYPE_OF if _place(release_then, handler) != _place(world.release, handler)]
+    _give_up(world, Excuse.RESTORED_UNDER_OTHER_CODE, effects_of(published, moved))
+    if world.ground.has_positions:
+        within_reach = _in_the_log(world)
+    else:
+        within_reach = {event for event in published if event.is_kept and time.time() - event.published_s < OUTBOX_KEEP_S}
+    _give_up(world, Excuse.RESTORED, effects_of([event for event in published if event not in within_reach], TYPE_OF))
+
+
+def _absent(world):
+    return [handler for handler in _HOMES if not world.release.consumer_of(handler)]
+
+
+def _place(release, handler):
+    consumer = release.consumer_of(handler)
+    return consumer and consumer.first_name
+
+
+def _in_the_log(world):
+    return set(map(world.ledger.event_of, world.ground.all_records()))

@@ -1,0 +1,67 @@
+"""What a history knows without asking the product: the events, what became of them at the broker, and what was given up."""
+
+import time
+from collections import Counter
+from dataclasses import dataclass
+
+from bothends.codecs import manifests
+from tests.histories.application import TOPIC_OF, TYPE_OF
+
+
+@dataclass(eq=False)
+class Event:
+    label: str
+    type: str
+    due_s: float
+    published_s: float | None = None
+    """When it was first handed to the broker."""
+    is_kept: bool = False
+    """Whether the producer had ``outbox_keep`` then."""
+    is_lost: bool = False
+    """Whether the broker has dropped it at some time, read or not."""
+
+    @property
+    def topic(self):
+        return TOPIC_OF[self.type]
+
+
+class Ledger:
+    """An *effect* is the pair of an event's label and a handler."""
+
+    def __init__(self):
+        self.events = {}
+        """By id."""
+        self.given_up = {}
+        """The excuse of each effect that need not happen."""
+        self.repeats = Counter()
+        """How often more than once an effect may happen."""
+        self.placed_s = {}
+        """Since when each handler is in its present consumer."""
+        self.records = 0
+        self.loses_events = self.loses_manifests = False
+        self.keeps = True
+
+    def sees(self, record):
+        """Notes a record on its way to the broker, and returns whether the broker loses it."""
+        self.records += 1
+        if record.topic.endswith(manifests.SUFFIX):
+            return self.loses_manifests
+        event = self.event_of(record)
+        if event.published_s is None:
+            event.published_s, event.is_kept = time.time(), self.keeps
+        event.is_lost |= self.loses_events
+        return self.loses_events
+
+    def event_of(self, record):
+        return self.events[dict(record.headers)["ce_id"].decode()]
+
+    def published(self):
+        return [event for event in self.events.values() if event.published_s is not None]
+
+    def lose(self, events):
+        for event in events:
+            event.is_lost = True
+
+
+def effects_of(events, handlers):
+    return [(event.label, handler) for event in events for handler in handlers if TYPE_OF[handler] == event.type]

@@ -1,0 +1,101 @@
+"""Judges a world by the rows that its handlers have written, and by what the product's commands claim about them."""
+
+import time
+from datetime import datetime
+
+from tests.histories.application import TYPE_OF
+from tests.histories.excuses import STILL_CLAIMED
+from tests.histories.faults import Fault
+from tests.histories.ledger import effects_of
+
+_SHOWN = 4
+
+
+def check_no_repeats(world):
+    doubled = [effect for effect, count in world.effects().items() if count > 1 + world.ledger.repeats[effect]]
+    _refuse("doubled", doubled)
+
+
+class Look:
+    """What the tables and the commands say at one moment."""
+
+    def __init__(self, world):
+        self._world, self._ledger = world, world.ledger
+        self.health = world.read("health")
+        self.missing = world.read("missing", "list", "--limit", "10000")
+        self.dead = world.read("dead", "list", "--limit", "10000") if not self.health["ok"] else []
+        self._effects = world.effects()
+        committed = {label for (label,) in world.sql("shop", "select label from orders")}
+        self._events = [event for event in self._ledger.events.values() if event.label in committed]
+
+    def owed(self):
+        """Returns the effects that are due, and have neither happened nor been given up."""
+        due = [event for event in self._events if event.due_s < time.time() - self._world.ground.settle_s / 2]
+        handlers = [handler for handler in TYPE_OF if self._world.release.consumer_of(handler)]
+        return [one for one in effects_of(due, handlers) if one not in self._effects and one not in self._ledger.given_up]
+
+    def named(self, consumer):
+        """Returns the events that the consumer misses: by their ids, or as perhaps lost with a manifest that never came."""
+        events = self._listed(self.missing["events"], consumer, "id")
+        for entry in self._verified(consumer):
+            if entry["manifests_missing"]:
+                since_s = _seconds(entry["until"]) - self._world.ground.settle_s
+                events += [one for one in self._published(entry["topic"]) if one.is_lost and one.published_s > since_s]
+        return events
+
+    def check_claims(self):
+        """Holds whenever the product has had time to compare."""
+        if self.health["ok"]:
+            _refuse("green", self.owed())
+        for consumer in self._world.release.consumers:
+            lost = effects_of(self._listed(self.missing["events"], consumer, "id"), consumer.handlers)
+            _refuse("falsely_lost", [effect for effect in lost if effect in self._effects])
+            for entry in self._verified(consumer):
+                absent = self._absent(consumer, entry)
+                _refuse("falsely_verified", absent if len(absent) > entry["unverified"] else [])
+
+    def check_nothing_is_hidden(self):
+        """Holds once the operator has done all that the product asks for."""
+        shown = set()
+        for consumer in self._world.release.consumers:
+            shown.update(effects_of(self._listed(self.dead, consumer, "message_id") + self.named(consumer), consumer.handlers))
+        _refuse("hidden", [effect for effect in self.owed() if effect not in shown])
+
+    def _absent(self, consumer, entry):
+        """Returns the missing effects of the stretch that ``entry`` calls verified. A relay takes a while to note an event."""
+        since_s, until_s = _seconds(entry["since"]), _seconds(entry["until"]) - self._world.ground.settle_s / 2
+        dead = self._listed(self.dead, consumer, "message_id")
+        events = [one for one in self._published(entry["topic"]) if since_s <= one.published_s < until_s and one not in dead]
+        return [
+            effect
+            for handler in consumer.handlers
+            for effect in effects_of(
+                [one for one in events if one.published_s > self._ledger.placed_s.get(handler, 0)], [handler]
+            )
+            if effect not in self._effects and self._ledger.given_up.get(effect) in (None, *STILL_CLAIMED)
+        ]
+
+    def _published(self, topic):
+        return [event for event in self._events if event.topic == topic and event.published_s is not None]
+
+    def _verified(self, consumer):
+        return [entry for entry in self.missing["verified"] if entry["consumer"] in (consumer.full_name, consumer.group)]
+
+    def _listed(self, rows, consumer, field):
+        return [self._ledger.events[row[field]] for row in rows if row["consumer"] in (consumer.full_name, consumer.group)]
+
+
+def check_lag(world):
+    for consumer in world.read("status")["consumers"]:
+        if (consumer["lag"] or 0) > world.ledger.records:
+            raise Fault("false_lag", f"{consumer['lag']} for {consumer['consumer']}, of {world.ledger.records}")
+
+
+def _seconds(text):
+    return datetime.fromisoformat(text).timestamp()
+
+
+def _refuse(kind, effects):
+    if effects:
+        shown = ", ".join(f"{handler}({label})" for label, handler in effects[:_SHOWN])
+        raise Fault(kind, shown + (f" and {len(effects) - _SHOWN} more" if len(effects) > _SHOWN else ""))

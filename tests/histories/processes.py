@@ -1,0 +1,50 @@
+"""Starts and stops what `bothends relay` and `bothends work` run in a child process, here on threads of this one."""
+
+import asyncio
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing
+
+from bothends.app import load
+from bothends.runtime.assembly import Assembly
+from tests.histories.application import MODULE
+
+_STOP_S = 600.0
+
+
+class Process:
+    """Returns once its relay or all its workers are ready, or have stopped. Raises ConfigError if it cannot be assembled."""
+
+    def __init__(self, pace, role, service, *, member=0, adopt=False):
+        self._pace = pace
+        task = {"role": role, "service": service, "member": member, "adopt": adopt, "stop_timeout_s": _STOP_S}
+        self._threads = _complete(self._assemble(task))
+        self._threads.start()
+        pace.until(self._threads.is_ready)
+
+    async def _assemble(self, task):
+        self._context = Assembly(load(MODULE), asyncio.Event()).threads(task)
+        return await self._context.__aenter__()
+
+    @property
+    def errors(self):
+        """Why its relay or some of its workers have stopped, by their names."""
+        return {one.name: one.error for one in self._threads.components if one.error is not None}
+
+    def stop(self):
+        assert self._threads.stop(_STOP_S), "a process does not stop"
+        _complete(self._context.__aexit__(None, None, None))
+
+
+def _complete(coroutine):
+    with closing(asyncio.new_event_loop()) as loop:
+        loop.set_default_executor(_AtOnce())
+        return loop.run_until_complete(coroutine)
+
+
+class _AtOnce(ThreadPoolExecutor):
+    """An event loop would wait in vain for a simulated thread."""
+
+    def submit(self, function, /, *arguments):
+        future = Future()
+        future.set_result(function(*arguments))
+        return future

@@ -1,0 +1,89 @@
+"""The operator who does what the product prints, and what the manual says about dead letters."""
+
+import re
+import shlex
+from collections import Counter
+
+from tests.histories import oracle
+from tests.histories.faults import Fault
+from tests.histories.ledger import effects_of
+
+_ROUNDS_MAX = 6
+_TRIES_MAX = 3
+_PRINTED = re.compile(r"`bothends ((?:outbox resend|consumers resume|consumers reset|topics create|topics recover)[^`]*)`")
+_NAMED_IN_AN_ERROR = re.compile(r"Go on with: bothends (consumers reset CONSUMER --topic \S+ --partition \d+ --to \d+)")
+
+
+def repair(world):
+    """Starts everything, mends the causes of failures, and follows `health` until it has nothing new to ask. The product's
+    claims are checked at each look. Returns the last one."""
+    world.start()
+    if world.failures:
+        mend_causes(world)
+    tries = Counter()
+    for _ in range(_ROUNDS_MAX):
+        world.settle(world.ground.compare_s)
+        oracle.check_no_repeats(world)
+        look = oracle.Look(world)
+        look.check_claims()
+        printed = [command for command in _printed(world, look) if tries[command] >= 0]
+        has_redriven = redrive(world, look.dead)
+        if not _follow(world, printed, tries) and not has_redriven:
+            break
+    return look
+
+
+def _printed(world, look):
+    """A worker's error may name a better reset than `health` does, so that one counts."""
+    named = {
+        f"consumers reset {name.removeprefix('worker ')} ": found[1].replace("CONSUMER", name.removeprefix("worker "))
+        for name, error in world.workers.errors.items()
+        if (found := _NAMED_IN_AN_ERROR.search(str(error)))
+    }
+    fixes = [command for finding in look.health["findings"] for command in _PRINTED.findall(finding["fix"])]
+    fixes = [command for command in fixes if "--dry-run" not in command and not command.startswith(tuple(named))]
+    return sorted({*named.values(), *fixes})
+
+
+def _follow(world, printed, tries):
+    """Runs the commands, and starts again what has stopped. Returns whether there was anything to do. A command that the
+    product refuses gets a negative number of ``tries``."""
+    errors = [str(error) for process in (world.relay, world.workers) for error in process.errors.values()]
+    errors = [error for error in errors if tries[error] < _TRIES_MAX - 1]
+    tries.update(errors)
+    if errors or any(command.startswith(("consumers reset", "topics")) for command in printed):
+        world.stop()
+    for command in printed:
+        if tries[command] == _TRIES_MAX:
+            raise Fault("no_cure", f"`bothends {command}`")
+        answer = world.run(*shlex.split(command), *([] if command.startswith("topics create") else ["--yes"]))
+        tries[command] = -1 if answer is None or answer.get("not_kept") else tries[command] + 1
+        if command.startswith("consumers resume"):
+            world.paused.discard(command.rpartition(".")[2].removeprefix("new-"))
+    world.start(adopt=any("--adopt" in error for error in errors))
+    return bool(printed or errors)
+
+
+def mend_causes(world):
+    """Lets failing events succeed from now on, and tries those at once that wait for a retry."""
+    world.failures.clear()
+    for key in world.read("keys", "list"):
+        if key["state"] == "parked":
+            world.change("keys", "retry", key["key"], "--consumer", key["consumer"], "--topic", key["topic"])
+
+
+def redrive(world, letters):
+    """Redrives dead letters. Of those that are ``maybe_handled``, "redrive it only if its effect is missing". Returns whether
+    it has redriven any."""
+    there = world.effects() if letters else {}
+    chosen = {"redrive": [], "discard": []}
+    for letter in letters:
+        consumer = next((one for one in world.release.consumers if letter["consumer"] in (one.full_name, one.group)), None)
+        if consumer is not None:
+            effects = effects_of([world.ledger.events[letter["message_id"]]], consumer.handlers)
+            is_done = letter["reason"] == "maybe_handled" and all(effect in there for effect in effects)
+            chosen["discard" if is_done else "redrive"].append(str(letter["id"]))
+    for verb, numbers in chosen.items():
+        if numbers:
+            world.change("dead", verb, *numbers, "--service", "stock")
+    return bool(chosen["redrive"])

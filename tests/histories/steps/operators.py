@@ -1,0 +1,132 @@
+"""The verbs of the command line. Those for one consumer take the one that has the handler ``refund``, which releases move."""
+
+import time
+from datetime import UTC, datetime
+
+from tests.histories import excuses, oracle, repairs
+from tests.histories.clock import MINUTE_S
+from tests.histories.steps.step import require, step
+
+_EVERYTHING = "100d"
+
+
+def _chosen(world):
+    return world.release.consumer_of("refund") or world.release.consumer("orders")
+
+
+@step(in_triples=True)
+def pause(world):
+    consumer = _chosen(world)
+    require(consumer.first_name not in world.paused)
+    if world.change("consumers", "pause", consumer.full_name):
+        world.settle()
+        world.paused.add(consumer.first_name)
+
+
+@step
+def resume(world):
+    require(world.paused)
+    for consumer in world.release.consumers:
+        world.change("consumers", "resume", consumer.full_name)
+    world.paused.clear()
+
+
+@step(in_triples=True)
+def reset_to_earliest(world):
+    _reset_chosen(world, "earliest")
+
+
+@step(in_triples=True)
+def reset_to_latest(world):
+    _reset_chosen(world, "latest")
+
+
+@step
+def reset_to_a_time(world):
+    """Backwards for a consumer that keeps up, and forwards for one with an older backlog."""
+    _reset_chosen(world, datetime.fromtimestamp(time.time() - 2 * MINUTE_S, UTC).isoformat())
+
+
+def _reset_chosen(world, to):
+    require(world.ground.has_positions)
+    with world.stopped(relay=False):
+        reset(world, _chosen(world), to)
+
+
+def reset(world, consumer, to):
+    if answer := world.change("consumers", "reset", consumer.full_name, "--to", to):
+        excuses.reset(world, consumer, answer)
+
+
+@step
+def redrive(world):
+    letters = world.read("dead", "list", "--limit", "10000")
+    require(letters or world.failures)
+    repairs.mend_causes(world)
+    repairs.redrive(world, letters)
+
+
+@step
+def discard(world):
+    consumer = _chosen(world)
+    letters = world.read("dead", "list", "--limit", "10000", "--consumer", consumer.full_name)
+    require(letters)
+    if world.change("dead", "discard", *(str(letter["id"]) for letter in letters), "--consumer", consumer.full_name):
+        for letter in letters:
+            excuses.discarded(world, consumer, world.ledger.events[letter["message_id"]])
+
+
+@step
+def skip(world):
+    """The first message of each key that waits for a retry becomes a dead letter."""
+    keys = [key for key in world.read("keys", "list") if key["state"] == "parked"]
+    require(keys)
+    for key in keys:
+        world.change("keys", "skip", key["key"], "--consumer", key["consumer"], "--topic", key["topic"])
+
+
+@step
+def dismiss(world):
+    consumer = _chosen(world)
+    named = oracle.Look(world).named(consumer)
+    if world.change("missing", "dismiss", consumer.full_name):
+        excuses.dismissed(world, consumer, named)
+
+
+@step(in_triples=True)
+def resend(world):
+    """Everything that is kept, for every consumer."""
+    world.change("outbox", "resend", "--all-consumers", "--since", _EVERYTHING)
+
+
+@step
+def resend_the_latest(world):
+    world.change("outbox", "resend", "--for", _chosen(world).full_name, "--since", "3m")
+
+
+@step(in_triples=True)
+def recover(world):
+    """Steps 1 to 4 of "The broker is gone" in lost-events.md, whether or not it is."""
+    world.stop()
+    world.change("topics", "recover")
+    resend_unverified(world)
+    world.start()
+
+
+def resend_unverified(world):
+    """Resends "from the oldest *verified until* of its consumers, or from any earlier time"."""
+    untils = {(one["consumer"], one["topic"]): one["until"] for one in world.read("missing", "list")["verified"]}
+    needed = [untils.get((consumer.full_name, topic)) for consumer in world.release.consumers for topic in consumer.topics]
+    world.change("outbox", "resend", "--first", "--all-consumers", "--since", min(needed) if all(needed) else _EVERYTHING)
+
+
+@step
+def restart_with_adopt(world):
+    world.stop()
+    world.start(adopt=True)
+
+
+@step
+def follow_health(world):
+    """Runs whatever commands are printed, as the end of every history does."""
+    repairs.repair(world)

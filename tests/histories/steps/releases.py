@@ -1,0 +1,167 @@
+"""New code is deployed. A release that a worker refuses is taken back."""
+
+import time
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from tests.histories import excuses, repairs
+from tests.histories.application import Consumer
+from tests.histories.steps.step import require, step
+
+
+@step(in_triples=True)
+def add_handler(world):
+    """For a type that the consumer has ignored so far. A handler that was removed comes back first."""
+    deploy(world, _with_next_handler(world))
+
+
+@step
+def add_handler_side_by_side(world):
+    """Workers of both releases run for a while."""
+    require(world.workers)
+    before, release = world.release, _with_next_handler(world)
+    world.declare(release)
+    new_workers = world.new_process("work", member=1)
+    world.traffic()
+    world.settle()
+    if "orders" not in world.paused:
+        excuses.no_handler(world, set(release.consumer("orders").handlers) - set(before.consumer("orders").handlers))
+    world.stop(relay=False)
+    world.workers = new_workers
+
+
+def _with_next_handler(world):
+    absent = [handler for handler in ("refund", "note") if not world.release.consumer_of(handler)]
+    require(absent)
+    return world.release.with_handler(absent[0], world.release.consumer("orders"))
+
+
+@step(in_triples=True)
+def remove_handler(world):
+    require("refund" in world.release.consumer("orders").handlers)
+    deploy(world, world.release.without_handler("refund"))
+
+
+@step
+def add_topic(world):
+    require(not world.release.consumer_of("freeze"))
+    _deploy_reader(world, "freeze", world.release.consumer("orders"))
+
+
+@step
+def add_consumer(world):
+    require(not world.release.consumer_of("count"))
+    _deploy_reader(world, "count", Consumer("figures", ()))
+
+
+@step
+def add_consumer_at_the_end(world):
+    require(world.ground.has_positions and not world.release.consumer_of("count"))
+    _deploy_reader(world, "count", Consumer("figures", (), start="latest"))
+
+
+def _deploy_reader(world, handler, consumer):
+    world.stop(relay=False)
+    excuses.before_its_start(world, handler, reads_the_past=consumer.start == "earliest")
+    deploy(world, world.release.with_handler(handler, consumer), has_new_queues=True)
+
+
+@step
+def remove_consumer(world):
+    consumer = world.release.consumer("mails")
+    require(consumer and consumer.handlers == ("thank",))
+    world.stop(relay=False)
+    before = world.release
+    world.declare(before.without_handler("thank"))
+    if world.change("consumers", "forget", consumer.full_name) is None:
+        world.declare(before)
+    world.start(relay=False)
+
+
+@step
+def rename_consumer(world):
+    consumer = world.release.consumer("orders")
+    require(not consumer.is_renamed)
+    deploy(world, world.release.with_consumer(replace(consumer, is_renamed=True)))
+
+
+@step(in_triples=True)
+def switch_inbox(world):
+    consumer = world.release.consumer("orders")
+    deploy(world, world.release.with_consumer(replace(consumer, inbox=not consumer.inbox)))
+
+
+@step
+def switch_format(world):
+    consumer = world.release.consumer("orders")
+    deploy(world, world.release.with_consumer(replace(consumer, has_format=not consumer.has_format)))
+
+
+@step(in_triples=True)
+def switch_outbox_keep(world):
+    world.stop(workers=False)
+    world.declare(replace(world.release, keeps=not world.release.keeps))
+    world.start(workers=False)
+
+
+@step(in_triples=True)
+def move_handler(world):
+    """To a consumer that has run before: to one that reads another topic, or back to the first."""
+    old = world.release.consumer_of("refund")
+    new = old and world.release.consumer("mails" if old.first_name == "orders" else "orders")
+    require(new)
+    _move(world, old, new)
+
+
+@step(in_triples=True)
+def move_handler_to_new_consumer(world):
+    old = world.release.consumer_of("refund")
+    require(old and old.first_name != "refunds")
+    _move(world, old, Consumer("refunds", ()))
+
+
+def _move(world, old, new):
+    """On a log by "Move a handler" in operate.md, on queues by the steps in the worker's error."""
+    has_run = bool(new.handlers)
+    _finish_work(world, [old, new] if has_run else [old])
+    world.stop()
+    now = datetime.fromtimestamp(time.time(), UTC)
+    release = world.release.without_handler("refund")
+    if world.ground.has_positions:
+        world.declare(release.with_handler("refund", new if has_run else replace(new, start=now)))
+        if has_run:
+            world.change("consumers", "reset", new.full_name, "--topic", "orders", "--to", now.isoformat())
+    else:
+        world.declare(replace(release.with_handler("refund", new), suffix=f"{release.suffix}_moved"))
+        world.run("topics", "create")
+        world.ground.empty_queue(new.group, "orders")
+    if not world.release.consumer(old.first_name):
+        world.change("consumers", "forget", old.full_name)
+    world.start()
+
+
+def _finish_work(world, consumers):
+    """Lets consumers finish their backlog, their parked messages and their dead letters."""
+    world.start()
+    for consumer in consumers:
+        if consumer.first_name in world.paused:
+            world.change("consumers", "resume", consumer.full_name)
+            world.paused.discard(consumer.first_name)
+    repairs.mend_causes(world)
+    world.settle()
+    if world.workers.errors or world.relay.errors:
+        repairs.repair(world)
+    if repairs.redrive(world, world.read("dead", "list", "--limit", "10000")):
+        world.settle()
+
+
+def deploy(world, release, *, has_new_queues=False):
+    world.stop(relay=False)
+    before = world.release
+    world.declare(release)
+    if has_new_queues and not world.ground.has_positions:
+        world.run("topics", "create")
+    if not world.start(relay=False):
+        world.stop(relay=False)
+        world.declare(before)
+        world.start(relay=False)

@@ -1,0 +1,108 @@
+"""Brokers lose events, and servers fail over or are restored. A backup exists from the beginning."""
+
+from typing import NamedTuple
+
+from tests.histories import excuses
+from tests.histories.application import Release
+from tests.histories.steps import age, operators
+from tests.histories.steps.step import require, step
+
+
+class Backup(NamedTuple):
+    parts: dict
+    release: Release
+    paused: frozenset
+
+
+@step(in_triples=True)
+def lose_events(world):
+    """The broker confirms some events and drops them. Their manifests arrive."""
+    _lose(world, manifests=False)
+
+
+@step
+def lose_events_and_manifests(world):
+    _lose(world, manifests=True)
+
+
+def _lose(world, *, manifests):
+    require(world.relay)
+    world.ledger.loses_events, world.ledger.loses_manifests = True, manifests
+    world.traffic()
+    world.settle()
+    world.ledger.loses_events = world.ledger.loses_manifests = False
+
+
+@step(in_triples=True)
+def broker_is_gone(world):
+    """The application goes on with an empty one, by the manual."""
+    world.stop()
+    world.ledger.lose(world.ledger.published())
+    world.ground.replace_broker()
+    world.declare(world.release)
+    operators.recover(world)
+
+
+@step
+def topics_are_deleted(world):
+    """While everything runs, and the operator learns of it only from `health`."""
+    world.ledger.lose(world.ledger.published())
+    world.ground.delete_topics()
+
+
+@step
+def take_backup(world):
+    """Of both databases and the broker. Like every backup of a busy service, it has events that wait in the outbox."""
+    world.traffic()
+    world.backup = Backup(world.ground.back_up(), world.release, frozenset(world.paused))
+
+
+@step(in_triples=True)
+def restore_producer(world):
+    restore(world, "shop")
+
+
+@step(in_triples=True)
+def restore_consumer(world):
+    restore(world, "stock")
+
+
+@step(in_triples=True)
+def restore_broker(world):
+    restore(world, "broker")
+
+
+@step
+def restore_broker_and_recover(world):
+    restore(world, "broker", recovers=True)
+
+
+def restore(world, part, *, recovers=False, **how):
+    """Stops everything, puts back the backup of a part and of those in its database, and starts with ``--adopt``."""
+    parts = world.ground.parts_with(part)
+    require(part == "shop" or "shop" not in parts or recovers)
+    world.stop()
+    world.note(f"restored: {', '.join(sorted(parts))}")
+    world.ground.restore(world.backup.parts, part, **how)
+    world.declare(world.release)
+    if "broker" in parts:
+        world.ledger.lose(world.ledger.published())
+        age.expire(world)
+    if "stock" in parts:
+        world.paused = set(world.backup.paused)
+        excuses.restored_consumer(world, world.backup.release)
+    if parts == {"stock"}:
+        _read_again(world)
+    if recovers:
+        world.change("topics", "recover")
+        operators.resend_unverified(world)
+    world.start(adopt=True)
+
+
+def _read_again(world):
+    """The manual says to reset the consumer to before the backup. On queues the producer resends."""
+    if world.ground.has_positions:
+        for consumer in world.release.consumers:
+            operators.reset(world, consumer, "earliest")
+    else:
+        operators.resend_unverified(world)

@@ -1,0 +1,199 @@
+"""The application on its databases and its broker, with the verbs of which steps are made."""
+
+import logging
+import os
+import random
+import shlex
+import time
+from collections import Counter
+from contextlib import closing, contextmanager
+from datetime import timedelta
+
+from bothends import ConfigError
+from bothends.brokers.log.broker import LogBroker
+from bothends.brokers.queue.broker import QueueBroker
+from bothends.demo.lossy import LossyPublisher
+from bothends.stores import open_store
+from bothends.stores.steps import Sql
+from tests.histories import application, commands, excuses
+from tests.histories.application import CLASS_OF, TABLES, TOPIC_OF, Release
+from tests.histories.faults import Fault
+from tests.histories.ledger import Event, Ledger
+from tests.histories.processes import Process
+
+_SETTINGS = {
+    "BOTHENDS_APP": application.MODULE,
+    "BOTHENDS_PARTITIONS": "2",
+    "BOTHENDS_LEASE_S": "60",  # longer than a few ticks
+    "BOTHENDS_LOG_COUNTS_S": "0",
+    "BOTHENDS_SHOP_RUNTIME_DIR": os.devnull,  # no socket wakes the relay, so it only polls
+}
+_READING = {"status", "health", "list"}
+
+
+class World:
+    """``pace`` lets the product work, and ``ground`` has its servers. There is one world in a process."""
+
+    def __init__(self, ground, clock, pace):
+        self.ground, self.clock, self.pace = ground, clock, pace
+        self.ledger = Ledger()
+        self.release = Release()
+        self.failures = {}
+        self.relay = self.workers = self.backup = None
+        self.paused = set()
+        """First names of consumers."""
+        self.transcript = []
+        self.counts = Counter()
+        self._crashes = []
+        self._install()
+        self.declare(self.release)
+        self.run("schema", "apply")
+        self.run("topics", "create")
+        for service, table in TABLES.items():
+            self.sql(service, f"create table {table}")
+
+    def _install(self):
+        for name in [name for name in os.environ if name.startswith("BOTHENDS_")]:
+            del os.environ[name]
+        os.environ.update(_SETTINGS)
+        os.chdir("/")  # where no file has settings
+        random.seed(0)
+        commands.build_once()
+        for kind in (LogBroker, QueueBroker):
+            kind.publisher = self._watched(kind.publisher)
+        log = logging.getLogger("bothends")
+        log.handlers, log.propagate = [_Listener(self)], False
+        log.setLevel(logging.WARNING)
+
+    def _watched(self, publisher):
+        return lambda broker, name: _PromptPublisher(publisher(broker, name), self.ledger.sees)
+
+    def note(self, line):
+        self.transcript.append(line)
+
+    # Commands
+
+    def run(self, *arguments):
+        """Returns the command's document, or None if the product refuses with a reason."""
+        answer = commands.run(arguments)
+        if _READING.isdisjoint(arguments[:2]):
+            self.note(f"$ bothends {shlex.join(arguments)}")
+            self.counts["commands"] += 1
+        if answer.has_crashed:
+            raise Fault("crash", f"`bothends {shlex.join(arguments)}`: {answer.said}")
+        if answer.document is None:
+            self.refused(answer.said)
+        return answer.document
+
+    def change(self, *arguments):
+        return self.run(*arguments, "--yes")
+
+    def read(self, *arguments):
+        if (document := self.run(*arguments)) is None:
+            raise Fault("crash", f"`bothends {shlex.join(arguments)}` gives no answer: {self.transcript[-1]}")
+        return document
+
+    def refused(self, reason):
+        self.note(f"refused: {reason}")
+        self.counts["refusals"] += 1
+
+    # The application's own tables
+
+    def sql(self, service, text):
+        with closing(open_store(self.ground.urls[service]).connect()) as connection:
+            return connection.execute(Sql(text)).rows
+
+    def effects(self):
+        return Counter(map(tuple, self.sql("stock", "select label, handler from effects")))
+
+    def traffic(self, *, delay_s=0, failure=None):
+        """Commits one event of each type. Two keys take turns."""
+        with closing(open_store(self.ground.urls["shop"]).connect()) as connection:
+            connection.begin()
+            for type_ in TOPIC_OF:
+                number = len(self.ledger.events) + 1
+                label = f"{type_}-{number}"
+                delay = timedelta(seconds=delay_s) if delay_s else None
+                connection.execute(Sql(f"insert into orders values ('{label}')"))
+                id = self._code.shop.outbox.add(
+                    connection.driver, CLASS_OF[type_](f"key-{number % 2 * 3 + 1}", label), delay=delay
+                )
+                self.ledger.events[str(id)] = Event(label, type_, time.time() + delay_s)
+                if failure is not None:
+                    self.failures[label] = failure
+            connection.commit()
+        self.note(f"events {number - len(TOPIC_OF) + 1} to {number} are added")
+
+    def settle(self, seconds=None):
+        """Lets the product publish and handle what it can."""
+        self.pace.run(seconds or self.ground.settle_s)
+        excuses.standing(self)
+        if self._crashes:
+            raise Fault("crash", self._crashes[0])
+
+    # Processes
+
+    def declare(self, release):
+        for consumer in release.consumers:
+            before = self.release.consumer(consumer.first_name)
+            for handler in set(consumer.handlers).difference(before.handlers if before else ()):
+                self.ledger.placed_s[handler] = time.time()
+        self.release, self.ledger.keeps = release, release.keeps
+        self._code = application.declare(release, self.ground.urls, self.failures)
+
+    def start(self, *, relay=True, workers=True, adopt=False):
+        """Starts what does not run. Returns False if a relay or worker refuses to."""
+        started = []
+        if workers and self.workers is None:
+            self.workers = self.new_process("work", adopt=adopt)
+            started.append(self.workers)
+        if relay and self.relay is None:
+            self.relay = self.new_process("relay", adopt=adopt)
+            started.append(self.relay)
+        reasons = [error for process in started for error in process.errors.values() if isinstance(error, ConfigError)]
+        for reason in reasons:
+            self.refused(reason)
+        return not reasons
+
+    def new_process(self, role, *, member=0, adopt=False):
+        self.note(f"$ bothends {role}{' --adopt' * adopt}")
+        return Process(self.pace, role, "shop" if role == "relay" else "stock", member=member, adopt=adopt)
+
+    def stop(self, *, relay=True, workers=True):
+        if relay and self.relay is not None:
+            self.note("the relay is stopped")
+            self.relay.stop()
+            self.relay = None
+        if workers and self.workers is not None:
+            self.note("the workers are stopped")
+            self.workers.stop()
+            self.workers = None
+            excuses.standing(self, has_worked=True)
+
+    @contextmanager
+    def stopped(self, *, relay=True, workers=True):
+        """Afterwards starts those that ran before."""
+        relay, workers = relay and self.relay is not None, workers and self.workers is not None
+        self.stop(relay=relay, workers=workers)
+        yield
+        self.start(relay=relay, workers=workers)
+
+
+class _PromptPublisher(LossyPublisher):
+    """Always waits for the broker's answer. A relay that looked for it a tick later would take the broker for silent."""
+
+    def poll(self, timeout_s):
+        return super().poll(max(timeout_s, 0.001))
+
+
+class _Listener(logging.Handler):
+    """Puts the product's warnings into the transcript. What it logs as critical is its own error."""
+
+    def __init__(self, world):
+        super().__init__()
+        self._world = world
+
+    def emit(self, record):
+        self._world.note(f"log: {record.getMessage()}"[:300])
+        if record.levelno >= logging.CRITICAL:
+            self._world._crashes.append(self.format(record))
