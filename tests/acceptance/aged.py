@@ -71,6 +71,7 @@ class AgedServer(Server):
     def control(self, program: str, *arguments: str | Path) -> None:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("PG")}
         environment |= {"LC_ALL": "C.UTF-8", "LD_PRELOAD": str(self._library), "AHEAD_FILE": str(self._clock)}
+        arguments += ("--no-sync",) if program == "initdb" else ()
         run([self.bin() / program, *arguments], cwd=self.home, env=environment, start_new_session=True, **self.as_owner())
 
     @property
@@ -106,7 +107,7 @@ class AgedServer(Server):
         it cannot take tables from 15."""
         self.stop()
         old_data = self.data.rename(self.home / "before")
-        self.control("initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "-N")
+        self.control("initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8")
         with (self.data / "postgresql.conf").open("a") as main:
             main.write("include 'bothends.conf'\n")
         (self.data / "bothends.conf").write_text(self.configuration())

@@ -100,7 +100,6 @@ def declare(release, urls, failures):
         for handler in one.handlers:
             function = _function(handler, one, failures)
             function.__qualname__ = handler + (release.suffix if handler == "refund" else "")
-            function.__module__ = MODULE  # `topics create` would search the files around this one
             consumer.handle(CLASS_OF[TYPE_OF[handler]])(function)
     return module
 

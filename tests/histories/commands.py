@@ -9,7 +9,9 @@ from typing import NamedTuple
 import typer.main
 
 from bothends import cli
+from bothends.admin import topics
 from bothends.cli import commands
+from tests.histories.application import MODULE
 
 _UNEXPECTED = "run it with --debug to see where"
 _build = commands.build
@@ -33,8 +35,9 @@ def run(arguments):
     return Answer(status, json.loads(out.getvalue() or "null"), " ".join(err.getvalue().split()))
 
 
-def build_once():
-    """Lets all commands share one parser: building it takes longer than most of them."""
+def speed_up():
+    """Spares each command what takes longer than its work: building a parser, and searching all modules for the services."""
+    topics.modules_of = lambda service: {MODULE}
     parser = _parser()
     commands.build = lambda arguments=(): parser
 

@@ -129,5 +129,5 @@ def warm_up():
     """Does once what else each fork would."""
     for module in ("brokers.memory", "brokers.queue.memory", "worker.verifier", "stores.sqlite"):
         importlib.import_module(f"bothends.{module}")
-    commands.build_once()
+    commands.speed_up()
     gc.freeze()

@@ -17,13 +17,13 @@ def check_no_repeats(world):
 
 
 class Look:
-    """What the tables and the commands say at one moment."""
+    """What the tables and the commands say at one moment. ``missing`` is the answer of `missing list`."""
 
-    def __init__(self, world):
+    def __init__(self, world, missing):
         self._world, self._ledger = world, world.ledger
         self.health = world.read("health")
-        self.missing = world.read("missing", "list", "--limit", "10000")
-        self.dead = world.read("dead", "list", "--limit", "10000") if not self.health["ok"] else []
+        self.missing = missing
+        self.dead = world.dead_letters() if not self.health["ok"] else []
         self._effects = world.effects()
         committed = {label for (label,) in world.sql("shop", "select label from orders")}
         self._events = [event for event in self._ledger.events.values() if event.label in committed]

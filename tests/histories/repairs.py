@@ -22,9 +22,9 @@ def repair(world):
         mend_causes(world)
     tries = Counter()
     for _ in range(_ROUNDS_MAX):
-        world.settle(world.ground.compare_s)
+        missing = world.let_compare()
         oracle.check_no_repeats(world)
-        look = oracle.Look(world)
+        look = oracle.Look(world, missing)
         look.check_claims()
         printed = [command for command in _printed(world, look) if tries[command] >= 0]
         has_redriven = redrive(world, look.dead)

@@ -7,7 +7,7 @@ import shlex
 import time
 from collections import Counter
 from contextlib import closing, contextmanager
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from bothends import ConfigError
 from bothends.brokers.log.broker import LogBroker
@@ -58,7 +58,7 @@ class World:
         os.environ.update(_SETTINGS)
         os.chdir("/")  # where no file has settings
         random.seed(0)
-        commands.build_once()
+        commands.speed_up()
         for kind in (LogBroker, QueueBroker):
             kind.publisher = self._watched(kind.publisher)
         log = logging.getLogger("bothends")
@@ -92,6 +92,12 @@ class World:
         if (document := self.run(*arguments)) is None:
             raise Fault("crash", f"`bothends {shlex.join(arguments)}` gives no answer: {self.transcript[-1]}")
         return document
+
+    def missing(self):
+        return self.read("missing", "list", "--limit", "10000")
+
+    def dead_letters(self, *filters):
+        return self.read("dead", "list", "--limit", "10000", *filters)
 
     def refused(self, reason):
         self.note(f"refused: {reason}")
@@ -130,6 +136,17 @@ class World:
         excuses.standing(self)
         if self._crashes:
             raise Fault("crash", self._crashes[0])
+
+    def let_compare(self):
+        """Lets the product work until it has compared all events, or has had the time to. Returns what is missing then."""
+        self.settle()
+        missing = self.missing()
+        latest_s = max(event.published_s for event in self.ledger.published())
+        untils_s = [datetime.fromisoformat(entry["until"]).timestamp() for entry in missing["verified"]]
+        if len(untils_s) == sum(len(one.topics) for one in self.release.consumers) and min(untils_s) > latest_s:
+            return missing
+        self.settle(self.ground.compare_s)
+        return self.missing()
 
     # Processes
 

@@ -18,7 +18,7 @@ class Ground(ExitStack):
     """Whether a fork has a copy of everything."""
     has_positions = True
     has_leaps = False
-    tick_s = 10
+    tick_s = 20
     settle_s = 40
     """Time enough to publish and handle all that waits."""
     compare_s = 80

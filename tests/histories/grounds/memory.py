@@ -64,9 +64,10 @@ class MemoryLogGround(_InMemory):
 class MemoryQueueGround(_InMemory):
     scheme = "memqueue"
     has_positions = False
-    tick_s = 15
-    settle_s = 60
-    compare_s = 165
+    tick_s = 18
+    """With a longer one, the verifier would not count the time in which a queue is quiet."""
+    settle_s = 36
+    compare_s = 144
 
     def _server(self):
         return open_broker(self.urls["broker"]).server

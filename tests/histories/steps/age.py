@@ -36,11 +36,11 @@ def expire(world):
 
 def _pass(world, seconds):
     """The age of inbox rows counts up to the consumer's last activity before a grace period, so there is some."""
-    world.settle(world.ground.compare_s)
+    world.let_compare()
     world.clock.forward(seconds)
     expire(world)
     world.traffic()
-    world.settle(world.ground.compare_s)
+    world.settle()
     world.clock.forward(6 * MINUTE_S)
     world.settle()
     world.change("purge")

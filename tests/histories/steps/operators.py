@@ -60,7 +60,7 @@ def reset(world, consumer, to):
 
 @step
 def redrive(world):
-    letters = world.read("dead", "list", "--limit", "10000")
+    letters = world.dead_letters()
     require(letters or world.failures)
     repairs.mend_causes(world)
     repairs.redrive(world, letters)
@@ -69,7 +69,7 @@ def redrive(world):
 @step
 def discard(world):
     consumer = _chosen(world)
-    letters = world.read("dead", "list", "--limit", "10000", "--consumer", consumer.full_name)
+    letters = world.dead_letters("--consumer", consumer.full_name)
     require(letters)
     if world.change("dead", "discard", *(str(letter["id"]) for letter in letters), "--consumer", consumer.full_name):
         for letter in letters:
@@ -88,7 +88,7 @@ def skip(world):
 @step
 def dismiss(world):
     consumer = _chosen(world)
-    named = oracle.Look(world).named(consumer)
+    named = oracle.Look(world, world.missing()).named(consumer)
     if world.change("missing", "dismiss", consumer.full_name):
         excuses.dismissed(world, consumer, named)
 
@@ -115,7 +115,7 @@ def recover(world):
 
 def resend_unverified(world):
     """Resends "from the oldest *verified until* of its consumers, or from any earlier time"."""
-    untils = {(one["consumer"], one["topic"]): one["until"] for one in world.read("missing", "list")["verified"]}
+    untils = {(one["consumer"], one["topic"]): one["until"] for one in world.missing()["verified"]}
     needed = [untils.get((consumer.full_name, topic)) for consumer in world.release.consumers for topic in consumer.topics]
     world.change("outbox", "resend", "--first", "--all-consumers", "--since", min(needed) if all(needed) else _EVERYTHING)
 

@@ -151,7 +151,7 @@ def _finish_work(world, consumers):
     world.settle()
     if world.workers.errors or world.relay.errors:
         repairs.repair(world)
-    if repairs.redrive(world, world.read("dead", "list", "--limit", "10000")):
+    if repairs.redrive(world, world.dead_letters()):
         world.settle()
 
 

@@ -7,6 +7,9 @@ from tests.histories.application import Release
 from tests.histories.steps import age, operators
 from tests.histories.steps.step import require, step
 
+_RESTORE_S = 180
+"""How long a restore takes: longer than the leases in its backup."""
+
 
 class Backup(NamedTuple):
     parts: dict
@@ -84,6 +87,7 @@ def restore(world, part, *, recovers=False, **how):
     world.stop()
     world.note(f"restored: {', '.join(sorted(parts))}")
     world.ground.restore(world.backup.parts, part, **how)
+    world.clock.forward(_RESTORE_S)
     world.declare(world.release)
     if "broker" in parts:
         world.ledger.lose(world.ledger.published())
