@@ -7,13 +7,11 @@ import sys
 import time
 
 from tests.histories import search
-from tests.histories.grounds import GROUNDS
+from tests.histories.grounds import GROUNDS, IN_MEMORY, ON_POSTGRESQL
 from tests.histories.history import replay, warm_up
 from tests.histories.report import Report, command_of
 from tests.histories.steps import STEPS
 
-_IN_MEMORY = [name for name, kind in GROUNDS.items() if kind.is_in_memory]
-_ON_A_SERVER = [name for name in GROUNDS if name not in _IN_MEMORY]
 _DRAWN_MAX = 1_000_000
 _PROGRESS_S = 10
 
@@ -21,13 +19,13 @@ _PROGRESS_S = 10
 def main():
     given = _parser().parse_args()
     if given.verb == "replay":
-        outcome = replay(given.ground, given.steps)
+        outcome = replay(given.ground, given.steps, in_real_time=given.real_time)
         print(*outcome.transcript, outcome.fault or "no fault", sep="\n")
         return outcome.kind is not None
     warm_up()
     report = _search(given)
     print(report.summary(), report.excuses(), sep="\n", flush=True)
-    for outcome, size in report.groups():
+    for outcome, size in report.groups(replay):
         print(f"\n{command_of(outcome)}\n  {outcome.fault} ({size} of the histories)")
     if not report.has_run():
         print("too little has run")
@@ -35,7 +33,7 @@ def main():
 
 
 def _search(given):
-    grounds = given.ground or (_ON_A_SERVER if given.verb == "postgresql" else _IN_MEMORY)
+    grounds = given.ground or (ON_POSTGRESQL if given.verb == "postgresql" else IN_MEMORY)
     if given.verb == "seeded":
         print(f"seed {given.seed}")
         tasks, total = search.drawn(grounds, given.seed, given.count), ""
@@ -50,7 +48,8 @@ def _search(given):
     report = Report()
     began = told_at = time.monotonic()
     for done, some in enumerate(search.outcomes(tasks, jobs=given.jobs, seconds=given.minutes * 60), 1):
-        report.add(some)
+        for outcome in report.add(some):
+            print(f"{outcome.kind}: {outcome.ground} {' '.join(outcome.steps)}", file=sys.stderr)
         if time.monotonic() - told_at >= _PROGRESS_S:
             told_at = time.monotonic()
             print(f"{told_at - began:5.0f} s, task {done}{total}: {report.summary()}", file=sys.stderr)
@@ -63,6 +62,7 @@ def _parser():
     one = verbs.add_parser("replay", help="run one history, and print its commands")
     one.add_argument("ground", choices=GROUNDS)
     one.add_argument("steps", nargs="*", type=_step, metavar="STEP", help=", ".join(STEPS))
+    one.add_argument("--real-time", action="store_true", help="on real threads; only for some steps")
     for verb, about in (
         ("pairs", "all pairs of steps"),
         ("triples", "all pairs, and the triples of the most telling steps"),
@@ -70,7 +70,7 @@ def _parser():
         ("seeded", "longer histories, drawn from a seed"),
     ):
         many = verbs.add_parser(verb, help=about)
-        many.add_argument("--ground", action="append", choices=_IN_MEMORY if verb in ("pairs", "triples") else GROUNDS)
+        many.add_argument("--ground", action="append", choices=IN_MEMORY if verb in ("pairs", "triples") else GROUNDS)
         many.add_argument("--jobs", type=int, default=os.cpu_count(), help="processes")
         many.add_argument("--minutes", type=float, default=float("inf"), help="begin nothing after so long")
         if verb == "seeded":

@@ -12,7 +12,8 @@ from tests.histories import commands, oracle, repairs
 from tests.histories.clock import HOUR_S, MINUTE_S, Clock
 from tests.histories.faults import Fault
 from tests.histories.forking import Hang, in_fork, time_limit
-from tests.histories.grounds import GROUNDS
+from tests.histories.grounds import IN_MEMORY, class_of
+from tests.histories.real_time import RealTime
 from tests.histories.scheduler import Scheduler
 from tests.histories.steps import STEPS, NotPossible
 from tests.histories.steps.servers import take_backup
@@ -84,6 +85,7 @@ class History:
                     world.clock.forward(max(0, round(wait_s)))
                     look = repairs.repair(world)
                 look.check_nothing_is_hidden()
+                world.note(f"effects: {' '.join(sorted(label for label, _ in world.effects()))}")
                 world.counts["effects"] = world.effects().total()
                 world.counts.update(f"excuse {excuse.name}" for excuse in set(world.ledger.given_up.values()))
         kind, fault = (self.fault.kind, str(self.fault)) if self.fault else (None, "")
@@ -103,8 +105,8 @@ class History:
 @contextmanager
 def begun(ground_name):
     """Yields a history without steps, on simulated time."""
-    kind = GROUNDS[ground_name]
-    clock = Clock(flows=not kind.is_in_memory)
+    kind = class_of(ground_name)
+    clock = Clock(flows=ground_name not in IN_MEMORY)
     scheduler = Scheduler(clock, kind.tick_s)
     clock.install()
     scheduler.install()
@@ -112,13 +114,23 @@ def begun(ground_name):
         yield History(ground_name, World(ground, clock, scheduler))
 
 
-def replay(ground_name, steps):
+@contextmanager
+def begun_in_real_time(ground_name):
+    clock, pace = Clock(flows=True), RealTime()
+    clock.install()
+    with class_of(ground_name)(clock, pace, has_threads=True) as ground:
+        pace.world = World(ground, clock, pace)
+        yield History(ground_name, pace.world)
+        pace.world.stop()
+
+
+def replay(ground_name, steps, *, in_real_time=False):
     """Returns the outcome of one history. Steps that are not possible are left out."""
-    return in_fork(_replay, ground_name, steps)
+    return in_fork(_replay, begun_in_real_time if in_real_time else begun, ground_name, steps)
 
 
-def _replay(ground_name, steps):
-    with begun(ground_name) as history:
+def _replay(begin, ground_name, steps):
+    with begin(ground_name) as history:
         for name in steps:
             if history.fault is None:
                 history.take(name)

@@ -30,7 +30,8 @@ class Look:
 
     def owed(self):
         """Returns the effects that are due, and have neither happened nor been given up."""
-        due = [event for event in self._events if event.due_s < time.time() - self._world.ground.settle_s / 2]
+        long_ago_s = time.time() - self._world.ground.settle_s / 2
+        due = [event for event in self._events if event.published_s is not None or event.due_s < long_ago_s]
         handlers = [handler for handler in TYPE_OF if self._world.release.consumer_of(handler)]
         return [one for one in effects_of(due, handlers) if one not in self._effects and one not in self._ledger.given_up]
 
@@ -42,6 +43,14 @@ class Look:
                 since_s = _seconds(entry["until"]) - self._world.ground.settle_s
                 events += [one for one in self._published(entry["topic"]) if one.is_lost and one.published_s > since_s]
         return events
+
+    def shown(self):
+        """Returns the effects whose events are dead letters, or are named as missing."""
+        return [
+            effect
+            for consumer in self._world.release.consumers
+            for effect in effects_of(self._listed(self.dead, consumer, "message_id") + self.named(consumer), consumer.handlers)
+        ]
 
     def check_claims(self):
         """Holds whenever the product has had time to compare."""
@@ -56,9 +65,7 @@ class Look:
 
     def check_nothing_is_hidden(self):
         """Holds once the operator has done all that the product asks for."""
-        shown = set()
-        for consumer in self._world.release.consumers:
-            shown.update(effects_of(self._listed(self.dead, consumer, "message_id") + self.named(consumer), consumer.handlers))
+        shown = self.shown()
         _refuse("hidden", [effect for effect in self.owed() if effect not in shown])
 
     def _absent(self, consumer, entry):

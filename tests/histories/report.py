@@ -3,7 +3,6 @@
 from collections import Counter
 from functools import cache
 
-from tests.histories.history import replay
 from tests.histories.shrinking import is_within, shrink
 
 _SHRUNK_MAX = 200
@@ -17,14 +16,18 @@ class Report:
         self.faults = []
 
     def add(self, outcomes):
-        for outcome in outcomes:
+        """Returns those with a fault that do not contain an earlier one."""
+        new = []
+        for outcome in sorted(outcomes, key=lambda one: len(one.steps)):
             self.histories += 1
             self.counts += outcome.counts
             if outcome.kind is not None:
+                new += [] if _containing(outcome, self.faults) else [outcome]
                 self.faults.append(outcome)
+        return new
 
-    def groups(self):
-        """Returns each shortest history with the number of faults that contain it."""
+    def groups(self, replay):
+        """Returns each shortest history with the number of faults that contain it. For ``replay`` see ``shrink``."""
         shortest, sizes = [], Counter()
         replay_once = cache(replay)
         for outcome in sorted(self.faults, key=lambda one: (len(one.steps), one.steps, one.ground)):

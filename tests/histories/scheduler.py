@@ -148,7 +148,7 @@ class _Condition:
         return self.scheduler.wait(timeout, lambda: self._notified != before)
 
     def wait_for(self, predicate, timeout=None):
-        until_s = math.inf if timeout is None else time.monotonic() + timeout
-        while not (answer := predicate()) and self.wait(until_s - time.monotonic()):
+        until_s = math.inf if timeout is None else time.time() + timeout
+        while not (answer := predicate()) and self.wait(until_s - time.time()):
             pass
         return answer or predicate()

@@ -7,7 +7,7 @@ import time
 from concurrent.futures import FIRST_COMPLETED, ProcessPoolExecutor, wait
 
 from tests.histories.forking import in_fork
-from tests.histories.grounds import GROUNDS
+from tests.histories.grounds import IN_MEMORY
 from tests.histories.history import begun, replay
 from tests.histories.steps import STEPS
 
@@ -16,7 +16,7 @@ LENGTHS = range(5, 13)
 
 
 def steps_on(ground):
-    return [name for name, step in STEPS.items() if not (step.needs_postgresql and GROUNDS[ground].is_in_memory)]
+    return [name for name, step in STEPS.items() if not (step.needs_postgresql and ground in IN_MEMORY)]
 
 
 def trees(ground, depth, among=None):

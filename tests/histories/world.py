@@ -29,6 +29,7 @@ _SETTINGS = {
     "BOTHENDS_SHOP_RUNTIME_DIR": os.devnull,  # no socket wakes the relay, so it only polls
 }
 _READING = {"status", "health", "list"}
+_ROUNDING_S = 0.001
 
 
 class World:
@@ -140,13 +141,23 @@ class World:
     def let_compare(self):
         """Lets the product work until it has compared all events, or has had the time to. Returns what is missing then."""
         self.settle()
-        missing = self.missing()
-        latest_s = max(event.published_s for event in self.ledger.published())
-        untils_s = [datetime.fromisoformat(entry["until"]).timestamp() for entry in missing["verified"]]
-        if len(untils_s) == sum(len(one.topics) for one in self.release.consumers) and min(untils_s) > latest_s:
+        if self.is_verified(missing := self.missing()):
             return missing
         self.settle(self.ground.compare_s)
         return self.missing()
+
+    def is_verified(self, missing, *, unless_missing=False):
+        """Returns whether, by this answer of `missing list`, each consumer has verified the latest event of each topic."""
+        latest_s = {
+            event.topic: event.published_s for event in sorted(self.ledger.published(), key=lambda one: one.published_s)
+        }
+        verified = [
+            entry
+            for entry in missing["verified"]
+            if datetime.fromisoformat(entry["until"]).timestamp() > latest_s[entry["topic"]] - _ROUNDING_S
+            or (unless_missing and entry["missing"])
+        ]
+        return len(verified) == sum(len(consumer.topics) for consumer in self.release.consumers)
 
     # Processes
 

@@ -12,6 +12,8 @@ MAY_READ_THE_CLOCK = {
     "suite/leftovers.py",
     "suite/stopwatch.py",
     "runs/ledger.py",  # these two measure
+    "histories/__main__.py",
+    "histories/search.py",  # these two show progress, and end a search after its minutes
     "asking/bank.py",  # for `make prove`
     "brokers/test_kafka_coordinator.py",
     "brokers/test_stored_groups.py",  # to give the product a clock that is ahead

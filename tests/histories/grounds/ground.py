@@ -14,8 +14,6 @@ _PAGE = 10_000
 class Ground(ExitStack):
     """A subclass has ``urls`` by part, and ``back_up``, ``restore``, ``expire`` and ``replace_broker``."""
 
-    is_in_memory = True
-    """Whether a fork has a copy of everything."""
     has_positions = True
     has_leaps = False
     tick_s = 20
@@ -24,8 +22,10 @@ class Ground(ExitStack):
     compare_s = 80
     """Time enough to name all that is missing."""
 
-    def __init__(self, clock, pace):
+    def __init__(self, clock, pace, *, has_threads=False):
+        """``has_threads``: real ones, which interrupt each other."""
         super().__init__()
+        self.has_threads = has_threads
         self.clock, self.pace = clock, pace
 
     def broker(self):

@@ -3,6 +3,7 @@
 import copy
 import itertools
 import sqlite3
+import tempfile
 import time
 
 from bothends.brokers import open_broker
@@ -16,13 +17,15 @@ _SERVICES = ("shop", "stock")
 class _InMemory(Ground):
     scheme = ""
 
-    def __init__(self, clock, pace):
-        super().__init__(clock, pace)
-        self.urls = {service: f"sqlite:///:memory:{service}" for service in _SERVICES}
+    def __enter__(self):
+        """In memory, a reader fails at once while another thread writes. So real threads get files."""
+        where = f"{self.enter_context(tempfile.TemporaryDirectory())}/" if self.has_threads else ":memory:"
+        self.urls = {service: f"sqlite:///{where}{service}" for service in _SERVICES}
         self._drivers = {service: open_store(self.urls[service]).connect().driver for service in _SERVICES}
         """A database in memory lasts while a connection does."""
         self._numbers = itertools.count(1)
         self.replace_broker()
+        return self
 
     def replace_broker(self):
         self.urls["broker"] = f"{self.scheme}://histories-{next(self._numbers)}"
@@ -38,6 +41,7 @@ class _InMemory(Ground):
             vars(self._server()).update(copy.deepcopy(backup[part]))
         else:
             backup[part].backup(self._drivers[part])
+        return []
 
     def _data_of_broker(self):
         """Without its lock, its clock, and the counter that numbers the messages of queues."""
@@ -53,9 +57,10 @@ class MemoryLogGround(_InMemory):
         return open_broker(self.urls["broker"]).open_records()
 
     def restore(self, backup, part):
-        super().restore(backup, part)
+        ignored = super().restore(backup, part)
         for group in self._server()._groups.values():  # a real broker would end the leases of the members in its backup
             group.members, group.claims = {}, {}
+        return ignored
 
     def expire(self, before_s):
         return self.trim(before_s)

@@ -10,12 +10,13 @@ from tests.acceptance.aged import AgedServer
 from tests.acceptance.servers import servers
 from tests.histories.grounds.ground import Ground
 
+from serving.machine import Unavailable  # isort: skip (``servers`` adds its folder to the path)
+
 _VERSION = 15
 _SEVERAL_TICKS_S = 120.0
 
 
 class _OnPostgresql(Ground):
-    is_in_memory = False
     has_leaps = True
     settle_s = 60
     compare_s = 100
@@ -30,7 +31,8 @@ class _OnPostgresql(Ground):
         self._names = dict(self.databases)
         for name in set(self._names.values()):
             self.server.create(name)
-        _let_the_broker_wait_in_ticks()
+        if not self.has_threads:
+            _let_the_broker_wait_in_ticks()
         return self
 
     def __exit__(self, *reason):
@@ -65,10 +67,16 @@ class _OnPostgresql(Ground):
         return {part: dumps[name] for part, name in self._names.items()}
 
     def restore(self, backup, part, *, anew=False):
-        """Over the old database, or with ``anew`` into a new one."""
+        """Over the old database, or with ``anew`` into a new one. Returns the errors that `pg_restore` has ignored."""
         if anew:
             self._new_database(self.parts_with(part))
-        self.server.restore(backup[part], self._names[part], *(() if anew else ("--clean", "--if-exists")))
+        try:
+            self.server.restore(backup[part], self._names[part], *(() if anew else ("--clean", "--if-exists")))
+        except Unavailable as error:
+            if anew or "errors ignored on restore" not in str(error):
+                raise
+            return [line for line in str(error).splitlines() if line.startswith("pg_restore:")]
+        return []
 
     def move(self, *, to_another_cluster):
         """Dumps everything, and restores it into new databases."""

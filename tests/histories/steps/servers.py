@@ -86,7 +86,8 @@ def restore(world, part, *, recovers=False, **how):
     require(part == "shop" or "shop" not in parts or recovers)
     world.stop()
     world.note(f"restored: {', '.join(sorted(parts))}")
-    world.ground.restore(world.backup.parts, part, **how)
+    for error in world.ground.restore(world.backup.parts, part, **how):
+        world.note(error)
     world.clock.forward(_RESTORE_S)
     world.declare(world.release)
     if "broker" in parts:
