@@ -229,6 +229,11 @@ class PublishError(BothendsError):
         self.blame = blame
         self.reason = reason
 
+    @property
+    def lasts(self) -> bool:
+        """Whether the broker has refused in a way that lasts until somebody acts."""
+        return self.reason in ("corrupt", "denied", "refused", "silent", "storage")
+
 
 class RegistryError(BothendsError):
     """The schema registry gives no answer, or has ``refused`` a schema. No message loses an attempt."""

@@ -71,9 +71,9 @@ def returned(call: Callable[[], T]) -> T:
 
 
 @contextmanager
-def running(command: list[str]) -> Iterator[Any]:
+def running(command: list[str], **options: Any) -> Iterator[Any]:
     """Yields a process whose output can be read as text, and kills it at the end of the block."""
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, **options) as process:
         try:
             yield process
         finally:

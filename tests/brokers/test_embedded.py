@@ -8,7 +8,7 @@ import sys
 import textwrap
 import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager, ExitStack, closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -422,7 +422,7 @@ def test_old_records_are_removed_in_steps(path: Path, holder: sqlite3.Connection
         publisher.send(batch, numbered(batch, batch + 1))
         reports_of(publisher, 1)
     publisher.close(HANG_S)
-    assert broker.lag("g", ["t"])[0][3:] == (25, 39)
+    assert broker.lag("g", ["t"])[0][3:5] == (25, 39)
     assert holder.execute("select min(offset), count(*) from records").fetchone() == (25, 14)
 
 
@@ -437,15 +437,15 @@ def test_a_clock_that_is_a_year_ahead_removes_nothing_that_a_group_has_not_read(
     a_year_ahead_s = time.time() + 365 * 86_400
     monkeypatch.setattr(time, "time", lambda: a_year_ahead_s)
     publish(broker, numbered(10, 11))
-    assert broker.lag("slow", ["t"])[0][3:] == (0, 11)
+    assert broker.lag("slow", ["t"])[0][3:5] == (0, 11)
     broker.set_position("slow", RecordPosition("t", 0, 4))
     broker.set_position("quick", RecordPosition("t", 0, 11))
     assert broker.abandoned() == {"slow": 7}
     publish(broker, numbered(11, 12))
-    assert broker.lag("slow", ["t"])[0][2:] == (4, 4, 12)
+    assert broker.lag("slow", ["t"])[0][2:5] == (4, 4, 12)
     broker.forget("slow")
     publish(broker, numbered(12, 13))
-    assert broker.lag("quick", ["t"])[0][2:] == (11, 11, 13)
+    assert broker.lag("quick", ["t"])[0][2:5] == (11, 11, 13)
 
 
 def test_a_topic_that_no_group_has_ever_read_does_not_grow_for_ever(path: Path, holder: sqlite3.Connection) -> None:
@@ -470,7 +470,7 @@ def test_records_are_kept_for_ever_where_that_is_said(path: Path, holder: sqlite
     publish(broker, numbered(0, 10))
     holder.execute("update records set at_ms = 0")
     publish(broker, numbered(10, 11))
-    assert broker.lag("g", ["t"])[0][3:] == (0, 11)
+    assert broker.lag("g", ["t"])[0][3:5] == (0, 11)
 
 
 def test_a_topic_made_anew_is_another_topic(broker: EmbeddedBroker) -> None:
@@ -508,3 +508,14 @@ def test_a_waiting_member_hears_of_records_at_once(broker: EmbeddedBroker, monke
     assert len(pauses_s) == 50
     assert max(pauses_s) < 0.1
     reader.close()
+
+
+@pytest.mark.parametrize(("query", "left"), [("", 0), ("?retention_days=0", 3)])
+def test_a_purge_expires_a_quiet_log_by_the_retention_of_its_publisher(
+    broker: EmbeddedBroker, holder: sqlite3.Connection, query: str, left: int
+) -> None:
+    with closing(EmbeddedBroker(broker.url + query)) as publishing:
+        publish(publishing, numbered(0, 3))
+    holder.execute("update records set at_ms = at_ms - 20 * 86400000")
+    broker.expire(lambda: True)
+    assert holder.execute("select count(*) from records").fetchone() == (left,)

@@ -97,8 +97,9 @@ def test_the_newest_records_reach_back_over_leaps(leapt: tuple[Shelf, Any], most
 
 def test_a_time_is_found_on_both_sides_of_a_leap(leapt: tuple[Shelf, Any]) -> None:
     _, broker = leapt
-    for day, table in enumerate(tables_of(broker.url, TOPIC)):
-        sql(broker.url, f"set session_replication_role = replica; update {table} set at_ms = {day} * 86400000")
+    days = "convert_from(value, 'UTF8')::int / 3"
+    for table in set(tables_of(broker.url, TOPIC)):
+        sql(broker.url, f"set session_replication_role = replica; update {table} set at_ms = {days} * 86400000")
     log = log_of(broker, TOPIC)
     for day in range(4):
         start = broker.starts([TOPIC], StartAt(datetime(1970, 1, 1 + day, tzinfo=UTC)))[Partition(TOPIC, 0)]

@@ -23,7 +23,7 @@ from bothends.stores import Store, open_store
 from bothends.testing.conformance.members import Reader, publish
 from bothends.testing.conformance.topics import log_of, numbered, values
 from tests.brokers.patience import LONG_S, returned
-from tests.brokers.test_postgresql_conformance import sql, tables_of
+from tests.brokers.test_postgresql_conformance import of, sql, tables_of
 from tests.conftest import fresh_database
 from tests.stores.conftest import prepared
 from tests.waiting import HANG_S, until
@@ -147,7 +147,7 @@ def test_a_client_that_stops_before_the_end_of_its_request_keeps_no_lock(broker:
 
 def test_an_append_is_durable_whatever_the_session_says(url: str, topic: str) -> None:
     [table] = tables_of(url, topic)
-    sql(url, f"alter table {table} add check (current_setting('synchronous_commit') = 'on')")
+    sql(url, f"alter table {table} add check (current_setting('synchronous_commit') = 'on') not valid")
     with (
         closing(open_broker(f"{url}?options=-c%20synchronous_commit%3Doff")) as hasty,
         closing(hasty.open_records()) as records,
@@ -196,7 +196,13 @@ def test_reading_needs_no_write(url: str, topic: str, records: Any) -> None:
             broker.ping(HANG_S)
 
 
-def test_old_records_go_by_whole_tables_and_a_backup_only_delays_that(broker: Any, url: str, topic: str) -> None:
+def test_old_records_go_by_whole_tables_and_a_backup_only_delays_that(pg_database: str) -> None:
+    with closing(open_broker(pg_database)) as broker:
+        broker.create_topic("t", 1)
+        _expires_beside_a_backup(broker, pg_database, "t")
+
+
+def _expires_beside_a_backup(broker: Any, url: str, topic: str) -> None:
     assert broker.window(topic)[1:] == (7 * 86_400, 86_400)
     publish(broker, numbered(topic, 0, 3))
     grow_older(url, topic, 7)
@@ -213,10 +219,10 @@ def test_old_records_go_by_whole_tables_and_a_backup_only_delays_that(broker: An
     grow_older(url, topic, 8)
     broker.create_topic(other := f"{topic}-busy", 1)
     until(
-        lambda: len(set(tables_of(url, topic)) & {old, new}) == 0 and broker.lag("g", [topic])[0][3:5] == (6, 6),
+        lambda: len(tables_of(url, topic)) == 1 and broker.lag("g", [topic])[0][3:5] == (6, 6),
         meanwhile=lambda: publish(broker, numbered(other, 0, 1)),
     )
-    assert sql(url, "select to_regclass(%s)", old) == [(None,)]
+    assert sql(url, f"select 1 from {old} where {of(topic)} union all select 1 from {new} where {of(topic)}") == []
     publish(broker, numbered(topic, 6, 7))
     assert [record.origin.offset for record in log_of(broker, topic)] == [6], "offsets go on in a topic that was empty"
 
@@ -297,7 +303,7 @@ def test_another_program_cannot_remove_records_unnoticed(broker: Any, url: str, 
     for statement in (f"truncate {table}", f"delete from {table}", f"update {table} set key = null"):
         with pytest.raises(psycopg.errors.RaiseException, match="cannot be changed"):
             sql(url, statement)
-    sql(url, f'drop trigger unchanged on {table}; delete from {table} where "offset" = 2')
+    sql(url, f'drop trigger unchanged on {table}; delete from {table} where {of(topic)} and "offset" = 2')
     assert values(records.read(place, 0, 10, log)) == [b"0", b"1"]
     with pytest.raises(PositionLost, match=r"records 2 to 2 .* --to 3"):
         records.read(place, 2, 10, log)

@@ -31,11 +31,20 @@ def tables_of(url: str, topic: str) -> list[str]:
         name
         for (name,) in sql(
             url,
-            "select bothends_broker.table_of(s) from bothends_broker.segments s "
+            "select coalesce(stored_in, bothends_broker.table_of(s)) from bothends_broker.segments s "
             "join bothends_broker.topics t on t.id = s.topic where name = %s order by number",
             topic,
         )
     ]
+
+
+def _id_of(topic: str) -> str:
+    return f"(select id from bothends_broker.topics where name = '{topic}')"
+
+
+def of(topic: str) -> str:
+    """The condition for the topic's records, which share their tables with those of others."""
+    return f"topic = {_id_of(topic)}"
 
 
 class TestInTheDatabaseOfTheService(BrokerConformance):
@@ -55,14 +64,19 @@ class TestNeighbours(NeighbourConformance):
     def write(self, broker: Broker, topic: str, values: Sequence[bytes]) -> None:
         [table] = tables_of(broker.url, topic)
         for value in values:
-            sql(broker.url, f"insert into {table} select 0, count(*), -1, null, %s, %s from {table}", value, uuid.uuid4().bytes)
+            sql(
+                broker.url,
+                f"insert into {table} select 0, count(*), -1, null, %s, %s, {_id_of(topic)} from {table} where {of(topic)}",
+                value,
+                uuid.uuid4().bytes,
+            )
 
     def cut(self, broker: Broker, topic: str, keep: int) -> None:
         [table] = tables_of(broker.url, topic)
         sql(
             broker.url,
-            f'drop trigger unchanged on {table}; delete from {table} where "offset" <= '
-            f'(select max("offset") - {keep} from {table})',
+            f'set session_replication_role = replica; delete from {table} where {of(topic)} and "offset" <= '
+            f'(select max("offset") - {keep} from {table} where {of(topic)})',
         )
 
     def declare_anew(self, broker: Broker, topic: str) -> None:

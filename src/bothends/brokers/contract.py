@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Literal, NamedTuple, Protocol
+from typing import Literal, NamedTuple, Protocol, runtime_checkable
 
 from bothends.core.retention import Window
 from bothends.core.risks import Risk
@@ -24,6 +24,7 @@ __all__ = [
     "Broker",
     "Checked",
     "DatabaseId",
+    "Expires",
     "Features",
     "Outgoing",
     "Partition",
@@ -34,6 +35,7 @@ __all__ = [
     "StartAt",
     "Subscription",
     "TopicState",
+    "expire",
     "queues_for",
 ]
 
@@ -340,6 +342,22 @@ class Broker(Protocol):
         ...
 
     def close(self) -> None: ...
+
+
+@runtime_checkable
+class Expires(Protocol):
+    """A broker that has no process of its own to remove old records. Each purge does that for it."""
+
+    def expire(self, keep_going: Callable[[], bool]) -> None:
+        """Removes the expired records of all topics, in short steps while ``keep_going()``. Any thread may call it. Raises
+        PublishError."""
+        ...
+
+
+def expire(broker: object, keep_going: Callable[[], bool] = lambda: True) -> None:
+    """Removes the expired records of a broker that ``Expires``. Any other one does that by itself."""
+    if isinstance(broker, Expires):
+        broker.expire(keep_going)
 
 
 class QueueState(NamedTuple):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import time
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any, cast
@@ -82,7 +82,8 @@ class DatabaseRecords:
         return Topic(*found) if (found := self._tables.topic(name)) else None
 
     def create(self, topic: str, partitions: int) -> bool:
-        """Writes nothing if the topic exists, so that workers also start on a server that takes no writes."""
+        """Needs no write if the topic exists, so that workers also start on a server that takes none."""
+        self._tables.upgrade()
         return self._tables.topic(topic) is None and self._tables.create(topic, partitions, self._keep_s)
 
     def delete(self, topic: str) -> None:
@@ -155,9 +156,15 @@ class DatabaseRecords:
             return
         self._expire_at = now + _EXPIRE_EVERY_S
         try:
-            self._tables.expire()
-        except PublishError as error:  # old records can be removed later
+            if self.expire():
+                self._expire_at = now
+        except PublishError as error:  # publishing goes on; a purge meets the same error, and reports it
             _log.debug("old_records_kept", error=error)
+
+    def expire(self) -> bool:
+        """Removes some expired records. Returns whether more can be removed at once."""
+        self._tables.upgrade()
+        return self._tables.expire()
 
     def trim(self, partition: Partition, before: int) -> None:
         self._tables.trim(*partition, before)
@@ -246,7 +253,7 @@ def _unbroken(partition: Partition, offset: int, page: LogPage) -> list[tuple[in
 
 
 class DatabaseBroker(RecordsBroker):
-    """Implements ``contract.Broker`` and ``GivesReceipts`` for PostgreSQL. The module's text describes the URL."""
+    """Implements ``Broker``, ``Expires`` and ``GivesReceipts`` for PostgreSQL. The module's text describes the URL."""
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
@@ -286,9 +293,14 @@ class DatabaseBroker(RecordsBroker):
             lag._replace(gaps=tuple(leap[2:] for leap in leaps if leap[:2] == lag[:2] and leap[3] < lag.high)) for lag in found
         ]
 
+    def expire(self, keep_going: Callable[[], bool]) -> None:
+        with closing(self.open_records()) as records:
+            while records.expire() and keep_going():
+                pass
+
     def window(self, topic: str) -> Window:
         keep_s = super().window(topic).keep_s
-        return Window(topic, keep_s, (keep_s or 0.0) / 7)  # a table takes records for a seventh of the retention
+        return Window(topic, keep_s, (keep_s or 0.0) / 7)  # a segment takes records for a seventh of the retention
 
     def risks(self, topic: str | None = None) -> list[Risk]:
         if topic:

@@ -12,12 +12,13 @@ counts as an unavailable broker, and no record is to blame.
 from __future__ import annotations
 
 import contextlib
+import os
 import random
 import sqlite3
 import time
 import uuid
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -54,6 +55,7 @@ TRIM_ROWS = 5_000
 PROBE_BYTES = 256 * 1024
 # Random bytes, since SQLite does not write pages that do not change.
 _PROBE = "insert into meta values ('probe', hex(randomblob(?))) on conflict (name) do update set value = excluded.value"
+_NOTE_KEEP = "insert into meta values ('keep_s', ?1) on conflict (name) do update set value = ?1 where value <> ?1"
 _OPEN_TIMEOUT_S = 2.0
 
 
@@ -310,26 +312,38 @@ class FileLog(GroupsInRows):
         return gone.rowcount == TRIM_ROWS
 
     def _expire_if_due(self) -> None:
-        """Removes some of the records that are too old and that every group of their topic has read."""
-        now = time.monotonic()
-        if now < self._expire_at or self._keep_s is None:
+        if (now := time.monotonic()) < self._expire_at:
             return
-        before_ms, more = int((time.time() - self._keep_s) * 1000), False
         with self._file.writing(0.0) as connection:
-            read_by_all = connection.execute(
-                "select t.id, p.number, min(position) from bothends_group_positions p join topics t using (log) "
-                "group by t.id, p.number union all select topic, number, high from partitions where topic not in "
-                "(select id from topics join bothends_group_positions using (log))"
-            ).fetchall()
-            for topic, number, read_to in read_by_all:
-                last = connection.execute(
-                    "select max(offset) from (select offset, at_ms from records where topic = ? and number = ? and offset < ? "
-                    "order by offset limit ?) where at_ms < ?",
-                    [topic, number, read_to, TRIM_ROWS, before_ms],
-                ).fetchone()[0]
-                if last is not None:
-                    more = self._trim(connection, topic, number, last + 1) or more
+            connection.execute(_NOTE_KEEP, [str(self._keep_s or 0)])
+            more = self._expire(connection)
         self._expire_at = now if more else now + _EXPIRE_EVERY_S
+
+    def expire(self) -> bool:
+        with self._file.writing() as connection:
+            return self._expire(connection)
+
+    def _expire(self, connection: sqlite3.Connection) -> bool:
+        """Removes some of the records that are too old and that every group of their topic has read. Returns whether there
+        may be more. The retention is that of the latest publisher, since others need not have it in their URL."""
+        keep_s = next((float(value) for (value,) in connection.execute("select value from meta where name = 'keep_s'")), 0)
+        if not keep_s:
+            return False
+        before_ms, more = int((time.time() - keep_s) * 1000), False
+        read_by_all = connection.execute(
+            "select t.id, p.number, min(position) from bothends_group_positions p join topics t using (log) "
+            "group by t.id, p.number union all select topic, number, high from partitions where topic not in "
+            "(select id from topics join bothends_group_positions using (log))"
+        ).fetchall()
+        for topic, number, read_to in read_by_all:
+            last = connection.execute(
+                "select max(offset) from (select offset, at_ms from records where topic = ? and number = ? and offset < ? "
+                "order by offset limit ?) where at_ms < ?",
+                [topic, number, read_to, TRIM_ROWS, before_ms],
+            ).fetchone()[0]
+            if last is not None:
+                more = self._trim(connection, topic, number, last + 1) or more
+        return more
 
     # Groups
 
@@ -363,7 +377,7 @@ class FileLog(GroupsInRows):
 
 
 class EmbeddedBroker(LogBroker):
-    """Implements ``contract.Broker`` over a file. The module's text describes the URL."""
+    """Implements ``Broker`` and ``Expires`` over a file. The module's text describes the URL."""
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
@@ -378,3 +392,9 @@ class EmbeddedBroker(LogBroker):
 
     def open_records(self) -> FileLog:
         return FileLog(self._path, self._keep_s)
+
+    def expire(self, keep_going: Callable[[], bool]) -> None:
+        if os.path.exists(self._path):
+            with contextlib.closing(self.open_records()) as log:
+                while log.expire() and keep_going():
+                    pass

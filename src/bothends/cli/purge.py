@@ -11,6 +11,8 @@ from bothends.admin import purge as operations
 from bothends.admin.audit import audit
 from bothends.admin.console import actor, console
 from bothends.admin.retentions import retentions_beside
+from bothends.admin.topics import needs_broker
+from bothends.brokers.contract import expire
 from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, say
 
@@ -51,6 +53,9 @@ def purge(
             total.rows.update(purged.rows)
             total.longest_s = max(total.longest_s, purged.longest_s)
             kept |= keeps
+        for one in found.app.chosen(service):
+            if found.app.settings[one.name].broker_url and needs_broker(one):
+                expire(found.broker(one))
     if json:
         as_json(
             {"removed": dict(sorted(total.rows.items())), "longest_transaction_s": round(total.longest_s, 4), "kept_s": kept}

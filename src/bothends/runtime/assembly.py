@@ -271,7 +271,8 @@ class Assembly:
         components = []
         for service, mine in purged.items():
             settings = self._app.settings[service.name]
-            broker = self.broker(settings) if any(consumer.topics for consumer in mine) else None
+            uses_broker = any(consumer.topics for consumer in mine) or settings.broker_url in self._brokers
+            broker = self.broker(settings) if uses_broker else None
             purger = Purger(self.store(settings, service.schema), broker, mine, settings, retentions_beside(self._app, service))
             purger.check()
             if settings.purge_interval_s > 0:

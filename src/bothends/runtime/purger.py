@@ -8,7 +8,7 @@ from contextlib import closing
 
 from bothends.admin.purge import Purged, keep_of, purge
 from bothends.admin.retentions import Retention
-from bothends.brokers.contract import Broker
+from bothends.brokers.contract import Broker, expire
 from bothends.config.settings import Settings
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.service import Consumer
@@ -26,8 +26,8 @@ _log = logs.get("purger")
 
 
 class Purger:
-    """Purges the inboxes of ``mine`` (consumers of one service), and the given ids and the history of the service.
-    ``broker`` may be None if none of them reads a topic."""
+    """Purges the inboxes of ``mine`` (consumers of one service), and the given ids and the history of the service. Then lets
+    the service's ``broker`` remove its expired records, if it has one."""
 
     def __init__(
         self,
@@ -98,6 +98,7 @@ class Purger:
                 purged=purged,
                 keep_going=lambda: not stop.is_set(),
             )
+            expire(self._broker, lambda: not stop.is_set())
             if self._warned:
                 run(warnings.clear(self._store.admin, settings.service, "not_purged"), connection)
                 self._warned = False

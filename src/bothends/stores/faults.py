@@ -7,8 +7,19 @@ import sqlite3
 from collections.abc import Iterator
 
 from bothends.core.error_texts import attribute_of
+from bothends.errors import PublishError
 
-__all__ = ["StoreFault", "cannot_work", "fault_of", "fault_within", "is_full", "sqlstate_of", "unwrapped", "within"]
+__all__ = [
+    "StoreFault",
+    "cannot_work",
+    "fault_of",
+    "fault_within",
+    "is_full",
+    "is_refusal",
+    "sqlstate_of",
+    "unwrapped",
+    "within",
+]
 
 
 class StoreFault(enum.Enum):
@@ -27,6 +38,8 @@ _WITHIN_MAX = 50
 _CONTENTION = frozenset({"40001", "40P01", "55P03"})
 _TIMED_OUT = frozenset({"25P03", "25P04", "57014", "57P05"})
 _UNAVAILABLE = frozenset({"57P01", "57P02", "57P03", "53100", "53300", "53400", "58000", "58030"})
+_PASSING = ("25006", "40", "53", "55006", "57")
+"""Further codes and classes that end by themselves: a server that is read-only during a failover, or lacks a resource."""
 _SQLITE_CONTENTION = frozenset({sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED})
 _SQLITE_UNAVAILABLE = frozenset({sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_FULL})
 
@@ -87,6 +100,15 @@ def cannot_work(error: BaseException) -> bool:
     return fault_within(error) is StoreFault.UNAVAILABLE and not any(
         (sqlstate_of(one) or "").startswith(("08", "53400")) for one in within(error)
     )
+
+
+def is_refusal(error: BaseException) -> bool:
+    """Returns whether a database or a broker has answered with an error that lasts until somebody acts, unlike an outage. An
+    error of a database counts as such unless its code is known to pass."""
+    if isinstance(error, PublishError):
+        return error.lasts
+    found = next((one for one in within(error) if fault_of(one) is not None), None)
+    return found is not None and fault_of(found) is StoreFault.OTHER and not (sqlstate_of(found) or "").startswith(_PASSING)
 
 
 def is_full(error: BaseException) -> bool:

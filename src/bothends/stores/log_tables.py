@@ -41,17 +41,17 @@ class Appended(NamedTuple):
 
 
 class LogPage(NamedTuple):
-    """Has records of one table of a partition, and the offsets that tell whether any are missing."""
+    """Has records of one segment of a partition, and the offsets that tell whether any are missing."""
 
     log: str
     low: int
     high: int
     follows: int
-    """The offset behind the last record of earlier tables."""
+    """The offset behind the last record of earlier segments."""
     starts: int
-    """The offset of this table's first record. It is greater than ``follows`` only after a failover or a restore."""
+    """The offset of this segment's first record. It is greater than ``follows`` only after a failover or a restore."""
     stops: int
-    """The offset behind this table's last record."""
+    """The offset behind this segment's last record."""
     rows: list[tuple[int, int, bytes | None, bytes | None, bytes]]
     """Offset, time in milliseconds, key, value and headers."""
 
@@ -79,6 +79,9 @@ class LogTables(Protocol):
     def create(self, topic: str, partitions: int, keep_s: float | None) -> bool:
         """Also creates the tables, if this is the first topic."""
 
+    def upgrade(self) -> None:
+        """Brings tables of an earlier release up to date, if this role owns them and nothing locks them. They work without."""
+
     def delete(self, topic: str) -> None: ...
 
     def append(self, rows: Sequence[LogRow]) -> Appended:
@@ -97,8 +100,8 @@ class LogTables(Protocol):
 
     def trim(self, topic: str, number: int, before: int) -> None: ...
 
-    def expire(self) -> None:
-        """Drops some expired tables, of any topic."""
+    def expire(self) -> bool:
+        """Removes some expired records, of any topic. Returns whether more can be removed at once."""
 
     def owner(self, group: str, database: str, *, adopt: bool) -> str: ...
 

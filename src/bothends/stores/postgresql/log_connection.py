@@ -44,14 +44,18 @@ class LogConnection:
         """The process id that the server named at login. A pooler makes one up."""
         self.warnings: list[str] = []
         """What the server has warned of during the latest statement, about its wait for a standby."""
-        warnings = self.warnings
+        self.notices: set[str | None] = set()
+        """The codes of the latest statement's notices."""
+        warnings, notices = self.warnings, self.notices
         self._driver.add_notice_handler(
             lambda notice: warnings.append(notice.message_primary or "") if _is_about_standby(notice) else None
         )
+        self._driver.add_notice_handler(lambda notice: notices.add(notice.sqlstate))
 
     def ask(self, statement: str, values: Sequence[Value], timeout_s: float) -> list[Any]:
         """Returns the rows of one statement."""
         self.warnings.clear()
+        self.notices.clear()
         self._pgconn.send_query_params(
             statement.encode(),
             [value.data if isinstance(value, Binary) else as_text(value) for value in values],

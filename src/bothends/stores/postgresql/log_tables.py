@@ -1,4 +1,4 @@
-"""Calls the functions of ``log_tables.sql``, with which PostgreSQL serves as a broker."""
+"""Calls the functions of ``log_tables.sql`` and ``log_tables_2.sql``, with which PostgreSQL serves as a broker."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Any
 from bothends.config.urls import mask
 from bothends.core.risks import Risk
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
-from bothends.stores.faults import fault_of, sqlstate_of
+from bothends.stores.faults import fault_of, is_refusal, sqlstate_of
 from bothends.stores.log_tables import LEAP_MIN, Appended, LogPage, LogRow, TopicUnusable
 from bothends.stores.postgresql.dialect import texts
 from bothends.stores.postgresql.log_connection import Binary, LogConnection, Value
@@ -22,13 +22,23 @@ __all__ = ["FORMAT", "PostgresqlLogTables"]
 
 FORMAT = 1
 ANSWER_S = 5.0
+_DELETE_S = 600.0
+"""Seconds for which the deletion of a topic's records is awaited."""
 _READ_BYTES = 4 * 1024 * 1024
 _BYTEA = 17
 _NULL = struct.pack("!i", -1)
 _NO_TABLES = ("3F000", "42883")
 """There is no such schema, or it has no such function."""
 _MADE_MEANWHILE = ("23505", "42P06", "42P07")
+_UPGRADED_MEANWHILE, _MORE_EXPIRED = "42701", "BE005"
+_UPGRADE = "let its owner, the role that made the schema bothends_broker, run: bothends topics create"
+_OUTDATED = """select pg_has_role(relowner, 'member') and not current_setting('transaction_read_only')::bool
+    from pg_class c where relname = 'segments' and relnamespace = to_regnamespace('bothends_broker')
+    and exists (select from pg_constraint where conrelid = c.oid and contype = 'f')
+    and not exists (select from pg_attribute where attrelid = c.oid and attname = 'stored_in')"""
+"""Has a row if the tables lack ``log_tables_2.sql``, unless a restore is still at work: whether this session can run it."""
 _TROUBLES = {
+    "42P07": ("refused", f"a restore has left this table; {_UPGRADE}"),
     "42501": (
         "denied",
         "let its owner run: grant usage on schema bothends_broker to ROLE; grant execute on all routines in "
@@ -39,16 +49,17 @@ _TROUBLES = {
     "55P03": ("locked", "this goes on by itself when the other transaction ends"),
     "25006": ("unavailable", "use the URL of the primary"),
 } | dict.fromkeys(_NO_TABLES, ("no_tables", "it has no topics yet; create them with: bothends topics create"))
-_SERVER = """select current_setting('fsync') = 'off' and coalesce(current_setting('neon.timeline_id', true), '') = '',
+_SERVER = f"""select current_setting('fsync') = 'off' and coalesce(current_setting('neon.timeline_id', true), '') = '',
     pg_is_in_recovery(), current_setting('synchronous_standby_names') = '' and exists (
-        select from pg_stat_replication r join pg_stat_activity a using (pid) where a.datid is null)"""
+        select from pg_stat_replication r join pg_stat_activity a using (pid) where a.datid is null),
+    exists ({_OUTDATED})"""
 _LEAPS = f"""with recursive walk (number, follows, starts, stops, high) as (
         select i::int - 1, low, low, low, high from bothends_broker.ends($1) with ordinality e (low, high, i)
         union all
         select number, r.follows, r.starts, r.stops, w.high from walk w, bothends_broker.read($1, number, w.stops, 0, 0) r
         where w.high - w.stops >= {LEAP_MIN} and r.stops > w.stops)
     select number, follows, starts from walk where starts > follows order by 1, 2"""
-"""Goes from table to table of each partition, as long as a leap can lie ahead."""
+"""Goes from segment to segment of each partition, as long as a leap can lie ahead."""
 _RISKS = (
     Risk("error", "broker-fsync", "fsync is off, so a crash of the server can lose confirmed events", "set fsync = on"),
     Risk("error", "broker-standby", "this server is a standby, and takes no events", "use the URL of the primary"),
@@ -58,6 +69,12 @@ _RISKS = (
         "commits wait for no standby, so a failover can lose confirmed events",
         "set synchronous_standby_names, or never promote that standby",
     ),
+    Risk(
+        "warning",
+        "broker-tables-outdated",
+        "its topics create and drop a table each day, which breaks logical replication and pg_restore --clean",
+        _UPGRADE,
+    ),
 )
 
 
@@ -66,6 +83,10 @@ def _bytea_array(values: Sequence[bytes | None]) -> Binary:
     for value in values:
         parts += (_NULL,) if value is None else (len(value).to_bytes(4), value)
     return Binary(b"".join(parts))
+
+
+def _script(name: str) -> str:
+    return files(__package__).joinpath(name).read_text("utf-8")
 
 
 def _integers(values: Sequence[int]) -> str:
@@ -78,7 +99,7 @@ class PostgresqlLogTables:
     def __init__(self, url: str, time_left: Callable[[float], float]) -> None:
         self._url, self._time_left = url, time_left
         self._connection: LogConnection | None = None
-        self._format_known = self._asked_to_listen = self.listens = False
+        self._format_known = self._can_upgrade = self._asked_to_listen = self.listens = False
 
     @contextmanager
     def _connected(self) -> Iterator[LogConnection]:
@@ -106,20 +127,27 @@ class PostgresqlLogTables:
                 else ("storage", f"run `select bothends_broker.delete_topic('{topic}')`, and create it again")
             )
             return TopicUnusable(topic, f"topic {topic!r}: {said}; {act} with: bothends topics create", reason=reason)
-        reason, act = _TROUBLES.get(code, ("unavailable", ""))
+        reason, act = _TROUBLES.get(code, ("refused" if is_refusal(error) else "unavailable", ""))
         return PublishError(f"the broker {mask(self._url)}: {said}{act and '; '}{act}", blame=Blame.BROKER, reason=reason)
 
-    def _call(self, statement: str, *values: Value) -> list[Any]:
+    def _check_format(self, connection: LogConnection) -> None:
+        if self._format_known:
+            return
+        rows = connection.ask(f"select format, ({_OUTDATED}) from bothends_broker.about()", (), self._time_left(ANSWER_S))
+        if not rows:
+            raise StoreUnavailable("its table meta is empty; this goes on by itself when the restore or the copy has ended")
+        [(found, self._can_upgrade)] = rows
+        if found != FORMAT:
+            raise ConfigError(
+                f"the broker {mask(self._url)} has tables of format {found}, and this version of "
+                f"bothends knows only format {FORMAT}; upgrade bothends"
+            )
+        self._format_known = True
+
+    def _call(self, statement: str, *values: Value, timeout_s: float | None = None) -> list[Any]:
         with self._connected() as connection:
-            if not self._format_known:
-                [(found,)] = connection.ask("select format from bothends_broker.about()", (), self._time_left(ANSWER_S))
-                if found != FORMAT:
-                    raise ConfigError(
-                        f"the broker {mask(self._url)} has tables of format {found}, and this version of "
-                        f"bothends knows only format {FORMAT}; upgrade bothends"
-                    )
-                self._format_known = True
-            return connection.ask(statement, values, self._time_left(ANSWER_S))
+            self._check_format(connection)
+            return connection.ask(statement, values, self._time_left(timeout_s or ANSWER_S))
 
     def _call_if_made(self, statement: str, *values: Value) -> list[Any]:
         """Returns no rows if the tables do not exist."""
@@ -158,15 +186,27 @@ class PostgresqlLogTables:
     def _make_tables(self) -> None:
         try:
             with self._connected() as connection:
-                connection.run_script(files(__package__).joinpath("log_tables.sql").read_text("utf-8"), 6 * ANSWER_S)
+                connection.run_script(_script("log_tables.sql") + _script("log_tables_2.sql"), 6 * ANSWER_S)
         except PublishError as error:
             if sqlstate_of(error.__cause__ or error) not in _MADE_MEANWHILE:
                 raise
             if not self._call_if_made("select from bothends_broker.about()"):
                 raise ConfigError(f"{error}: another program has tables in the schema bothends_broker; move them") from error
 
+    def upgrade(self) -> None:
+        try:
+            with self._connected() as connection:
+                self._check_format(connection)
+                if self._can_upgrade:
+                    connection.run_script(_script("log_tables_2.sql"), ANSWER_S)
+                    self._can_upgrade = False
+        except PublishError as error:
+            if error.reason not in ("no_tables", "locked") and sqlstate_of(error.__cause__ or error) != _UPGRADED_MEANWHILE:
+                raise
+
     def delete(self, topic: str) -> None:
-        self._call_if_made("select from bothends_broker.delete_topic($1)", topic)
+        if self.topic(topic) is not None:
+            self._call("select from bothends_broker.delete_topic($1)", topic, timeout_s=_DELETE_S)
 
     def append(self, rows: Sequence[LogRow]) -> Appended:
         topics, hashes, keys, values, headers = zip(*rows, strict=True)
@@ -214,8 +254,9 @@ class PostgresqlLogTables:
     def trim(self, topic: str, number: int, before: int) -> None:
         self._call_if_made("select from bothends_broker.trim_partition($1, $2, $3)", topic, number, before)
 
-    def expire(self) -> None:
-        self._call("call bothends_broker.expire()")
+    def expire(self) -> bool:
+        self._call_if_made("call bothends_broker.expire()")
+        return self._connection is not None and _MORE_EXPIRED in self._connection.notices
 
     def owner(self, group: str, database: str, *, adopt: bool) -> str:
         return str(self._call("select bothends_broker.owner($1, $2, $3)", group, database, adopt)[0][0])
