@@ -13,7 +13,7 @@ from bothends import Retry, Service, event
 from bothends.admin import outbox as operator
 from bothends.admin.audit import Actor, in_transaction
 from bothends.relay import Relay, RelaySettings
-from bothends.stores.postgresql.relay_rows import CHILD_ROWS
+from bothends.stores.postgresql.rotation import CHILD_ROWS
 from tests.models.brokers import Mood, number_of
 from tests.models.grounds import PostgresqlGround
 from tests.models.several import KEYS, LEASE_S, PROCESSES_MAX, After, Several, adds, afters, keys

@@ -11,7 +11,7 @@ import pytest
 from bothends.core.lanes import lane
 from bothends.core.relaying import EVERY_LANE, Segment, Stream
 from bothends.stores import open_store
-from bothends.stores.postgresql.relay_rows import CHILD_ROWS
+from bothends.stores.postgresql.rotation import CHILD_ROWS, _is_done
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
 
@@ -144,7 +144,7 @@ def test_whether_a_child_is_done_is_asked_of_indexes_alone(outbox: Outbox, analy
         outbox.leave_child()
         if analyzed:
             outbox.sql.execute("analyze bothends.outbox")
-        asked = outbox.steps.rows._check("outbox_0")
+        asked = open_store(outbox.url).admin.write(_is_done("outbox_0"))
         plan = "\n".join(row[0] for row in outbox.sql.execute("explain " + asked).fetchall())
     assert "outbox_0_seq_idx" in plan
     assert "outbox_0_xid_idx" in plan
@@ -219,3 +219,49 @@ def test_a_lease_from_the_future_is_over_too(outbox: Outbox) -> None:
     assert run(outbox.steps.leases.expire(), outbox.connection) == (1, 0)
     outbox.sql.execute("update bothends.relays set lease_until = clock_timestamp() + interval '1 hour'")
     assert run(outbox.steps.leases.expire(), outbox.connection) == (0, 64)
+
+
+def pass_days(outbox: Outbox, days: float) -> None:
+    number, *times = outbox.sql.execute("select value from bothends.meta where name = 'outbox turn'").fetchone()[0].split()
+    earlier = " ".join(str(int(int(time) - days * 86_400)) for time in times)
+    outbox.sql.execute("update bothends.meta set value = %s where name = 'outbox turn'", [f"{number} {earlier}"])
+
+
+def test_a_quiet_outbox_keeps_a_published_row_for_one_week_at_least_and_two_at_most(outbox: Outbox) -> None:
+    outbox.sql.execute("create publication theirs for all tables")
+    outbox.rotate()
+    pass_days(outbox, 6.9)
+    outbox.rotate()
+    outbox.sql.execute(INSERT, ["a"])
+    outbox.settle_all()
+    pass_days(outbox, 0.2)
+    assert outbox.rotate() == []
+    outbox.sql.execute(INSERT, ["b"])
+    outbox.settle_all()
+    pass_days(outbox, 6.8)
+    assert (outbox.rotate(), outbox.rows(0), outbox.rows(1)) == ([], 10, 10)
+    pass_days(outbox, 0.2)
+    assert (outbox.rotate(), outbox.rows(0), outbox.rows(1)) == (["outbox_0"], 0, 10)
+
+
+def test_age_removes_no_row_that_waits_and_a_leap_is_no_backlog(outbox: Outbox) -> None:
+    outbox.rotate()
+    outbox.sql.execute(INSERT, ["a"])
+    pass_days(outbox, 400)
+    assert outbox.rotate() == []
+    outbox.sql.execute(INSERT, ["b"])
+    assert outbox.connection.execute(open_store(outbox.url).admin.backlog()).rows == [(20,)]
+    outbox.settle_all()
+    assert (outbox.rotate(), outbox.rows(0), outbox.rows(1)) == (["outbox_0"], 0, 10)
+
+
+def test_a_purge_leaves_a_restored_outbox_to_the_relay(outbox: Outbox) -> None:
+    """Until a relay has looked, a new row with an old number would count as published."""
+    admin = open_store(outbox.url).admin
+    outbox.sql.execute(INSERT, ["a"])
+    outbox.settle_all()
+    outbox.leave_child()
+    outbox.sql.execute("insert into bothends.meta values ('cluster', 'other/00000001/1')")
+    assert run(admin.free_outbox(), outbox.connection) == []
+    outbox.sql.execute("delete from bothends.meta where name = 'cluster'")
+    assert run(admin.free_outbox(), outbox.connection) == ["outbox_0"]

@@ -9,7 +9,7 @@ import pytest
 
 from bothends.stores import Store, contract, open_store
 from bothends.stores.postgresql.dialect import POSTGRESQL
-from bothends.stores.postgresql.relay_rows import CHILD_ROWS
+from bothends.stores.postgresql.rotation import CHILD_ROWS
 from bothends.stores.schema import apply
 from bothends.stores.sqlite.dialect import SQLITE
 from bothends.testing.conformance.bench import Work

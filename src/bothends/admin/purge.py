@@ -173,6 +173,7 @@ def purge(
             _batches(connection, "dropped events", purged, keep_going, partial(_delete, admin, _DROPPED, consumer=row.id))
     _batches(connection, "expired inbox rows", purged, keep_going, partial(_delete, admin, _EXPIRED))
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)
+    purged.rows["outbox tables"] += sum(name.startswith("outbox") for name in run(admin.free_outbox(), connection))
     stored = in_transaction(connection, partial(record, admin, retentions))
     own, every = stored[settings.service], list(stored.values())
     # A service that has not stored its retention yet may have the longest.

@@ -130,9 +130,9 @@ class RowSteps(Protocol):
         twice, and inboxes drop the copies."""
 
     def free(self) -> Steps[list[str]]:
-        """Frees the space of published events, and returns the names of tables that it emptied. Called every two seconds by
-        each relay, so it must not wait for a lock, nor hold one that others wait for. A store that deletes rows as they are
-        settled may do small regular clean-ups here."""
+        """Frees the space of published events, also by their age, and returns the names of tables that it emptied. Called
+        every two seconds by each relay, so it must not wait for a lock, nor hold one that others wait for. A store that deletes
+        rows as they are settled may do small regular clean-ups here."""
 
 
 class RelaySteps(ABC):

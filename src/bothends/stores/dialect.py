@@ -159,6 +159,12 @@ class AdminSteps(SqlTexts):
     def backlog(self) -> Sql:
         """Returns a statement for about how many events wait: one row with one value, cheap however many there are."""
 
+    def free_outbox(self) -> Steps[list[str]]:
+        """Alone. Removes published events by their age, as relays do, and returns the names of the tables that it has emptied.
+        Nothing to do without ``Dialect.keeps_published``."""
+        yield from ()
+        return []
+
     def recent_times(self, rows_max: int) -> Sql:
         """Returns a statement for the times of the newest events in the outbox."""
         return self.sql("select time from {s}.outbox order by seq desc limit :rows_max", rows_max=rows_max)

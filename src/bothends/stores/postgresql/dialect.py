@@ -8,6 +8,7 @@ from typing import Any, ClassVar
 from bothends.core.sources import SERVER_MIN
 from bothends.errors import ConfigError
 from bothends.stores.dialect import AdminSteps, Dialect, quoted_schema
+from bothends.stores.postgresql import rotation
 from bothends.stores.postgresql.risks import objects
 from bothends.stores.postgresql.wal.slots import SlotSteps
 from bothends.stores.steps import Result, Sql, Steps
@@ -133,14 +134,19 @@ class PostgresqlAdmin(AdminSteps):
         )
 
     def backlog(self) -> Sql:
+        """Goes by the numbers in each child, since the sequence leaps from one to the next."""
+        spans = " union all ".join(f"select min(seq) as low, max(seq) as high from {{s}}.outbox_{child}" for child in range(3))
         return self.sql(
-            """
-            select coalesce(sum(greatest(q.last_value - coalesce(p.hwm, 0), 0)) / 64, 0)::bigint
-            from {s}.outbox_seq q, generate_series(0, 63) g (lane) left join lateral (
-                select hwm from {s}.relay_progress where (lanes >> g.lane) & 1 = 1 order by id desc limit 1) p on true
-            where q.is_called
+            f"""
+            with spans as materialized ({spans})
+            select coalesce(sum(greatest(high - greatest(p.hwm, low - 1), 0)) / 64, 0)::bigint
+            from spans, generate_series(0, 63) g (lane) left join lateral (
+                select hwm from {{s}}.relay_progress where (lanes >> g.lane) & 1 = 1 order by id desc limit 1) p on true
             """
         )
+
+    def free_outbox(self) -> Steps[list[str]]:
+        return rotation.free_beside_relays(self)
 
     def slots(self) -> Steps[Result]:
         """Returns the recorded slots, and the temporary slot that a relay reads rows from instead: (name, carries messages,

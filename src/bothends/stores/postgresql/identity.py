@@ -4,10 +4,16 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from bothends.stores.common.leases import IDENTITY
+from bothends.stores.dialect import SqlTexts
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["Identity", "identity"]
+__all__ = ["TABLE", "TABLE_OID", "Identity", "identity", "is_moved"]
+
+TABLE, TABLE_OID = "outbox table", "'{s}.outbox'::regclass::oid::text"
+"""The row of ``meta`` with the number of the table for which the cursors hold, and the SQL for that number. It changes with
+``pg_restore --clean``, which keeps the identity. Relays up to 0.2.0 do not record it."""
 
 
 class Identity(NamedTuple):
@@ -35,3 +41,15 @@ def identity() -> Steps[Identity]:
         current = False
         found = yield Sql("select upper(lpad(to_hex(timeline_id), 8, '0')) from pg_control_checkpoint()")
     return Identity(f"{system}/{found.rows[0][0]}/{database}", current)
+
+
+def is_moved(texts: SqlTexts) -> Steps[bool]:
+    """Alone. Returns whether relays have stored their cursors elsewhere, and none has run here since."""
+    found = yield texts.sql(
+        f"select exists (select from {{s}}.meta where name = :cluster and value <> :identity or name = :table and "
+        f"value <> {TABLE_OID})",
+        cluster=IDENTITY,
+        identity=(yield from identity()).text,
+        table=TABLE,
+    )
+    return bool(found.rows[0][0])

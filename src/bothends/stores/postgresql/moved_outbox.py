@@ -15,7 +15,7 @@ from bothends.core.relaying import EVERY_LANE, signed
 from bothends.errors import ConfigError
 from bothends.stores.common.held import FIELDS
 from bothends.stores.postgresql.dialect import PostgresqlAdmin
-from bothends.stores.postgresql.relay_rows import CURSORS
+from bothends.stores.postgresql.rotation import CURSORS
 from bothends.stores.postgresql.wal.pgoutput import MESSAGE_SEQ
 from bothends.stores.steps import Steps
 

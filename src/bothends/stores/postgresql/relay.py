@@ -16,7 +16,7 @@ from bothends.stores.common.leases import IDENTITY, LeaseSteps
 from bothends.stores.contract import RelaySteps
 from bothends.stores.postgresql import moved_outbox
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
-from bothends.stores.postgresql.identity import identity
+from bothends.stores.postgresql.identity import TABLE, TABLE_OID, identity
 from bothends.stores.postgresql.relay_connection import RelayConnection, RelayExecutor
 from bothends.stores.postgresql.relay_rows import FENCE, ME, PostgresqlRows
 from bothends.stores.postgresql.wal.relay_log import LogSteps
@@ -27,8 +27,6 @@ __all__ = ["PostgresqlRelay"]
 CLOCK_MARGIN_S = 1.0
 """Seconds by which a lease may end later than the database's clock allows. Beyond that, the clock was set back."""
 _PAGE = 500
-_TABLE, _OID = "outbox table", "'{s}.outbox'::regclass::oid::text"
-"""The row of ``meta`` with the number of the table for which the cursors hold, and the SQL for that number."""
 _LOCK_S, _SILENT_S = 2.0, 10.0
 """Seconds for which a relay that repairs the outbox waits for a lock, and for which it may freeze while it has one."""
 
@@ -109,12 +107,11 @@ class PostgresqlLeases(LeaseSteps):
         return (yield from identity()).text
 
     def is_current(self, identity: str) -> Steps[bool]:
-        """``pg_restore --clean`` keeps the identity, and makes the tables anew."""
         found = yield self._admin.sql(
-            f"select count(*) from {{s}}.meta where (name, value) in ((:cluster, :identity), (:table, {_OID}))",
+            f"select count(*) from {{s}}.meta where (name, value) in ((:cluster, :identity), (:table, {TABLE_OID}))",
             cluster=IDENTITY,
             identity=identity,
-            table=_TABLE,
+            table=TABLE,
         )
         return bool(found.rows[0][0] == 2)
 
@@ -123,9 +120,9 @@ class PostgresqlLeases(LeaseSteps):
         yield from admin.give_way(_LOCK_S, _SILENT_S)
         yield from self.stamp(name, "")
         [(before, table)] = (
-            yield admin.sql(f"select value, {_OID} from {{s}}.meta where name = :name {{lock}}", name=name)
+            yield admin.sql(f"select value, {TABLE_OID} from {{s}}.meta where name = :name {{lock}}", name=name)
         ).rows
-        same_table = (yield from self.stamp(_TABLE, table)) == table
+        same_table = (yield from self.stamp(TABLE, table)) == table
         if before == identity and same_table:
             return False
         yield admin.change("delete from {s}.relays")
@@ -139,7 +136,7 @@ class PostgresqlLeases(LeaseSteps):
         if before and before.partition("/")[0] != identity.partition("/")[0]:
             yield admin.change("update {s}.relay_log set position = null")
         yield from self.restamp(name, identity)
-        yield from self.restamp(_TABLE, table)
+        yield from self.restamp(TABLE, table)
         return bool(before)
 
 

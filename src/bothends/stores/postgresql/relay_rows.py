@@ -19,12 +19,11 @@ from bothends.core.relaying import (
     signed,
 )
 from bothends.stores.common.held import columns_of, delayed_rows, flag_of, held_rows, holding
-from bothends.stores.dialect import dollar_quote
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.postgresql import rotation
 from bothends.stores.postgresql.dialect import PostgresqlAdmin
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["CHILD_ROWS", "CURSORS", "FENCE", "ME", "PostgresqlRows"]
+__all__ = ["FENCE", "ME", "PostgresqlRows"]
 
 ME = "me as materialized (select id from {s}.relays where id = :me for key share)"
 """Begins a fenced statement: locks the relay's own registration. ``me`` is empty if that has ended."""
@@ -35,13 +34,6 @@ UNREAD_MS = 10_000
 """Milliseconds that the server waits for a relay that does not read its page; then it ends the connection. Must be longer than
 a live relay waits before it reads, which is one second."""
 _SEQ, _BODY = 1, 8
-CHILD_ROWS = 1_048_576
-"""Sequence numbers that go to one child table of the outbox, before the next of the three has its turn."""
-_PROGRESS_ROWS = 65_536
-CURSORS = (
-    "select l.lane, c.hwm, c.snapshot from {s}.relay_lanes l cross join lateral (select p.hwm, p.snapshot from "
-    "{s}.relay_progress p where ((p.lanes >> l.lane) & 1) <> 0 order by p.id desc limit 1) c"
-)
 
 
 class PostgresqlRows:
@@ -49,7 +41,6 @@ class PostgresqlRows:
 
     def __init__(self, texts: PostgresqlAdmin) -> None:
         self._texts = texts
-        self._s = texts.quoted
 
     def fetch(self, streams: Sequence[Stream], *, limit: int) -> Steps[Page]:
         """Reads all streams in one statement. It has one snapshot, so no row is missed between the streams."""
@@ -106,66 +97,7 @@ class PostgresqlRows:
         return bool(found.rows[0][0])
 
     def free(self) -> Steps[list[str]]:
-        """Truncates child tables whose rows are all done, so that storage does not grow and needs no vacuum. Returns the names
-        of those that it tried.
-
-        ACCESS EXCLUSIVE is requested with NOWAIT. If it is granted, no open or prepared transaction has rows in the child. If
-        it is refused, the relay tries again later: a waiting TRUNCATE would hold up every query behind it."""
-        tried: list[str] = []
-        quote = dollar_quote(self._s)
-        for (child,) in (yield Sql(self._candidates())).rows:
-            if not (yield Sql(self._check(child))).rows[0][0]:  # a check without a lock first, which nearly always decides
-                continue
-            tried.append(child)
-            try:
-                # Checks and truncates in one statement, so that a relay that freezes holds no lock. Each statement inside has
-                # its own snapshot, taken after the lock was granted.
-                yield Sql(
-                    f"do {quote} begin lock table {self._s}.{child} in access exclusive mode nowait; "
-                    "if current_setting('transaction_isolation') = 'read committed' and ("
-                    f"{self._check(child)}) then truncate {self._s}.{child}; end if; end {quote}",
-                    rows=False,
-                )
-            except Exception as error:
-                if fault_of(error) is not StoreFault.CONTENTION:
-                    raise
-        return tried
-
-    def _candidates(self) -> str:
-        """Returns a query for tables that may be emptied. Of the outbox that is only the child that the sequence comes to next,
-        since the current and the previous one are needed to refuse ids that were given before."""
-        return " union all ".join(
-            f"select '{table}_{child}' from {self._s}.{table}_seq where {test.format(size=size, child=child)} "
-            f"and exists (select from {self._s}.{table}_{child})"
-            for table, size, test in (
-                ("outbox", CHILD_ROWS, "(last_value / {size} + 1) % 3 = {child}"),
-                ("relay_progress", _PROGRESS_ROWS, "(last_value / {size}) % 3 <> {child}"),
-            )
-            for child in range(3)
-        )
-
-    def _check(self, child: str) -> str:
-        """Returns a query for one boolean: whether the child is done. It reads indexes and never the rows. Reading the rows of
-        a child that is full of waiting events could take longer than a lease lasts."""
-        if child.startswith("relay_progress"):
-            # A child is needed as long as it has the newest cursor of a lane.
-            return (
-                f"select (select min(c.id) from {self._s}.relay_lanes l cross join lateral (select p.id from "
-                f"{self._s}.relay_progress p where ((p.lanes >> l.lane) & 1) <> 0 order by p.id desc limit 1) c) > "
-                f"coalesce((select max(id) from {self._s}.{child}), 0)"
-            )
-        # A row is done if it is at or below the hwm of its lane, and visible in the lane's snapshot. This compares with the
-        # lowest hwm and all snapshots, whatever the lane of a row: in the end all lanes get that far. The first row with
-        # `xid >=`, not `xid =`, makes PostgreSQL read the index, whatever the statistics say.
-        # PostgreSQL 14 has no min and max of xid8.
-        return (
-            f"with c as materialized ({CURSORS.format(s=self._s)}) select (select count(*) = 64 from c) and coalesce("
-            f"(select max(seq) from {self._s}.{child}) <= (select min(hwm) from c) and "
-            f"(select xid from {self._s}.{child} order by xid desc limit 1) < "
-            "(select pg_snapshot_xmax(snapshot) from c order by 1 limit 1) and not exists ("
-            "select from (select distinct pg_snapshot_xip(snapshot) as xid from c) running where running.xid = ("
-            f"select o.xid from {self._s}.{child} o where o.xid >= running.xid order by o.xid limit 1)), true)"
-        )
+        return rotation.free(self._texts)
 
 
 @lru_cache(maxsize=256)

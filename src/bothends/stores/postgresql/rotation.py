@@ -1,0 +1,139 @@
+"""Truncates the child tables of the outbox and of the cursors in turn, so that storage does not grow and needs no vacuum.
+
+The sequence decides which of three children gets a row. It comes to the outbox's next child after ``CHILD_ROWS`` events, or is
+moved there after a week. The child before stays, to refuse the ids that it has, until its oldest row may be two weeks old.
+Rows are never deleted one by one: they have no replica identity, so a publication of all tables would refuse that.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from bothends.stores.dialect import SqlTexts, dollar_quote
+from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.postgresql.identity import is_moved
+from bothends.stores.steps import Sql, Steps
+
+__all__ = ["CHILD_ROWS", "CURSORS", "TURN_S", "free", "free_beside_relays"]
+
+CHILD_ROWS = 1_048_576
+"""Sequence numbers that go to one child table of the outbox, before the next of the three has its turn."""
+TURN_S = 7 * 86_400.0
+"""Seconds for which a child gets rows at most, by the server's clock."""
+CURSORS = (
+    "select l.lane, c.hwm, c.snapshot from {s}.relay_lanes l cross join lateral (select p.hwm, p.snapshot from "
+    "{s}.relay_progress p where ((p.lanes >> l.lane) & 1) <> 0 order by p.id desc limit 1) c"
+)
+_PROGRESS_ROWS = 65_536
+_ROW = "outbox turn"
+_CHILDREN = [f"{table}_{child}" for table in ("outbox", "relay_progress") for child in range(3)]
+_STATE = (
+    f"select (select last_value / {CHILD_ROWS} from {{s}}.outbox_seq), "
+    f"(select last_value / {_PROGRESS_ROWS} from {{s}}.relay_progress_seq), "
+    f"{{unix}}, (select value from {{s}}.meta where name = '{_ROW}'), "
+    + ", ".join(f"exists (select from {{s}}.{child})" for child in _CHILDREN)
+)
+
+
+class _Turn(NamedTuple):
+    """What ``meta`` records of the child that gets the outbox's rows. Times are Unix seconds."""
+
+    number: int
+    """The sequence's value, divided by ``CHILD_ROWS``."""
+    began: float
+    former_began: float
+
+
+def free(texts: SqlTexts) -> Steps[list[str]]:
+    """Truncates the children that are due and whose rows are all done. Returns the names of those that it has tried."""
+    number, progress_number, now_s, recorded, *has_rows = (yield texts.sql(_STATE)).rows[0]
+    turn = yield from _turn(texts, number, now_s, recorded)
+    due = {f"outbox_{(turn.number + 1) % 3}", *(f"relay_progress_{(progress_number + ahead) % 3}" for ahead in (1, 2))}
+    if now_s - turn.former_began >= 2 * TURN_S:
+        due.add(f"outbox_{(turn.number - 1) % 3}")
+    tried = []
+    for child, has in zip(_CHILDREN, has_rows, strict=True):
+        if has and child in due and (yield texts.sql(_is_done(child))).rows[0][0]:  # without a lock first, which mostly decides
+            tried.append(child)
+            yield from _truncate(texts, child)
+    return tried
+
+
+def free_beside_relays(texts: SqlTexts) -> Steps[list[str]]:
+    """Does the same for a purge, unless its role may not, or a relay must first make the cursors fit a restored database."""
+    allowed = yield texts.sql("select has_table_privilege('{s}.outbox_0', 'truncate')")
+    return (yield from free(texts)) if allowed.rows[0][0] and not (yield from is_moved(texts)) else []
+
+
+def _turn(texts: SqlTexts, number: int, now_s: float, recorded: str | None) -> Steps[_Turn]:
+    """Moves the sequence on if that is due, and records when it has come to a child."""
+    if recorded is None:  # the rows are at least as old as the oldest cursor
+        oldest = yield texts.sql("select {age:at} from {s}.relay_progress order by id limit 1")
+        began = now_s - (oldest.rows[0][0] if oldest.rows else 0.0)
+        was = _Turn(number, began, began)
+    else:
+        was = _Turn(*map(int, recorded.split()[:3]))
+    if number == was.number and now_s - was.began >= TURN_S:
+        number += 1
+        # Not setval, which could set it back behind a number that is being given out.
+        yield texts.sql(
+            f"select from (select generate_series(1, {CHILD_ROWS})) g "
+            "where nextval('{s}.outbox_seq') >= :first::bigint limit 1",
+            first=number * CHILD_ROWS,
+        )
+    turn = was
+    if number != was.number or was.began > now_s + TURN_S:  # the latter was written by a clock that was far ahead
+        turn = _Turn(number, now_s, min(was.began, now_s))
+    if turn != was or recorded is None:
+        yield texts.change(
+            "insert into {s}.meta as m (name, value) values (:name, :value) on conflict (name) do update "
+            "set value = excluded.value where m.value = :recorded",
+            name=_ROW,
+            value=" ".join(str(int(part)) for part in turn),
+            recorded=recorded,
+        )
+    return turn
+
+
+def _truncate(texts: SqlTexts, child: str) -> Steps[None]:
+    """If ACCESS EXCLUSIVE is granted, no open or prepared transaction has rows in the child. If it is refused, a later call
+    tries again: a waiting TRUNCATE would hold up every query behind it.
+
+    It is one statement, so that a process that freezes holds no lock. Each statement inside has its own snapshot, taken after
+    the lock was granted."""
+    table = texts.table(child)
+    quote = dollar_quote(table)
+    try:
+        yield Sql(
+            f"do {quote} begin lock table {table} in access exclusive mode nowait; "
+            f"if current_setting('transaction_isolation') = 'read committed' and ({texts.write(_is_done(child))}) "
+            f"then truncate {table}; end if; end {quote}",
+            rows=False,
+        )
+    except Exception as error:
+        if fault_of(error) is not StoreFault.CONTENTION:
+            raise
+
+
+def _is_done(child: str) -> str:
+    """Returns a query for one boolean. It reads indexes and never the rows. Reading the rows of a child that is full of waiting
+    events could take longer than a lease lasts."""
+    if child.startswith("relay_progress"):
+        # A child is needed as long as it has the newest cursor of a lane.
+        return (
+            "select (select min(c.id) from {s}.relay_lanes l cross join lateral (select p.id from "
+            "{s}.relay_progress p where ((p.lanes >> l.lane) & 1) <> 0 order by p.id desc limit 1) c) > "
+            f"coalesce((select max(id) from {{s}}.{child}), 0)"
+        )
+    # A row is done if it is at or below the hwm of its lane, and visible in the lane's snapshot. This compares with the
+    # lowest hwm and all snapshots, whatever the lane of a row: in the end all lanes get that far. The first row with
+    # `xid >=`, not `xid =`, makes PostgreSQL read the index, whatever the statistics say.
+    # PostgreSQL 14 has no min and max of xid8.
+    return (
+        f"with c as materialized ({CURSORS}) select (select count(*) = 64 from c) and coalesce("
+        f"(select max(seq) from {{s}}.{child}) <= (select min(hwm) from c) and "
+        f"(select xid from {{s}}.{child} order by xid desc limit 1) < "
+        "(select pg_snapshot_xmax(snapshot) from c order by 1 limit 1) and not exists ("
+        "select from (select distinct pg_snapshot_xip(snapshot) as xid from c) running where running.xid = ("
+        f"select o.xid from {{s}}.{child} o where o.xid >= running.xid order by o.xid limit 1)), true)"
+    )
