@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from confluent_kafka import Producer
 
-from bothends.admin import consumers, status
+from bothends.admin import resets, status
 from bothends.admin.audit import Actor, consumer_row
 from bothends.admin.console import Database
 from bothends.admin.dead import Filter, letters
@@ -86,7 +86,7 @@ def test_a_position_in_records_that_a_failover_has_lost_is_reported_and_cannot_b
     shelf.sql("update {s}.consumers set seen_at = {ago:age_s}", age_s=3_600.0)
     assert consumer_status(shelf, broker)["positions_lost"] == [f"{TOPIC}[0]"]
     with pytest.raises(ConfigError, match=r"no offset 4.* 3 "):
-        consumers.moves(broker, shelf.run(consumer_row(shelf.admin, GROUP)), [TOPIC], 4, 0)
+        resets.moves(broker, shelf.run(consumer_row(shelf.admin, GROUP)), [TOPIC], 4, 0)
 
 
 @pytest.mark.parametrize("most", [2, 5, 7, 100])
@@ -110,9 +110,9 @@ def test_a_reset_over_a_leap_records_which_events_it_skips(leapt: tuple[Shelf, A
     shelf, broker = leapt
     stand_at(broker, 2)
     database, row = Database("inventory", shelf.store, shelf.connection), shelf.run(consumer_row(shelf.admin, GROUP))
-    moves = consumers.moves(broker, row, [TOPIC], StartAt("latest"), None)
-    assert consumers.effect(database, broker, row, None, moves).skipped == 7
-    consumers.reset(database, broker, row, moves, Actor("anna", ""))
+    moves = resets.moves(broker, row, [TOPIC], StartAt("latest"), None)
+    assert resets.effect(database, broker, row, None, moves).skipped == 7
+    resets.reset(database, broker, row, moves, Actor("anna", ""))
     assert shelf.sql("select id from {s}.dropped order by id") == [(f"m{number}",) for number in range(2, 9)]
 
 

@@ -13,9 +13,11 @@ from datetime import timedelta
 from types import ModuleType
 
 from bothends import Service, cli, event, running
+from bothends.brokers import open_broker
 from bothends.codecs import manifests, resent
 from bothends.demo.lossy import LossyPublisher
 from bothends.relay.pipeline import Pipeline
+from bothends.runtime.assembly import Assembly
 from bothends.stores import open_store, schema
 from bothends.stores.steps import Sql
 from tests.waiting import HANG_S, until
@@ -33,7 +35,7 @@ QUICK = {
     "worker.maintenance._HOURLY_COUNTS_S": 0.05,
     "admin.console._PING_S": HANG_S,
     "relay.keeping.OFF_S": 0.5,
-    "stores.verifying.NO_INBOX_S": 0.0,
+    "stores.answered.NO_INBOX_S": 0.0,
 }
 
 
@@ -69,7 +71,9 @@ class Ends:
         options = {"outbox_keep": timedelta(days=1), "relay_source": "poll"} | options
         self.app.shop = Service("shop", database=self._urls[0], broker=self.broker, **options)
 
-    def consume(self, name="count", *, anew=True, types=("Placed",), effects=False, before=lambda order: None, **options):
+    def consume(
+        self, name="count", *, anew=True, types=("Placed",), effects=False, before=lambda order: None, function=None, **options
+    ):
         """Declares a consumer, in a new release of ``stock`` unless ``anew`` is false."""
         if anew:
             self.app.stock = Service("stock", database=self._urls[1], broker=self.broker)
@@ -81,6 +85,7 @@ class Ends:
             id = ctx.message.id.encode().hex()
             connection.execute(f"insert into effects select count(*), '{name}', '{id}' from effects")
 
+        handle.__qualname__ = function or handle.__qualname__
         for type_ in types:
             consumer.handle(getattr(self.app, type_) if isinstance(type_, str) else type_, effects=effects)(handle)
         return consumer
@@ -94,7 +99,16 @@ class Ends:
         said = resent.find(record.headers)
         return dict(record.headers).get("ce_id", b"").decode() in self.lose if said is None else self.lose_copies(said)
 
+    def lose_topic(self, topic):
+        with closing(open_broker(self.broker)) as broker:
+            broker.delete_topic(topic)
+
     # Processes
+
+    def adopt(self, monkeypatch):
+        """Lets them start as with ``--adopt``."""
+        plain = Assembly.threads
+        monkeypatch.setattr(Assembly, "threads", lambda one, task: plain(one, task | {"adopt": True}))
 
     def start(self, *names):
         for name in names or ("stock", "shop"):

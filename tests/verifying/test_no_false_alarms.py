@@ -100,7 +100,8 @@ def test_without_an_inbox_it_leaves_no_row_since_no_purge_would_remove_it(ends):
     assert ends.sql("select id from {s}.dropped") == []
 
 
-def test_a_release_that_adds_a_handler_for_a_type_that_was_ignored(ends, monkeypatch):
+@pytest.mark.parametrize("killed", [False, True], ids=["stopped", "killed before it has reported"])
+def test_a_release_that_adds_a_handler_for_a_type_that_was_ignored(ends, monkeypatch, killed):
     ends.start("shop")
     with monkeypatch.context() as old_release:
         old_release.setattr("bothends.worker.verifier.LOOK_S", 3_600)
@@ -109,12 +110,16 @@ def test_a_release_that_adds_a_handler_for_a_type_that_was_ignored(ends, monkeyp
         until(lambda: ends.json("status")["consumers"][0]["ignored_types"])
         ends.published()
         ends.stop("stock")
-    ends.sql("update {s}.meta set value = cast({unix} as text) where name like 'ignored:%'")  # as ``_START_S`` allows for
+    if killed:
+        ends.sql("delete from {s}.meta where name like 'ignored:%'")
     ends.consume(types=["Placed", "Noted"])
     ends.start("stock")
     ends.add("z1", lost=True, type="Noted")
-    until(lambda: ends.missing() == ["z1"], said=ends.missing)
-    assert ends.verified()["unverified"] == 1
+    ends.compared()
+    assert ends.missing() == ["z1"]
+    ends.resend("--since", "1h")
+    until(lambda: ends.effects() and ends.dead())
+    assert (ends.effects(), ends.dead()) == (["z1"], [("n1", "maybe_handled")])
 
 
 def test_a_consumer_that_began_at_the_latest_event(ends):

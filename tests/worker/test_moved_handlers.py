@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from bothends import ConfigError, Service, command
-from bothends.admin import consumers
+from bothends.admin import resets
 from bothends.admin.audit import Actor, consumer_row
 from bothends.brokers.contract import Outgoing, StartAt
 from bothends.brokers.memory import MemoryBroker
@@ -112,7 +112,7 @@ def test_a_move_is_taken_back_with_the_reset_that_the_refusal_names(desk, broker
         work(desk, broker, "all", before)
     row = desk.run(consumer_row(desk.store.admin, desk.consumer.name))
     database = SimpleNamespace(store=desk.store, transact=lambda steps: desk.run(steps()))
-    consumers.reset(database, broker, row, consumers.moves(broker, row, [topic], StartAt("latest"), None), Actor("anna", ""))
+    resets.reset(database, broker, row, resets.moves(broker, row, [topic], StartAt("latest"), None), Actor("anna", ""))
     send(desk, broker, cls, "3")
     assert work(desk, broker, "all", before) == ["1", "2", "3"]
 

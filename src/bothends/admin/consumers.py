@@ -1,58 +1,41 @@
-"""Lists, pauses, resumes, resets and forgets consumers."""
+"""Lists, pauses, resumes and forgets consumers."""
 
 from __future__ import annotations
 
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime
-from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from bothends.admin.audit import Actor, Refused, audit, consumer_row, counted, named
-from bothends.admin.console import Console, Database
-from bothends.admin.records import pages
+from bothends.admin.console import Console
 from bothends.admin.text import amount
-from bothends.admin.topics import has_manifests
-from bothends.brokers.contract import Broker, Lag, Partition, StartAt
-from bothends.codecs import resent
-from bothends.codecs.cloudevents import from_record
-from bothends.errors import ConfigError, PublishError, Undecodable
+from bothends.errors import ConfigError, PublishError
 from bothends.foreign import for_every_record
-from bothends.message import Record, RecordPosition
 from bothends.service import Consumer, Service
 from bothends.service.rules import GAP_PATIENCE_MAX
+from bothends.stores import answered
 from bothends.stores.carried_over import Carried, carried
 from bothends.stores.common.sequences import wait_longer
-from bothends.stores.consumers import WORKER_GONE_S, Recorded, seen
+from bothends.stores.consumers import WORKER_GONE_S, Recorded, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.stores.verifying import note_dropped, note_start
 
 __all__ = [
-    "LOOKED_AT_MAX",
-    "Effect",
-    "Move",
     "as_carried",
     "belongings",
     "check_handled",
     "consumers",
     "detach",
-    "effect",
     "forget",
     "forgettable",
-    "moves",
     "of_worker",
-    "reset",
     "set_paused",
-    "target",
     "unread_retries",
     "workers",
 ]
 
 _LIST_MAX = 1_000
-LOOKED_AT_MAX = 100_000
-"""Largest number of records that are read to predict the result of a reset."""
 
 
 def consumers(admin: AdminSteps, services: Sequence[str]) -> Steps[list[dict[str, Any]]]:
@@ -196,6 +179,9 @@ def forget(admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = Fals
     counts = yield from belongings(admin, row.id)
     if not unhandled:
         check_handled(row.name, counts)
+    if row.handled and row.topics:
+        types = [*(yield from functions_of(admin, row.id)), *(yield from seen(admin, "received", row.id))]
+        yield from answered.note_retired(admin, types)
     yield admin.sql(
         "update {s}.consumers set service = '', name = :mark, group_name = :mark, former = '[]' where id = :id",
         id=row.id,
@@ -224,129 +210,3 @@ def forgettable(console: Console, name: str) -> tuple[Service, Recorded | None]:
             return service, row
     console.consumer(name)  # raises an error that lists the consumers
     raise ConfigError(f"no consumer {name!r}")
-
-
-class Move(NamedTuple):
-    """One partition, and the offset to which its position moves."""
-
-    lag: Lag
-    to: int
-
-    def as_json(self) -> dict[str, object]:
-        return self.lag.as_json() | {"to": self.to}
-
-
-class Effect(NamedTuple):
-    """Counts what a reset would do with the records between the old and the new positions."""
-
-    again: int = 0
-    """Will be handled, although they are before the old position."""
-    dropped: int = 0
-    """Will be read again and dropped, since the inbox has them."""
-    skipped: int = 0
-    """Will never be handled."""
-    whole: bool = True
-    """Whether all records were read, within the limit."""
-
-
-def target(text: str) -> StartAt | int:
-    """Parses ``earliest``, ``latest``, an offset, or a time with its zone. Raises ConfigError for anything else."""
-    if text == "earliest" or text == "latest":
-        return StartAt("earliest" if text == "earliest" else "latest")
-    if text.isascii() and text.isdecimal() and len(text) < 19:
-        return int(text)
-    try:
-        at = datetime.fromisoformat(text)
-    except ValueError:
-        at = None
-    if at is None or at.tzinfo is None:
-        raise ConfigError(
-            f"a position is earliest, latest, an offset, or a time with its zone, as 2026-03-01T12:00:00Z; not {text!r}"
-        )
-    return StartAt(at)
-
-
-def moves(broker: Broker, consumer: Recorded, topics: Sequence[str], to: StartAt | int, partition: int | None) -> list[Move]:
-    """Returns the old and the new position of each partition that is not yet at the target."""
-    lags = [lag for lag in broker.lag(consumer.group, topics) if partition in (None, lag.partition)]
-    if not lags:
-        raise ConfigError(f"the broker has no such partition of {', '.join(topics) or 'any topic'}")
-    if isinstance(to, int):
-        if len(lags) > 1:
-            raise ConfigError("an offset means one partition: add --topic and --partition")
-        [lag] = lags
-        if not lag.low <= to <= lag.high:
-            raise ConfigError(f"{lag.topic}[{lag.partition}] has the offsets {lag.low} to {lag.high}, not {to}")
-        for first, end in lag.gaps:
-            if first < to < end:
-                raise ConfigError(f"{lag.topic}[{lag.partition}] has no offset {to}: its offsets leap from {first} to {end}")
-        starts = {Partition(lag.topic, lag.partition): to}
-    else:
-        starts = broker.starts(topics, to)
-    found = [Move(lag, starts[Partition(lag.topic, lag.partition)]) for lag in lags]
-    return [move for move in found if move.lag.position != move.to]
-
-
-def effect(database: Database, broker: Broker, consumer: Recorded, declared: Consumer | None, moves: Sequence[Move]) -> Effect:
-    """Reads the records between the positions, at most ``LOOKED_AT_MAX``, and looks them up in the inbox."""
-    again = dropped = skipped = looked_at = 0
-    note = database.ask(carried(database.store.admin, consumer))
-    declared = declared and as_carried(declared, note)
-    for lag, to in moves:
-        before = min(max(lag.position, lag.low), lag.high)
-        for page in pages(broker, lag.topic, lag.partition, min(before, to), max(before, to)):
-            if looked_at >= LOOKED_AT_MAX:
-                return Effect(again, dropped, skipped, whole=False)
-            looked_at += len(page)
-            names = [_name(declared, record if note is None else note.as_then(record)) for record in page]
-            known = database.ask(database.store.inbox.known(consumer.id, [name for name in names if name is not None]))
-            handled = sum(name in known for name in names)
-            if to < before:
-                again, dropped = again + len(page) - handled, dropped + handled
-            else:
-                skipped += len(page) - handled
-    return Effect(again, dropped, skipped)
-
-
-def _name(declared: Consumer | None, record: Record) -> tuple[str, str] | None:
-    """Returns (source, id) as the inbox stores them, or None if the record cannot be decoded."""
-    try:
-        format = declared.format if declared is not None else None
-        message = from_record(record) if format is None else format.message(record)
-    except Undecodable:
-        return None
-    return message.source, message.id
-
-
-def reset(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], actor: Actor) -> None:
-    """Sets the positions, and writes the audit row. Events that it skips do not count as missing."""
-    forward = [move for move in moves if move.to > max(move.lag.position, move.lag.low)]
-    notes = [
-        note
-        for topic in sorted({move.lag.topic for move in forward})
-        for note in _skipping(database.store.admin, broker, consumer, [one for one in forward if one.lag.topic == topic])
-    ]
-    for move in moves:
-        broker.set_position(consumer.group, RecordPosition(move.lag.topic, move.lag.partition, move.to))
-    for note in notes:
-        database.transact(note)
-    detail = {"moves": [move.as_json() for move in moves[:100]]}
-    database.transact(lambda: audit(database.store.admin, actor, "consumers reset", consumer.name, detail))
-
-
-def _skipping(admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Callable[[], Steps[None]]]:
-    """Returns the steps that record which events of one topic are skipped: their ids, or the time if they are too many.
-    A resent copy says nothing about its event: it may be for another consumer."""
-    topic, spans = moves[0].lag.topic, [(move.lag.partition, max(move.lag.position, move.lag.low), move.to) for move in moves]
-    by_time: list[Callable[[], Steps[None]]] = [partial(note_start, admin, consumer.id, topic, skipped=True)]
-    if not has_manifests(broker, topic):
-        return by_time
-    by_id: list[Callable[[], Steps[None]]] = []
-    looked_at = 0
-    for page in (page for span in spans for page in pages(broker, topic, *span)):
-        looked_at += len(page)
-        if looked_at > LOOKED_AT_MAX:
-            return by_time
-        names = [_name(None, record) for record in page if resent.find(record.headers) is None]
-        by_id.append(partial(note_dropped, admin, consumer.id, list(filter(None, names))))
-    return by_id

@@ -13,7 +13,7 @@ from bothends.codecs import manifests
 from bothends.core.gaps import text_of
 from bothends.core.times import rfc3339
 from bothends.service import Consumer
-from bothends.stores import verifying
+from bothends.stores import answered, verifying
 from bothends.stores.consumers import recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.kept import KeptTopic
@@ -301,11 +301,11 @@ def dismiss(admin: AdminSteps, name: str, actor: Actor) -> Steps[dict[str, int]]
             more=sum(count for origin, count, _ in gone.rows if origin == one.id),
         )
         if one.gaps:  # their events are unknown, so their whole time is given up
-            yield from verifying.note_start(admin, row.id, one.topic, skipped=True, ahead_s=one.until - now_s)
+            yield from answered.note_start(admin, row.id, one.topic, skipped=True, ahead_s=one.until - now_s)
             yield from verifying.verify_from(admin, row.id, one, one.until)
         for pages in (pages for origin, _, pages in gone.rows if origin == one.id):  # so that no later resend runs them
             names = [(one.source, id) for _, _, id in _events(manifests.decode_pages(pages))]
-            yield from verifying.note_dropped(admin, row.id, names)
+            yield from answered.note_dropped(admin, row.id, names)
     if any(counts.values()):
         yield from audit(admin, actor, "missing dismiss", row.name, counts)
     return counts

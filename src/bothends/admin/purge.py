@@ -24,13 +24,13 @@ from bothends.brokers.contract import Broker
 from bothends.config.settings import Settings
 from bothends.core.retention import inbox_keep_s
 from bothends.service import Consumer
-from bothends.stores import kept
+from bothends.stores import answered, kept
 from bothends.stores.carried_over import note_row
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import Seen, by_name, recorded, seen_row
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run
-from bothends.stores.verifying import start_row, unsettled_s
+from bothends.stores.verifying import unsettled_s
 
 __all__ = [
     "Purged",
@@ -303,7 +303,11 @@ def purge_forgotten(
             _batches(connection, table.replace("_", " "), purged, keep_going, partial(_delete, admin, text, consumer=one.id))
         if keep_going():
             text = "delete from {s}.meta where name like :rows"
-            for rows in (note_row(one.id), start_row(one.id, "%"), *(seen_row(kind, one.id, "%") for kind in get_args(Seen))):
+            for rows in (
+                note_row(one.id),
+                *answered.rows_of(one.id),
+                *(seen_row(kind, one.id, "%") for kind in get_args(Seen)),
+            ):
                 in_transaction(connection, partial(_delete, admin, text, rows=rows))
             text = "delete from {s}.consumers where id = :id and service = ''"
             in_transaction(connection, partial(_delete, admin, text, id=one.id))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from bothends.admin import consumers
+from bothends.admin import resets
 from bothends.admin.audit import Actor, Refused, audit
 from bothends.admin.console import Console, Database
 from bothends.brokers.contract import Broker, StartAt
@@ -51,10 +51,10 @@ def restart_consumers(console: Console, service: Service, actor: Actor) -> list[
             continue
         moves = [
             move
-            for move in consumers.moves(broker, row, consumer.topics, StartAt(), None)
+            for move in resets.moves(broker, row, consumer.topics, StartAt(), None)
             if not move.lag.low <= move.lag.position <= move.lag.high
         ]
         if moves:
-            consumers.reset(console.database(service), broker, row, moves, actor)
+            resets.reset(console.database(service), broker, row, moves, actor)
             found.append(row.name)
     return found

@@ -8,6 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from bothends.admin import consumers as operations
+from bothends.admin import resets
 from bothends.admin.audit import consumer_row
 from bothends.admin.console import actor, console
 from bothends.admin.purge import Purged, purge_forgotten
@@ -162,18 +163,18 @@ def reset_(
 ) -> None:
     """Set the position from which a consumer goes on. Stop its workers first. Messages that its inbox has are not handled
     again: they are dropped as copies."""
-    start = operations.target(to)
+    start = resets.target(to)
     with console(app_) as found:
         service, name = operations.of_worker(found, consumer)
         database, broker = found.database(service), found.answering_broker(service)
         row = database.ask(consumer_row(database.store.admin, name))
         declared = found.declared(name)
         topics = [topic] if topic else list(declared.topics if declared is not None else row.topics)
-        moves = operations.moves(broker, row, topics, start, partition)
-        effect = operations.effect(database, broker, row, declared, moves)
+        moves = resets.moves(broker, row, topics, start, partition)
+        effect = resets.effect(database, broker, row, declared, moves)
         if moves and not dry_run:
             ask(f"{name}: {_reset_effect(moves, effect)}. Set the position?", yes)
-            operations.reset(database, broker, row, moves, actor(by, reason))
+            resets.reset(database, broker, row, moves, actor(by, reason))
     if json:
         as_json({"consumer": name, "moves": [move.as_json() for move in moves], **effect._asdict(), "dry_run": dry_run})
         return
@@ -186,11 +187,15 @@ def reset_(
         say(f"{_reset_effect(moves, effect)}" + ("; nothing was changed" if dry_run else ""))
 
 
-def _reset_effect(moves: Sequence[operations.Move], effect: operations.Effect) -> str:
+def _reset_effect(moves: Sequence[resets.Move], effect: resets.Effect) -> str:
     parts = [amount(effect.again, "message") + " will be handled (not in the inbox)"]
+    if effect.forgotten:
+        parts.append(f"of which the inbox may have forgotten {effect.forgotten}, whose effects would happen again")
+    if effect.doubtful:
+        parts.append(f"{effect.doubtful} made dead letters, since the inbox may have forgotten them")
     if effect.dropped:
         parts.append(f"{effect.dropped} dropped as copies")
     if effect.skipped:
         parts.append(f"{effect.skipped} skipped, and never handled")
-    more = "" if effect.whole else f" (of the first {operations.LOOKED_AT_MAX} that were looked at)"
+    more = "" if effect.whole else f" (of the first {resets.LOOKED_AT_MAX} that were looked at)"
     return f"{amount(len(moves), 'partition')}: {', '.join(parts)}{more}"

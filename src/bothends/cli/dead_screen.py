@@ -25,7 +25,7 @@ _RESENT = {
     ),
     "maybe_handled": (
         (
-            "It was resent, and the inbox cannot tell whether it was handled before.",
+            "It is an old copy, and the inbox cannot tell whether it was handled before.",
             "Look for its effect: a redrive would repeat it.",
         ),
         "the effect is missing:",

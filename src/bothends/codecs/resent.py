@@ -9,11 +9,14 @@ from msgspec.structs import replace
 
 from bothends.message import Headers, Message
 
-__all__ = ["HEADER", "ID_PREFIX", "LATER_BYTES", "Resent", "bytes_of", "encode", "find", "hidden"]
+__all__ = ["HEADER", "ID_PREFIX", "LATER_BYTES", "RECOVERY", "RESTORE", "Resent", "bytes_of", "encode", "find", "hidden"]
 
 HEADER = "bothends-resent"
 ID_PREFIX = "resent:"
 """Begins the id of the outbox row that carries such a copy. The record has the event's own id."""
+RESTORE, RECOVERY = "restore", "recovery"
+"""Causes of records that no operator has sent, and that may be first deliveries: a relay has found the event in a restored
+backup, or the consumer reads it after its position was lost."""
 LATER_BYTES = 4_000
 """Most bytes of later ids in one header, about 80 of those that ``add`` makes. A relay may add a quarter of that."""
 
@@ -28,7 +31,7 @@ class Resent(msgspec.Struct, frozen=True, omit_defaults=True):
     copies that never run, and only ask how far the inbox has the key."""
 
     resend: Annotated[_Id, msgspec.Meta(max_length=64)]
-    """Names the operator's command."""
+    """Names the operator's command, or is ``RESTORE`` or ``RECOVERY``."""
     first: float
     """No consumer can have had the event before this time."""
     sent: float
@@ -46,8 +49,6 @@ class Resent(msgspec.Struct, frozen=True, omit_defaults=True):
     """The newest kept page that was searched for later events. The relay adds those published since, and removes this."""
     overtaken: bool = False
     """Whether the key has too many later events to ask for."""
-    rewound: bool = False
-    """Whether no operator has sent it: a restore has brought it back, and this may well be its first delivery."""
 
 
 _UNREADABLE = Resent("", first=0.0, sent=0.0, overtaken=True)

@@ -15,7 +15,7 @@ from bothends.relay.lease import RelayLease
 from bothends.relay.pipeline import FencedOff
 from bothends.relay.receipts import Receipts
 from bothends.relay.settings import RelaySettings
-from bothends.stores import Store, schema
+from bothends.stores import Store, restores, schema
 from bothends.stores.common.leases import BROKER, IDENTITY, broker_stamp
 from bothends.stores.connection import Connection
 from bothends.stores.contract import RelaySteps
@@ -51,6 +51,7 @@ class Relay:
         self._settings = settings or RelaySettings()
         self._receipts = Receipts(store, broker)
         self._former: int | None = None
+        self._has_registered = False
         self.turns = 0
         """Grows as long as the relay's thread is not stuck."""
 
@@ -137,6 +138,7 @@ class Relay:
                 self._receipts,
             )
             self._former = lease.me
+            self._has_registered = True
             outages.back(self._store.url, self._name)
             lease.serve(stop, ready, stop_timeout_s, self._turned)
             self._former = None
@@ -151,9 +153,12 @@ class Relay:
         schema.need(self._store, connection=connection)
 
     def _check_identity(self, steps: RelaySteps, connection: Connection) -> None:
-        """Makes the cursors fit if they were stored elsewhere: before a failover, an upgrade or a restore."""
+        """Makes the cursors fit if they were stored elsewhere: before a failover, an upgrade or a restore. Only the
+        operator's ``adopt`` tells of a restored SQLite file or disk."""
         identity = run(steps.leases.identity(), connection)
         if run(steps.leases.is_current(identity), steps.executor(connection)):
+            if self._settings.adopt and not self._has_registered:
+                run(restores.note_if_quiet(self._store.admin), steps.executor(connection))
             return
         connection.begin()
         try:

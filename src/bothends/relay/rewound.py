@@ -16,10 +16,12 @@ __all__ = ["marked"]
 
 
 def marked(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
-    """Returns ``rows``, with the header ``bothends-resent`` on each that the original may have published over an hour before
-    the restore. Raises ValueError if the headers of such a row cannot be read."""
-    last_seq = max(restore.last_seq for restore in known)
-    restored = {row[SEQ] for row in rows if row[SEQ] <= last_seq and row[TYPE] and row[TYPE] != manifests.TYPE}
+    """Returns ``rows``, with the header ``bothends-resent`` on each that the original may have published well before the
+    restore. Raises ValueError if the headers of such a row cannot be read."""
+    last_seq, until = max(restore.last_seq for restore in known), max(restore.until for restore in known)
+    restored = {
+        row[SEQ] for row in rows if row[SEQ] <= last_seq and row[TYPE] not in ("", manifests.TYPE) and added_at(row) < until
+    }
     if not restored:
         return rows
     due = yield from restores.due_times(texts, sorted(restored))
@@ -36,6 +38,6 @@ def _marked(row: Row, known: Sequence[Restore], due_s: float, now_s: float) -> R
     ]
     if not firsts:
         return row
-    header = resent.encode(resent.Resent("restore", first=min(firsts), sent=now_s, rewound=True))
+    header = resent.encode(resent.Resent(resent.RESTORE, first=min(firsts), sent=now_s))
     own = [] if row[HEADERS] is None else unpack_headers(row[HEADERS])
     return (*row[:HEADERS], pack_headers([header, *own]), *row[HEADERS + 1 :])  # a schema's two headers must stay the last

@@ -18,6 +18,7 @@ __all__ = [
     "Seen",
     "applications",
     "by_name",
+    "functions_of",
     "recorded",
     "seen",
     "seen_row",
@@ -109,6 +110,15 @@ def seen(texts: SqlTexts, kind: Seen, consumer: int) -> Steps[dict[str, float]]:
         most=SEEN_MAX,
     )
     return {name.removeprefix(first): max(0.0, now - float(at)) for name, at, now in found.rows}
+
+
+def functions_of(texts: SqlTexts, consumer: int) -> Steps[dict[str, dict[str, float]]]:
+    """Returns by type the names of the functions that the consumer has had for it, with the seconds since their last start."""
+    found: dict[str, dict[str, float]] = {}
+    for name, age_s in (yield from seen(texts, "handler", consumer)).items():
+        type_, _, function = name.rpartition(" ")
+        found.setdefault(type_, {})[function] = age_s
+    return found
 
 
 def applications(texts: SqlTexts, consumer: int) -> Steps[list[str]]:

@@ -9,10 +9,10 @@ from bothends.stores import dated_rows
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
-__all__ = ["RECENT_S", "Restore", "due_times", "note", "quiet_since", "recorded"]
+__all__ = ["RECENT_S", "Restore", "due_times", "note", "note_if_quiet", "quiet_since", "recorded"]
 
-RECENT_S = 3_600.0
-"""Seconds within which a copy counts as a repeat after a crash, which every inbox knows."""
+RECENT_S = 300.0
+"""Seconds within which a copy counts as a repeat after a crash, which every inbox knows. A failover takes less."""
 _ROW = "restored:"
 _RESTORES_MAX = 10
 
@@ -36,8 +36,16 @@ def quiet_since(texts: SqlTexts) -> Steps[float | None]:
 
 
 def note(texts: SqlTexts, last_seq: int, since: float) -> Steps[None]:
-    """Inside."""
+    """Must be called before a relay stores a cursor."""
     yield from dated_rows.write(texts, f"{_ROW}{last_seq}:{since:.0f}", [last_seq, since])
+
+
+def note_if_quiet(texts: SqlTexts) -> Steps[None]:
+    """Does the same for all events that wait now, if no relay has worked lately."""
+    if (since := (yield from quiet_since(texts))) is not None:
+        highest = " union all ".join(f"select max(seq) as seq from {{s}}.{table}" for table in ("outbox", "held", "delayed"))
+        if (last_seq := (yield texts.sql(f"select max(seq) from ({highest}) tables")).rows[0][0]) is not None:
+            yield from note(texts, last_seq, since)
 
 
 def recorded(texts: SqlTexts) -> Steps[list[Restore]]:

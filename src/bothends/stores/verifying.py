@@ -12,20 +12,14 @@ import msgspec
 from bothends.codecs import manifests
 from bothends.codecs.manifests import Manifest, Page
 from bothends.core.gaps import Gap, filled, opened
-from bothends.stores import dated_rows
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
 __all__ = [
     "Open",
     "Source",
-    "Start",
     "absent",
     "checked",
-    "is_dropped",
-    "note_dropped",
-    "note_no_inbox",
-    "note_start",
     "open_manifests",
     "pending",
     "probed",
@@ -33,14 +27,12 @@ __all__ = [
     "record_probe",
     "settle",
     "sources",
-    "start_row",
-    "starts",
     "unsettled_s",
     "verify_from",
+    "verify_from_now",
 ]
 
 _ROWS_MAX = 10_000
-NO_INBOX_S = 30.0
 _AWAY_S = 60.0
 """Seconds without a worker that compares, after which a source's silence counts anew."""
 
@@ -75,59 +67,7 @@ class Open(NamedTuple):
     pages: list[Page]
 
 
-class Start(NamedTuple):
-    """When a consumer began to read a topic, or was last moved forward in it."""
-
-    at: float
-    skipped: bool
-    """Whether earlier events have no inbox row by an operator's choice, or because the consumer wrote none."""
-
-
-# What workers and operators note for the comparison
-
-
-def start_row(consumer: int, topic: str) -> str:
-    return f"reads:{consumer}:{topic}"
-
-
-def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = False, ahead_s: float = 0.0) -> Steps[None]:
-    """Alone or inside. Records the time ``ahead_s`` seconds from now, unless a later one is recorded."""
-    was = (yield from starts(texts, consumer)).get(topic, Start(0.0, False))
-    now_s = (yield texts.sql("select {unix}")).rows[0][0]
-    yield from dated_rows.write(texts, start_row(consumer, topic), [skipped or was.skipped, max(was.at, now_s + ahead_s)])
-
-
-def note_no_inbox(texts: SqlTexts, consumer: int, topics: Sequence[str]) -> Steps[None]:
-    """Records that a worker handles events whose ids the inbox will not have. A later release must not take them for lost.
-    Must be called at its start, and every ten seconds while it handles any."""
-    for topic in filter(manifests.has_manifests, topics):
-        yield from note_start(texts, consumer, topic, skipped=True, ahead_s=NO_INBOX_S)
-
-
-def starts(texts: SqlTexts, consumer: int) -> Steps[dict[str, Start]]:
-    """Has no entry for a topic that the consumer has read since its first start, unless the broker has given it an id."""
-    found = yield from dated_rows.read(texts, start_row(consumer, ""), _ROWS_MAX)
-    return {row.name.removeprefix(start_row(consumer, "")): Start(row.fields[1], row.fields[0]) for row in found}
-
-
-def note_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
-    """Inside. Records messages (source, id) that need no inbox row: an upcaster has dropped them, or an operator has."""
-    yield texts.change(
-        "insert into {s}.dropped (consumer, id, source, at) select :consumer, id, source, {unix} "
-        "from {rows:names id text, source text} where true order by id, source on conflict do nothing",
-        consumer=consumer,
-        names=json.dumps([{"source": source, "id": id} for source, id in names], ensure_ascii=False),
-    )
-
-
-def is_dropped(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[bool]:
-    found = yield texts.sql(
-        "select 1 from {s}.dropped where consumer = :consumer and id = :id and source = :source",
-        consumer=consumer,
-        source=name[0],
-        id=name[1],
-    )
-    return bool(found.rows)
+# Probes of resends
 
 
 def probed(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes) -> Steps[tuple[int, int]]:
@@ -296,6 +236,15 @@ def verify_from(texts: SqlTexts, consumer: int, of: Source, since: float) -> Ste
         source=of.source,
         outbox=of.outbox,
         since=since,
+    )
+
+
+def verify_from_now(texts: SqlTexts, consumer: int, topic: str) -> Steps[None]:
+    """Inside. Records that the comparisons so far have left out events of this topic that the consumer may yet get."""
+    yield texts.change(
+        "update {s}.sources set since = until where consumer = :consumer and topic = :topic and since < until",
+        consumer=consumer,
+        topic=topic,
     )
 
 

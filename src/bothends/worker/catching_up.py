@@ -19,6 +19,8 @@ _MARKS_MAX = 1_000
 
 
 class CatchingUp(Protocol):
+    has_positions: bool
+
     def passed(self, newest: int, now: float) -> int:
         """Returns the id up to which absent events of manifests will not come any more. ``newest`` is the id of the newest
         manifest that has arrived, ``now`` is in monotonic seconds. Raises PublishError."""
@@ -42,6 +44,8 @@ class _Ends(NamedTuple):
 class ByPositions:
     """For a log: notes the ends of the topics, and waits until the stored positions have reached them. The answer comes
     ``delay_s`` later, when workers have reported which types they have ignored."""
+
+    has_positions = True
 
     def __init__(self, broker: Broker, group: str, topics: Sequence[str], delay_s: float) -> None:
         self._broker, self._group, self._topics, self._delay_s = broker, group, topics, delay_s
@@ -87,6 +91,8 @@ class ByQuiet:
 
     ``keeps_up`` returns whether this worker has found nothing to read since the last call, and no worker is stuck. Steady
     traffic leaves no such moment, so it is told whether the newest manifest's events have lately all been there."""
+
+    has_positions = False
 
     def __init__(
         self,

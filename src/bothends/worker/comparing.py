@@ -1,16 +1,16 @@
-"""Compares a consumer's manifests with its inbox. An absent event is *missing* once the consumer has caught up, unless there is
-a reason why it has no inbox row (ADR 56)."""
+"""Compares a consumer's manifests with its inbox. An absent event is *missing* once the consumer has caught up, if the consumer
+answers for it (ADR 56)."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import partial
 
 from bothends.admin.audit import in_transaction
 from bothends.codecs.manifests import Page, count_of
 from bothends.service import Consumer
-from bothends.stores import Store, kept, verifying
-from bothends.stores.blind_spots import BlindSpots, blind_spots
+from bothends.stores import Store, verifying
+from bothends.stores.answered import Answered, answered
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import seen
 from bothends.stores.steps import Steps, run
@@ -44,6 +44,7 @@ class Comparison:
         )
         self._types: set[str] = set()
         """The types that this worker handles, or that one of another release has handled lately."""
+        self._paused = False
         self._sources: dict[int, Source] = {}
         self._of_others: list[int] = []
         """The sources in topics that only workers of another release read. They compare these."""
@@ -93,7 +94,8 @@ class Comparison:
     def _learn(self) -> Steps[None]:
         admin, number = self._admin, self._number
         self._sources = {one.id: one for one in (yield from verifying.sources(admin, number))}
-        now_s = yield from kept.now_s(admin)
+        found = yield admin.sql("select {unix}, exists (select 1 from {s}.consumers where id = :id and paused)", id=number)
+        now_s, self._paused = found.rows[0]
         self._of_others = [
             one.id
             for one in self._sources.values()
@@ -108,20 +110,17 @@ class Comparison:
         unverified = 0
         left: list[Page] = []
         if source is not None and (one.missing or source.topic in self._consumer.topics):
-            wanted = [
-                id
-                for _, by_type in one.pages
-                for type_, ids in by_type.items()
-                if one.missing or type_ in self._types
-                for id in ids
-            ]
-            absent = run(verifying.absent(self._admin, self._number, source.source, wanted), connection) if wanted else set()
-            left = _only(one.pages, lambda at, type_, id: id in absent) if absent else []
-            if len(absent) < len(set(wanted)) and not one.missing:
-                self._catching_up.arrived(one.id, whole=not absent)
+            handled = {type_ for _, by_type in one.pages for type_ in by_type if one.missing or type_ in self._types}
+            absent = self._absent(connection, one, source, handled)
+            # The next release may have a handler for the others, as long as the consumer has not read past them.
+            others = any(type_ not in handled for _, by_type in one.pages for type_ in by_type)
+            others_wait = others and self._catching_up.has_positions and (self._paused or not final)
+            final = final and not others_wait
+            if absent or others_wait:
+                left = _only(one.pages, lambda at, type_, id: id in absent if type_ in handled else others_wait)
             if final and left:
-                spots = run(blind_spots(self._admin, self._number), connection)
-                left, unverified = self._without_excuse(left, source, spots)
+                owed = self._owed(left, source, run(answered(self._admin, self._number), connection))
+                left, unverified = owed, count_of(left) - count_of(owed)
         else:
             unverified = count_of(one.pages)
         if final or count_of(left) < count_of(one.pages):
@@ -139,13 +138,21 @@ class Comparison:
             )
         return 0 if final else count_of(left)
 
-    def _without_excuse(self, pages: list[Page], source: Source, spots: BlindSpots) -> tuple[list[Page], int]:
-        """Returns the events that are missing, and the number of those that cannot be verified."""
-        late = self._catching_up.began_late(source.topic)
-        start_at = max(spots.skipped_until(source.topic), spots.start(source.topic).at if late else 0.0)
-        until = max(spots.purged_until, start_at + _START_S if source.began < start_at else 0.0)
-        left = _only(pages, lambda at, type_, id: at > max(until, spots.ignored.get(type_, 0.0) + _START_S))
-        return left, count_of(pages) - count_of(left)
+    def _absent(self, connection: Connection, one: Open, source: Source, types: Container[str]) -> set[str]:
+        wanted = [id for _, by_type in one.pages for type_, ids in by_type.items() if type_ in types for id in ids]
+        absent = run(verifying.absent(self._admin, self._number, source.source, wanted), connection) if wanted else set()
+        if len(absent) < len(set(wanted)) and not one.missing:
+            self._catching_up.arrived(one.id, whole=not absent)
+        return absent
+
+    def _owed(self, pages: list[Page], source: Source, record: Answered) -> list[Page]:
+        """Returns those of these events for which the consumer answers, and which the broker had when it began."""
+        began = record.start(source.topic).at if self._catching_up.began_late(source.topic) else 0.0
+        since = {}
+        for type_ in {type_ for _, by_type in pages for type_ in by_type}:
+            clocked = max(began, record.clocked(source.topic, type_))
+            since[type_] = max(record.since(source.topic, type_), clocked + _START_S if source.began < clocked else 0.0)
+        return _only(pages, lambda at, type_, id: at > since[type_])
 
 
 def _only(pages: list[Page], keep: Callable[[float, str, str], bool]) -> list[Page]:

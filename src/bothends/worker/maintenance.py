@@ -21,9 +21,9 @@ from bothends.core.states import Outcome
 from bothends.errors import ConfigError
 from bothends.handling.transactions.planning import plan
 from bothends.stores import schema
+from bothends.stores.answered import note_no_inbox
 from bothends.stores.common.sessions import Session
 from bothends.stores.steps import Steps, drive, run
-from bothends.stores.verifying import note_no_inbox
 from bothends.telemetry import logs, outages
 from bothends.worker.heartbeat import Heartbeat
 from bothends.worker.identity import application_of

@@ -9,12 +9,12 @@ from collections.abc import Callable, Collection, Sequence
 from bothends.brokers.contract import Lag
 from bothends.errors import ConfigError
 from bothends.events import queue_of
-from bothends.service import Consumer, Handler, name_of
-from bothends.stores.consumers import Recorded, applications, seen
+from bothends.service import Consumer, Handler, Service, name_of
+from bothends.stores.consumers import Recorded, applications, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["check_moves", "handler_names"]
+__all__ = ["check_moves", "declared_as", "handler_names"]
 
 _RECENT_S = 7 * 86_400.0
 """Seconds for which a handler whose name is not recorded counts as the same one."""
@@ -71,14 +71,10 @@ def _had_it(
     age_s = (yield from seen(admin, "received", other.id)).get(type_)
     if handler.event.command:  # by default its topic has its name; a worker that is killed may not have reported the type
         return math.inf if age_s is None and type_ == topic else age_s
-    today = [
-        one
-        for one in consumer.service.consumers.values()
-        if not other.names.isdisjoint((prefix + one.name, *one.former_names(prefix)))
-    ]
+    today = declared_as(consumer.service, prefix, other)
     if age_s is None or other.service != consumer.service.name or any(type_ in one.handlers for one in today):
         return None
-    names = yield from _functions(admin, other, type_)
+    names = (yield from functions_of(admin, other.id)).get(type_)
     is_same = name_of(handler.function) in names if names else bool(today) and age_s < _RECENT_S
     return age_s if is_same else None
 
@@ -96,13 +92,14 @@ def _placed(admin: AdminSteps, own: Recorded, handler: Handler, topic: str) -> S
         for age_s, detail in resets.rows
         if any(move["topic"] == topic for move in json.loads(detail).get("moves", ()))
     ]
-    return min([math.inf, *ages_s, *(yield from _functions(admin, own, handler.event.type)).values()])
+    return min([math.inf, *ages_s, *(yield from functions_of(admin, own.id)).get(handler.event.type, {}).values()])
 
 
-def _functions(admin: AdminSteps, row: Recorded, type_: str) -> Steps[dict[str, float]]:
-    """Returns the names of the functions that a consumer has had for a type, with the seconds since their last start."""
-    found = yield from seen(admin, "handler", row.id)
-    return {name.rpartition(" ")[2]: age_s for name, age_s in found.items() if name.rpartition(" ")[0] == type_}
+def declared_as(service: Service, prefix: str, row: Recorded) -> list[Consumer]:
+    """Returns the consumer of today's code that goes on with this row, or none."""
+    return [
+        one for one in service.consumers.values() if not row.names.isdisjoint((prefix + one.name, *one.former_names(prefix)))
+    ]
 
 
 def _read_from_the_past(admin: AdminSteps, consumer: Consumer, own: Recorded | None) -> Steps[set[str]]:

@@ -6,13 +6,14 @@ The poll thread does this, on a connection that it closes again.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 
 from bothends.admin.missing import cannot_verify
 from bothends.admin.purge import keep_of, note_purgeable
-from bothends.brokers.contract import Broker, DatabaseId, StartAt
+from bothends.brokers.contract import Broker, DatabaseId, Lag, StartAt
 from bothends.brokers.queue.refusing import check_consumer
 from bothends.config.urls import address_of
 from bothends.deprecated.retry_mode import asks_to_block
@@ -21,13 +22,14 @@ from bothends.handling.running.sqlalchemy_orm import check_factory
 from bothends.registry import Registry
 from bothends.service import Consumer
 from bothends.stores import Store, schema
+from bothends.stores.answered import Recovery, note_no_inbox, note_recovery, recoveries
 from bothends.stores.carried_over import Carried
 from bothends.stores.common.sequences import after_absence
-from bothends.stores.consumers import recorded
+from bothends.stores.consumers import functions_of, recorded
 from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.steps import Steps, run
-from bothends.stores.verifying import note_no_inbox
 from bothends.telemetry import logs
+from bothends.worker.beginnings import Beginnings
 from bothends.worker.carrying_over import CarryOver
 from bothends.worker.moved_handlers import check_moves, handler_names
 from bothends.worker.renaming import row_of
@@ -47,6 +49,10 @@ class Registration:
     """Set if the consumer was carried over from the release ``deacb9c``."""
     now_s: float
     """The database's time, in Unix seconds."""
+    recovered: dict[str, Recovery]
+    """By topic. ``claim`` may add to it, before any record is read."""
+    former_types: frozenset[str]
+    """The types for which another release of the consumer has had a handler, and this one has none."""
 
 
 def check(consumer: Consumer, broker: Broker, registry: Registry | None, *, has_loop: bool) -> None:
@@ -103,6 +109,8 @@ def register(
             if not all(go_on() for _ in carry_over.steps()):
                 return None
             carried = carry_over.note
+        beginnings = Beginnings(store.admin, consumer, prefix, known, there)
+        beginnings.ask_broker(broker, group, partial(run, executor=connection))
         connection.begin()
         run(store.markers.lock_consumer(consumer.name), connection)
         row = run(
@@ -120,6 +128,7 @@ def register(
             connection,
         )
         if consumer.topics:
+            run(beginnings.note(row.id), connection)
             run(inbox.saw(row.id, "handler", handler_names(consumer)), connection)
         # A release that knew no manifests may have run it without an inbox.
         if cannot_verify(consumer) or (row.processed and not run(_has_inbox_rows(store, row.id), connection)):
@@ -131,7 +140,9 @@ def register(
             run(note_purgeable(store.admin, row.id, keep_s), connection)
         run(inbox.wake_schema(row.id), connection)
         run(note_start(store, row.id, name, database), connection)
-        return Registration(row, database, carried, run(inbox.consumed(row.id, 0), connection).now_s)
+        recovered = run(recoveries(store.admin, row.id), connection)
+        former = frozenset(run(functions_of(store.admin, row.id), connection)).difference(consumer.handlers)
+        return Registration(row, database, carried, run(inbox.consumed(row.id, 0), connection).now_s, recovered, former)
     finally:
         connection.rollback()
         connection.close()
@@ -149,10 +160,10 @@ def _has_inbox_rows(store: Store, consumer: int) -> Steps[bool]:
     return bool((yield store.admin.sql("select 1 from {s}.inbox where consumer = :id limit 1", id=consumer)).rows)
 
 
-def claim(registration: Registration, topics: Sequence[str], broker: Broker) -> tuple[str, StartAt]:
+def claim(registration: Registration, consumer: Consumer, store: Store, broker: Broker) -> tuple[str, StartAt]:
     """Claims the consumer group. Returns the id of the broker's cluster, and where partitions without a position begin.
     Raises PositionLost if the broker has forgotten the positions of a consumer that has run."""
-    row = registration.row
+    row, topics = registration.row, consumer.topics
     broker.ping(_PING_S)  # a client subscribes to a broker that is away without an error
     broker.claim(row.group, registration.database)
     cluster = broker.cluster_id()
@@ -166,7 +177,21 @@ def claim(registration: Registration, topics: Sequence[str], broker: Broker) -> 
             for lag in lags:
                 if row.broker not in ("", cluster) or not before or before.get(lag.topic) == now.get(lag.topic):
                     raise PositionLost(lag.topic, lag.partition, position=-1, low=lag.low, high=lag.high)
+        if consumer.inbox:
+            _note_lost_topics(registration, store, lags)
     known = frozenset(() if row.first else row.topic_ids)
     if row.start_at in ("earliest", "latest"):
         return cluster, StartAt("earliest" if row.start_at == "earliest" else "latest", known)
     return cluster, StartAt(datetime.fromisoformat(row.start_at), known)
+
+
+def _note_lost_topics(registration: Registration, store: Store, lags: Sequence[Lag]) -> None:
+    """A topic that the consumer has known, and that has no position, is read from its start. It may have been empty until now,
+    or a restore may have taken the position, so its records are treated as old copies."""
+    row, placed = registration.row, {lag.topic for lag in lags if lag.position >= 0}
+    if lost := [lag for lag in lags if lag.unread and lag.topic not in placed and lag.topic in row.topic_ids]:
+        with closing(store.connect(name=f"bothends {row.group} start")) as connection:
+            for topic in sorted({lag.topic for lag in lost}):
+                partitions = [lag.partition for lag in lost if lag.topic == topic]
+                run(note_recovery(store.admin, row.id, topic, lost=partitions), connection)
+            registration.recovered.update(run(recoveries(store.admin, row.id), connection))

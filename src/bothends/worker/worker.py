@@ -232,7 +232,8 @@ class Worker:
             pace=Pace(self._transaction_s, timed=self._timed),
             registry=self._registry,
             pipeline=self.store.dialect.pipelines,
-            on_queues=not self.broker.features.positions,
+            recovered=registration.recovered,
+            former_types=registration.former_types,
         )
         check_middleware(config)
         self._registration = registration
@@ -248,7 +249,7 @@ class Worker:
 
     def _subscribe(self) -> None:
         self._crew.watch()  # retries run while the broker is away
-        self._broker_id, self._start_at = claim(self._registration, self.consumer.topics, self.broker)
+        self._broker_id, self._start_at = claim(self._registration, self.consumer, self.store, self.broker)
         self._join()
         self.reads_as = self._registration.row
 

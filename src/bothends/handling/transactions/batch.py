@@ -19,7 +19,7 @@ from bothends.handling.transactions.commands import Commands, Control, Released,
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.dead_topics import redriven
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
-from bothends.handling.transactions.resent import objection, pass_over, record_probes
+from bothends.handling.transactions.resent import mark_recovered, objection, pass_over, record_probes
 from bothends.handling.transactions.schemas import fetch_schemas
 from bothends.handling.transactions.sequences import out_of_turn
 from bothends.handling.transactions.suspects import Name
@@ -39,6 +39,8 @@ class Batch(HandlerTransaction):
     def __init__(self, config: ConsumerConfig, deliveries: Sequence[Delivery], duplicates: Container[Name] = ()) -> None:
         super().__init__(config)
         self.deliveries = deliveries
+        if config.recovered:
+            mark_recovered(config, deliveries)
         self._resent = any([delivery.resent is not None for delivery in deliveries])
         self._duplicates = duplicates
         """Messages that were in the inbox a moment ago."""

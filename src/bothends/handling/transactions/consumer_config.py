@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -12,6 +12,7 @@ from bothends.handling.transactions.suspects import CrashSuspects
 from bothends.handling.transactions.verdict import Silence
 from bothends.registry import Registry
 from bothends.stores import Store
+from bothends.stores.answered import Recovery
 from bothends.stores.carried_over import Carried, id_name
 
 if TYPE_CHECKING:
@@ -53,8 +54,10 @@ class ConsumerConfig:
     """Set if the consumer was carried over from the release ``deacb9c``."""
     prefix: str = ""
     """The setting ``group_prefix``."""
-    on_queues: bool = False
-    """Whether its broker has queues, which give a new consumer no earlier events."""
+    recovered: Mapping[str, Recovery] = field(default_factory=dict)
+    """By topic, the records that it reads again because the broker has lost its position."""
+    former_types: frozenset[str] = frozenset()
+    """The types for which another release of the consumer has had a handler, and this one has none."""
 
     @property
     def id_name(self) -> str:

@@ -90,7 +90,7 @@ class Delivery(msgspec.Struct, eq=False):
     dropped: bool = False
     """Whether an upcaster has dropped its event."""
     resent: Resent | None = None
-    """Set if an operator has sent this copy again."""
+    """Set if it may be an old copy."""
     _hide: Callable[[str], str] | None = None
     name: tuple[str, str] = ("", "")
     """(source, id), by which the inbox recognises copies."""

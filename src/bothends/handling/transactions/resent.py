@@ -1,36 +1,50 @@
-"""Decides whether an event that an operator has resent may run (ADR 56).
+"""Decides whether an old copy may run: one of a resend, of a restored backup, or of a recovery (ADR 56).
 
-It runs only if the inbox proves that it is new, and that no later event of its key has come. Otherwise it is a dead letter,
-about which a person decides.
+It runs only if the consumer answers for its event and the inbox lacks it, and if no later event of its key has come. Otherwise
+it is a dead letter, about which a person decides.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from bothends.codecs.resent import Resent
+from bothends.codecs.resent import RECOVERY, RESTORE, Resent
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.stores import verifying
-from bothends.stores.blind_spots import blind_spots
+from bothends.stores import answered, verifying
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
-__all__ = ["LATE", "UNPROVEN", "objection", "pass_over", "record_probes"]
+__all__ = ["LATE", "UNPROVEN", "mark_recovered", "objection", "pass_over", "record_probes"]
 
 LATE, UNPROVEN = "late", "maybe_handled"
 """Reasons of dead letters."""
 _LATE_FIX = 'redrive it if it may run after them; consumer(late="run") always lets it'
 _UNPROVEN_FIX = "redrive it only if its effect is missing"
+_CAUSES = {RESTORE: "it waited in a restored backup", RECOVERY: "it was read after the position was lost"}
 
 Name = tuple[str, str]
 
 
-def pass_over(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
-    """Marks the copies that never run: probes, and those that are for other consumers."""
+def mark_recovered(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
+    """Marks the records that the consumer may have read before the broker lost its position."""
     for delivery in deliveries:
-        if delivery.resent is not None and (delivery.resent.probe or not _is_for(config, delivery.resent)):
+        origin, at_s = delivery.record.origin, delivery.record.timestamp_ms / 1000
+        recovery = config.recovered.get(origin.topic)
+        if delivery.resent is None and recovery and origin.partition in recovery.partitions and 0 < at_s <= recovery.until:
+            delivery.resent = Resent(RECOVERY, first=at_s, sent=0.0)
+
+
+def pass_over(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
+    """Marks the copies that never run: probes, and those that are for other consumers. A copy that was sent for this consumer
+    is not passed over because its handler has left: the event may be missing."""
+    for delivery in deliveries:
+        if (resent := delivery.resent) is None:
+            continue
+        if resent.probe or not _is_for(config, resent):
             delivery.decoded, delivery.problem = DecodeResult.IGNORE, None
+        elif resent.to is not None and delivery.message is not None and delivery.message.type in config.former_types:
+            delivery.decoded = DecodeResult.BROKEN
 
 
 def _is_for(config: ConsumerConfig, resent: Resent) -> bool:
@@ -68,10 +82,9 @@ def objection(
     consumer, resent = config.consumer, delivery.resent
     if resent is None or consumer.built_in:  # a request's row recognises copies of its reply
         return None
-    if resent.rewound and not consumer.inbox:  # it has chosen to run copies rather than to prove anything
-        return None
     if (why := (yield from _unproven(config, delivery, resent))) is not None:
-        return UNPROVEN, f"it was resent, and may have been handled before: {why}; {_UNPROVEN_FIX}"
+        how = _CAUSES.get(resent.resend, "it was resent")
+        return UNPROVEN, f"{how}, and may have been handled before: {why}; {_UNPROVEN_FIX}"
     key = delivery.record.key
     if key is None or consumer.late == "run" or delivery.sequence is not None:  # versions keep their own order
         return None
@@ -91,25 +104,31 @@ def objection(
 
 def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent) -> Steps[str | None]:
     """Returns why the lack of an inbox row does not prove that the event is new, or None."""
-    consumer, topic, headers = config.consumer, delivery.record.origin.topic, dict(delivery.record.headers)
-    if not consumer.inbox or (consumer.at_most_once and not resent.rewound):
-        return f"this consumer has {'at_most_once=True' if consumer.at_most_once else 'inbox=False'}"
-    own_name = tuple(part.encode(errors="replace") for part in delivery.name)
-    if not resent.rewound and (consumer.format is not None or (headers.get("ce_source"), headers.get("ce_id")) != own_name):
-        return "this consumer's format= may have given it another id"
+    consumer, admin, headers = config.consumer, config.store.admin, dict(delivery.record.headers)
+    type_ = "" if delivery.message is None else delivery.message.type
+    if type_ in config.former_types:
+        return "this consumer has no handler for it any more, and another may have"
+    if not consumer.inbox:  # it takes repeats by choice, and after an outage every waiting event comes from a "restore"
+        return None if resent.resend == RESTORE else "this consumer has inbox=False"
     if not resent.resend:
         return "its header bothends-resent cannot be read"
-    admin = config.store.admin
-    spots = yield from blind_spots(admin, config.number)
-    first = resent.first - max(0.0, resent.sent - spots.now_s)
-    if spots.purged_until and not first > spots.purged_until:
+    record = yield from answered.answered(admin, config.number)
+    first = resent.first - max(0.0, resent.sent - record.now_s)
+    if record.purged_until and not first > record.purged_until:
         return "the inbox has been purged of its time"
-    if first <= max(spots.skipped_until(topic), spots.first_start if config.on_queues else -1.0):
-        return "at its time this consumer had not begun, had no inbox, or was reset forward, or that time was dismissed"
-    if delivery.message is not None and first <= spots.ignored.get(delivery.message.type, -1.0):
-        return "at its time this consumer had no handler for it"
-    if (yield from verifying.is_dropped(admin, config.number, delivery.name)):
-        return "an operator has skipped or dismissed it, or an upcaster has dropped it"
+    own_name = tuple(part.encode(errors="replace") for part in delivery.name)
+    if consumer.at_most_once or consumer.format is not None or (headers.get("ce_source"), headers.get("ce_id")) != own_name:
+        if resent.resend in _CAUSES:  # the record is unchanged, so the inbox knows it by the same id
+            return None
+        return (
+            "this consumer has at_most_once=True"
+            if consumer.at_most_once
+            else "this consumer's format= may have given it another id"
+        )
+    if not first > record.since(delivery.record.origin.topic, type_):
+        return "at its time this consumer had not begun, had no inbox or no handler for it, or was moved past it"
+    if (yield from answered.is_dropped(admin, config.number, delivery.name)):
+        return "it was passed over: it had no handler, an upcaster has dropped it, or an operator has skipped or dismissed it"
     return None
 
 

@@ -18,9 +18,9 @@ from bothends.handling.transactions.dead_topics import copy_of
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.replies import send_replies, store_replies
 from bothends.handling.transactions.sequences import OutOfTurn, record_versions
+from bothends.stores.answered import note_dropped
 from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.stores.steps import Steps
-from bothends.stores.verifying import note_dropped
 from bothends.telemetry import logs
 
 __all__ = ["PendingWrites", "add_emitted"]

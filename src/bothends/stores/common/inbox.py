@@ -7,12 +7,12 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from bothends.events import QUEUE_DELETED
+from bothends.stores.answered import note_start
 from bothends.stores.common.parking import Name, ParkingSteps
 from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, Recorded, Seen, applications, by_name, recorded, seen_row
 from bothends.stores.inbox_types import Admitted, Consumed, Entry, Known, OpenRun, RegisteredConsumer
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql, Steps
-from bothends.stores.verifying import note_start
 from bothends.system.processes import lives
 
 __all__ = ["InboxSteps"]

@@ -1,0 +1,181 @@
+"""Sets a consumer's positions, and predicts what that does."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from datetime import datetime
+from functools import partial
+from typing import NamedTuple
+
+from bothends.admin.audit import Actor, audit
+from bothends.admin.console import Database
+from bothends.admin.consumers import as_carried
+from bothends.admin.records import pages
+from bothends.admin.topics import has_manifests
+from bothends.brokers.contract import Broker, Lag, Partition, StartAt
+from bothends.codecs import resent
+from bothends.codecs.cloudevents import from_record
+from bothends.errors import ConfigError, Undecodable
+from bothends.message import Record, RecordPosition
+from bothends.service import Consumer
+from bothends.stores import answered
+from bothends.stores.carried_over import carried
+from bothends.stores.consumers import Recorded
+from bothends.stores.contract import AdminSteps
+from bothends.stores.steps import Steps
+
+__all__ = ["LOOKED_AT_MAX", "Effect", "Move", "effect", "moves", "reset", "target"]
+
+LOOKED_AT_MAX = 100_000
+"""Largest number of records that are read to predict the result of a reset."""
+
+
+class Move(NamedTuple):
+    """One partition, and the offset to which its position moves."""
+
+    lag: Lag
+    to: int
+
+    def as_json(self) -> dict[str, object]:
+        return self.lag.as_json() | {"to": self.to}
+
+    def recovers(self, consumer: Recorded) -> bool:
+        """Returns whether the broker has lost the position, so that nobody knows which of its records the consumer has read."""
+        return self.lag.topic in consumer.topics and not 0 <= self.lag.position <= self.lag.high
+
+
+class Effect(NamedTuple):
+    """Counts what a reset would do with the records between the old and the new positions."""
+
+    again: int = 0
+    """Will be handled, although they are before the old position."""
+    dropped: int = 0
+    """Will be read again and dropped, since the inbox has them."""
+    skipped: int = 0
+    """Will never be handled."""
+    whole: bool = True
+    """Whether all records were read, within the limit."""
+    forgotten: int = 0
+    """Are among ``again``, and so old that the inbox may have forgotten them."""
+    doubtful: int = 0
+    """Are as old, and become dead letters, since the position was lost."""
+
+
+def target(text: str) -> StartAt | int:
+    """Parses ``earliest``, ``latest``, an offset, or a time with its zone. Raises ConfigError for anything else."""
+    if text == "earliest" or text == "latest":
+        return StartAt("earliest" if text == "earliest" else "latest")
+    if text.isascii() and text.isdecimal() and len(text) < 19:
+        return int(text)
+    try:
+        at = datetime.fromisoformat(text)
+    except ValueError:
+        at = None
+    if at is None or at.tzinfo is None:
+        raise ConfigError(
+            f"a position is earliest, latest, an offset, or a time with its zone, as 2026-03-01T12:00:00Z; not {text!r}"
+        )
+    return StartAt(at)
+
+
+def moves(broker: Broker, consumer: Recorded, topics: Sequence[str], to: StartAt | int, partition: int | None) -> list[Move]:
+    """Returns the old and the new position of each partition that is not yet at the target."""
+    lags = [lag for lag in broker.lag(consumer.group, topics) if partition in (None, lag.partition)]
+    if not lags:
+        raise ConfigError(f"the broker has no such partition of {', '.join(topics) or 'any topic'}")
+    if isinstance(to, int):
+        if len(lags) > 1:
+            raise ConfigError("an offset means one partition: add --topic and --partition")
+        [lag] = lags
+        if not lag.low <= to <= lag.high:
+            raise ConfigError(f"{lag.topic}[{lag.partition}] has the offsets {lag.low} to {lag.high}, not {to}")
+        for first, end in lag.gaps:
+            if first < to < end:
+                raise ConfigError(f"{lag.topic}[{lag.partition}] has no offset {to}: its offsets leap from {first} to {end}")
+        starts = {Partition(lag.topic, lag.partition): to}
+    else:
+        starts = broker.starts(topics, to)
+    found = [Move(lag, starts[Partition(lag.topic, lag.partition)]) for lag in lags]
+    return [move for move in found if move.lag.position != move.to]
+
+
+def effect(database: Database, broker: Broker, consumer: Recorded, declared: Consumer | None, moves: Sequence[Move]) -> Effect:
+    """Reads the records between the positions, at most ``LOOKED_AT_MAX``, and looks them up in the inbox."""
+    admin, counts, looked_at = database.store.admin, Counter[str](), 0
+    note = database.ask(carried(admin, consumer))
+    declared = declared and as_carried(declared, note)
+    forgotten_until = database.ask(answered.answered(admin, consumer.id)).purged_until
+    if declared is not None and not declared.inbox:
+        forgotten_until = database.ask(answered.last_read(admin, consumer.id))
+    for move in moves:
+        lag, to, recovers = move.lag, move.to, move.recovers(consumer)
+        before = min(max(lag.position, lag.low), lag.high)
+        if recovers and to <= before and consumer.handled:
+            before = lag.high
+        for page in pages(broker, lag.topic, lag.partition, min(before, to), max(before, to)):
+            if looked_at >= LOOKED_AT_MAX:
+                return Effect(whole=False, **counts)
+            looked_at += len(page)
+            names = [_name(declared, record if note is None else note.as_then(record)) for record in page]
+            known = database.ask(database.store.inbox.known(consumer.id, [name for name in names if name is not None]))
+            unknown = [record for record, name in zip(page, names, strict=True) if name not in known]
+            old = sum(0 < record.timestamp_ms <= 1000 * forgotten_until for record in unknown)
+            if to > before:
+                counts.update(skipped=len(unknown))
+            elif recovers:
+                counts.update(dropped=len(page) - len(unknown), again=len(unknown) - old, doubtful=old)
+            else:
+                counts.update(dropped=len(page) - len(unknown), again=len(unknown), forgotten=old)
+    return Effect(whole=True, **counts)
+
+
+def _name(declared: Consumer | None, record: Record) -> tuple[str, str] | None:
+    """Returns (source, id) as the inbox stores them, or None if the record cannot be decoded."""
+    try:
+        format = declared.format if declared is not None else None
+        message = from_record(record) if format is None else format.message(record)
+    except Undecodable:
+        return None
+    return message.source, message.id
+
+
+def reset(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], actor: Actor) -> None:
+    """Sets the positions, and writes the audit row. Events that it skips do not count as missing. Records that it reads
+    again after their position was lost are old copies."""
+    for topic in sorted({move.lag.topic for move in moves}):
+        own = [move for move in moves if move.lag.topic == topic]
+        lost = [move.lag.partition for move in own if move.recovers(consumer)]
+        chosen = [move.lag.partition for move in own if not move.recovers(consumer) and move.to < move.lag.position]
+        database.transact(partial(answered.note_recovery, database.store.admin, consumer.id, topic, lost=lost, chosen=chosen))
+    forward = [move for move in moves if move.to > max(move.lag.position, move.lag.low)]
+    notes = [
+        note
+        for topic in sorted({move.lag.topic for move in forward})
+        for note in _skipping(database.store.admin, broker, consumer, [one for one in forward if one.lag.topic == topic])
+    ]
+    for move in moves:
+        broker.set_position(consumer.group, RecordPosition(move.lag.topic, move.lag.partition, move.to))
+    for note in notes:
+        database.transact(note)
+    detail = {"moves": [move.as_json() for move in moves[:100]]}
+    database.transact(lambda: audit(database.store.admin, actor, "consumers reset", consumer.name, detail))
+
+
+def _skipping(admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Callable[[], Steps[None]]]:
+    """Returns the steps that record which events of one topic are skipped: their ids, or the time if they are too many.
+    A resent copy says nothing about its event: it may be for another consumer. In a topic that is new to the consumer, the
+    events that the broker has lost or removed are skipped too."""
+    topic, spans = moves[0].lag.topic, [(move.lag.partition, max(move.lag.position, move.lag.low), move.to) for move in moves]
+    by_time: list[Callable[[], Steps[None]]] = [partial(answered.note_start, admin, consumer.id, topic, skipped=True)]
+    if topic not in consumer.topics or not has_manifests(broker, topic):
+        return by_time
+    by_id: list[Callable[[], Steps[None]]] = []
+    looked_at = 0
+    for page in (page for span in spans for page in pages(broker, topic, *span)):
+        looked_at += len(page)
+        if looked_at > LOOKED_AT_MAX:
+            return by_time
+        names = [_name(None, record) for record in page if resent.find(record.headers) is None]
+        by_id.append(partial(answered.note_dropped, admin, consumer.id, list(filter(None, names))))
+    return by_id

@@ -1,0 +1,220 @@
+"""Records for which events a consumer answers: if one of them is not in its inbox, it has not run, here or in another consumer.
+
+Only such an event can be missing, and only its copy may run (ADR 56). A consumer answers for a type in a topic from where it
+began with a handler for it. Resets, dismissals and purges move that beginning on. Without a record it answers for nothing.
+
+Times are Unix seconds. Workers and commands of 0.2.0 write the same rows, except those of handlers. Alone or inside.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from bothends.codecs import manifests
+from bothends.stores import dated_rows
+from bothends.stores.consumers import seen
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "NEVER",
+    "Answered",
+    "Beginning",
+    "Recovery",
+    "answered",
+    "is_dropped",
+    "last_read",
+    "note_dropped",
+    "note_handlers",
+    "note_no_inbox",
+    "note_recovery",
+    "note_retired",
+    "note_start",
+    "recoveries",
+    "retired",
+    "rows_of",
+]
+
+NEVER = -1.0
+"""A time before every event."""
+NO_INBOX_S = 30.0
+_ROWS_MAX = 10_000
+_STARTS, _HANDLERS, _RECOVERED, _RETIRED = "reads", "answers", "recovered", "retired:"
+
+
+class Beginning(NamedTuple):
+    """From where a consumer has had its handler for one type in one topic."""
+
+    noted: float
+    read_until: float = NEVER
+    """The time of the newest record that it had read without the handler. It is its position, in terms that outlast a loss."""
+    after: float = NEVER
+    """A time by this database's clock, where a position says too little."""
+
+
+class Start(NamedTuple):
+    """When a consumer began to read a topic, or was last moved forward in it."""
+
+    at: float
+    skipped: bool
+    """Whether earlier events have no inbox row by an operator's choice, or because the consumer wrote none."""
+
+
+class Recovery(NamedTuple):
+    """Says which records a consumer reads again because the broker has lost its position."""
+
+    until: float
+    partitions: Sequence[int]
+
+
+class Answered(NamedTuple):
+    now_s: float
+    purged_until: float
+    """0 if no row was purged."""
+    first_start: float
+    declared: str
+    """The ``start=`` of the first start, which later releases cannot change."""
+    starts: Mapping[str, Start]
+    handlers: Mapping[str, Mapping[str, Beginning]]
+    """By topic and type. A topic has no types if its last worker had no inbox that knows the producers' ids."""
+    ignored: Mapping[str, float]
+    """By type, when a worker last passed over one."""
+
+    def start(self, topic: str) -> Start:
+        return self.starts.get(topic, Start(self.first_start, skipped=False))
+
+    def since(self, topic: str, type_: str) -> float:
+        """Returns the time of publication after which the consumer answers for these events; infinity if for none."""
+        if (began := self.handlers.get(topic, {}).get(type_)) is None:
+            return math.inf
+        return max(self.purged_until or NEVER, began.read_until, self.clocked(topic, type_))
+
+    def clocked(self, topic: str, type_: str) -> float:
+        """Returns the part of ``since`` that was read from a clock as it happened, and so may be off by a moment."""
+        began = self.handlers.get(topic, {}).get(type_, Beginning(NEVER))
+        beside = self.ignored.get(type_, NEVER)  # a worker of the release before may run beside the one with the handler
+        return max(began.after, beside if beside > began.noted else NEVER, self._skipped_until(topic))
+
+    def _skipped_until(self, topic: str) -> float:
+        start = self.start(topic)
+        chosen = NEVER if self.declared in ("", "earliest", "latest") else datetime.fromisoformat(self.declared).timestamp()
+        return max(chosen, start.at if start.skipped or self.declared == "latest" else NEVER)
+
+
+def answered(texts: SqlTexts, consumer: int) -> Steps[Answered]:
+    found = yield texts.sql(
+        "select {unix}, purged_until, {age:started_at}, start_at from {s}.consumers where id = :id", id=consumer
+    )
+    now_s, purged_until, age_s, declared = found.rows[0] if found.rows else (0.0, 0.0, 0.0, "")
+    by_topic = yield from _read(texts, _HANDLERS, consumer)
+    return Answered(
+        now_s,
+        purged_until,
+        now_s - float(age_s),
+        declared,
+        (yield from _starts(texts, consumer)),
+        {topic: {type_: Beginning(*one[:3]) for type_, one in row.fields[0].items()} for topic, row in by_topic.items()},
+        {type_: now_s - ago_s for type_, ago_s in (yield from seen(texts, "ignored", consumer)).items()},
+    )
+
+
+def rows_of(consumer: int) -> list[str]:
+    """Returns patterns for the consumer's rows in ``meta``."""
+    return [f"{kind}:{consumer}:%" for kind in (_STARTS, _HANDLERS, _RECOVERED)]
+
+
+def _read(texts: SqlTexts, kind: str, consumer: int) -> Steps[dict[str, dated_rows.DatedRow]]:
+    prefix = f"{kind}:{consumer}:"
+    return {row.name.removeprefix(prefix): row for row in (yield from dated_rows.read(texts, prefix, _ROWS_MAX))}
+
+
+# Beginnings
+
+
+def note_handlers(texts: SqlTexts, consumer: int, topic: str, handlers: Mapping[str, Beginning]) -> Steps[None]:
+    """Inside, under the lock of the consumer's registration. Replaces what is recorded for the topic."""
+    yield from dated_rows.write(texts, f"{_HANDLERS}:{consumer}:{topic}", [handlers])
+
+
+def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = False, ahead_s: float = 0.0) -> Steps[None]:
+    """Records the time ``ahead_s`` seconds from now, unless a later one is recorded."""
+    was = (yield from _starts(texts, consumer)).get(topic, Start(0.0, False))
+    now_s = (yield texts.sql("select {unix}")).rows[0][0]
+    yield from dated_rows.write(texts, f"{_STARTS}:{consumer}:{topic}", [skipped or was.skipped, max(was.at, now_s + ahead_s)])
+
+
+def _starts(texts: SqlTexts, consumer: int) -> Steps[dict[str, Start]]:
+    """Has no entry for a topic that the consumer has read since its first start, unless the broker has given it an id."""
+    return {topic: Start(row.fields[1], row.fields[0]) for topic, row in (yield from _read(texts, _STARTS, consumer)).items()}
+
+
+def note_no_inbox(texts: SqlTexts, consumer: int, topics: Sequence[str]) -> Steps[None]:
+    """Records that a worker handles events whose ids the inbox will not have, perhaps beside one of the next release.
+    Must be called at its start, and every ten seconds while it handles any."""
+    for topic in filter(manifests.has_manifests, topics):
+        yield from note_start(texts, consumer, topic, skipped=True, ahead_s=NO_INBOX_S)
+
+
+def note_retired(texts: SqlTexts, types: Iterable[str]) -> Steps[None]:
+    """Records that a consumer with handlers for these types is being forgotten. The rows stay for ever."""
+    for type_ in sorted(set(types)):
+        yield from dated_rows.write(texts, _RETIRED + type_, [])
+
+
+def retired(texts: SqlTexts) -> Steps[dict[str, float]]:
+    """Returns by type when a consumer that had a handler for it was last forgotten."""
+    return {row.name.removeprefix(_RETIRED): row.at_s for row in (yield from dated_rows.read(texts, _RETIRED, _ROWS_MAX))}
+
+
+# Single events
+
+
+def note_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
+    """Inside. Records messages (source, id) that need no inbox row: an upcaster or an operator has dropped them, or they had
+    no handler."""
+    yield texts.change(
+        "insert into {s}.dropped (consumer, id, source, at) select :consumer, id, source, {unix} "
+        "from {rows:names id text, source text} where true order by id, source on conflict do nothing",
+        consumer=consumer,
+        names=json.dumps([{"source": source, "id": id} for source, id in names], ensure_ascii=False),
+    )
+
+
+def is_dropped(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[bool]:
+    found = yield texts.sql(
+        "select 1 from {s}.dropped where consumer = :consumer and id = :id and source = :source",
+        consumer=consumer,
+        source=name[0],
+        id=name[1],
+    )
+    return bool(found.rows)
+
+
+# Recoveries
+
+
+def last_read(texts: SqlTexts, consumer: int) -> Steps[float]:
+    """Returns when a worker of the consumer last reported a message."""
+    ages_s = [*(yield from seen(texts, "received", consumer)).values(), *(yield from seen(texts, "ignored", consumer)).values()]
+    return float((yield texts.sql("select {unix}")).rows[0][0] - min(ages_s)) if ages_s else NEVER
+
+
+def note_recovery(
+    texts: SqlTexts, consumer: int, topic: str, *, lost: Collection[int], chosen: Collection[int] = ()
+) -> Steps[None]:
+    """Records the partitions whose position was ``lost``, and those in which an operator has since ``chosen`` to go back."""
+    was = (yield from recoveries(texts, consumer)).get(topic, Recovery(NEVER, ()))
+    if lost or not set(was.partitions).isdisjoint(chosen):
+        until = (yield from last_read(texts, consumer)) if lost else was.until
+        partitions = sorted({*was.partitions, *lost}.difference(chosen))
+        yield from dated_rows.write(texts, f"{_RECOVERED}:{consumer}:{topic}", Recovery(until, partitions))
+
+
+def recoveries(texts: SqlTexts, consumer: int) -> Steps[dict[str, Recovery]]:
+    """Returns them by topic."""
+    found = yield from _read(texts, _RECOVERED, consumer)
+    return {topic: Recovery(*row.fields[:2]) for topic, row in found.items() if row.fields[1]}

@@ -1,0 +1,130 @@
+"""A consumer answers for an event only by its record: then the event can be missing, and its copy runs."""
+
+from dataclasses import make_dataclass
+from datetime import UTC, datetime
+
+import pytest
+
+from bothends import event
+from tests.verifying.conftest import on_both_stores, on_log_and_queue
+from tests.verifying.test_no_false_alarms import rounds_pass
+from tests.waiting import until
+
+
+def hand_over(ends, *, stays):
+    """The consumer "payments" handles ``p1``. A release gives its handler to "count", for which the topic is new."""
+    fields = [("key", str), ("name", str)]
+    ends.app.Paid = event("order.paid", key="key", topic=f"{ends.topic}-paid")(make_dataclass("Paid", fields))
+    ends.consume("payments", anew=False, types=["Paid", "Noted"], function="pay")
+    ends("topics", "create")
+    ends.start()
+    ends.add("p1", type="Paid")
+    until(lambda: ends.effects("payments"))
+    ends.add("a1")
+    until(ends.effects)
+    ends.stop("stock")
+    ends.consume(types=["Placed", "Paid"])
+    if stays:
+        ends.consume("payments", anew=False, types=["Noted"], function="pay")
+    else:
+        ends("consumers", "forget", f"{ends.prefix}stock.payments", "--yes", "--unhandled")
+    ends("topics", "create")
+
+
+@pytest.mark.parametrize("broker", ["memqueue"])
+@pytest.mark.parametrize("stays", [True, False], ids=["renamed", "forgotten"])
+def test_a_handler_that_moves_to_an_existing_consumer_on_a_queue_does_not_run_again(ends, stays):
+    hand_over(ends, stays=stays)
+    ends.start("stock")
+    ends.resend("--all-consumers", "--since", "2h")
+    until(lambda: ("p1", "maybe_handled") in ends.dead() or "p1" in ends.effects())
+    assert ends.effects() == ["a1"]
+
+
+@pytest.mark.parametrize("stays", [True, False], ids=["renamed", "forgotten"])
+def test_nor_on_a_log_that_has_lost_its_events(ends, stays):
+    hand_over(ends, stays=stays)
+    ends.stop()
+    ends.lose_topic(f"{ends.topic}-paid")
+    ends("topics", "create")
+    ends.start()
+    ends.resend("--all-consumers", "--since", "2h")
+    until(lambda: ("p1", "maybe_handled") in ends.dead() or "p1" in ends.effects())
+    assert ends.effects() == ["a1"]
+
+
+@on_both_stores
+def test_a_backlog_is_lost_for_the_release_that_adds_its_handler(ends):
+    ends.start()
+    ends.add("a1")
+    ends.add("n0", type="Noted")
+    ends.compared()
+    ends("consumers", "pause", ends.name, "--yes")
+    ends.stop("stock")
+    ends.start("stock")
+    waiting = [f"n{number}" for number in range(1, 21)]
+    ends.add(*waiting, type="Noted", lost=True)
+    ends.published()
+    rounds_pass(ends)
+    with ends.stopped("stock"):
+        ends.consume(types=["Placed", "Noted"])
+    ends("consumers", "resume", ends.name, "--yes")
+    ends.compared()
+    assert ends.missing() == sorted(waiting)
+    ends.repair()
+    ends.whole()
+    assert (ends.effects(), ends.dead()) == (["a1", *waiting], [])
+
+
+@pytest.mark.parametrize("broker", ["memqueue"])
+def test_on_a_queue_nothing_is_called_verified_that_a_new_handler_might_have_got(ends):
+    ends.start()
+    ends.add("n1", type="Noted", lost=True)
+    lost_at = datetime.now(UTC)
+    ends.compared()
+    with ends.stopped("stock"):
+        ends.consume(types=["Placed", "Noted"])
+    assert datetime.fromisoformat(ends.verified()["since"]) > lost_at
+
+
+def test_a_missing_event_whose_handler_has_left_becomes_a_dead_letter(ends):
+    ends.consume(types=["Placed", "Noted"])
+    ends.start()
+    ends.add("n1", type="Noted", lost=True)
+    ends.compared()
+    with ends.stopped("stock"):
+        ends.consume()
+    ends.repair()
+    ends.whole()
+    ends.add("n2")
+    assert (until(ends.effects), ends.dead()) == (["n2"], [("n1", "maybe_handled")])
+
+
+@on_both_stores
+@on_log_and_queue
+def test_a_consumer_of_an_earlier_release_gets_its_record_from_what_it_has_stored(ends):
+    ends.start()
+    ends.add("a1")
+    ends.add("n1", type="Noted")
+    ends.add("b1", lost=True)
+    ends.published()
+    until(lambda: ends.effects() and ends.json("status")["consumers"][0]["ignored_types"])
+    with ends.stopped("stock"):
+        ends.sql("delete from {s}.meta where name like 'answers:%'")
+        ends.consume(types=["Placed", "Noted"])
+    ends.resend("--since", "1h")
+    until(lambda: len(ends.effects()) + len(ends.dead()) == 3)
+    assert (ends.effects(), ends.dead()) == (["a1", "b1"], [("n1", "maybe_handled")])
+
+
+def test_another_handler_for_the_type_can_leave_without_making_a_loss_unprovable(ends):
+    ends.consume("mail", anew=False, function="thank")
+    ends.start()
+    ends.add("a1", "b1", lost={"b1"})
+    ends.compared(2)
+    with ends.stopped("stock"):
+        ends.consume()
+        ends.consume("mail", anew=False, types=["Noted"], function="thank")
+    ends.resend("--id", "b1")
+    until(lambda: len(ends.effects()) == 2 or ends.dead())
+    assert (ends.effects(), ends.dead()) == (["a1", "b1"], [])

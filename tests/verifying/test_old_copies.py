@@ -1,0 +1,119 @@
+"""The inbox has forgotten ``a1``. Only an old copy of it is held back; what an operator or a release asks for runs."""
+
+from contextlib import closing
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from bothends import Permanent
+from bothends.brokers import open_broker
+from bothends.message import RecordPosition
+from tests.verifying.conftest import on_both_stores
+from tests.waiting import until
+
+
+def purge(ends):
+    ends.sql("delete from {s}.inbox where state = 'p'")
+    ends.sql("update {s}.consumers set purged_until = {unix}")
+
+
+@pytest.fixture
+def forgetful(ends):
+    ends.start()
+    ends.add("a1")
+    until(ends.effects)
+    ends.stop("stock")
+    purge(ends)
+    return ends
+
+
+def set_position(ends, offset):
+    """As a crash or a restore leaves it."""
+    with closing(open_broker(ends.broker)) as broker:
+        [lag] = [one for one in broker.lag(ends.name, [ends.topic]) if one.high]
+        broker.set_position(ends.name, RecordPosition(ends.topic, lag.partition, offset))
+
+
+def test_a_first_delivery_runs_however_old_it_is(forgetful):
+    forgetful.add("a2")
+    forgetful.published()
+    purge(forgetful)
+    forgetful.start("stock")
+    assert until(lambda: forgetful.effects()[1:] or forgetful.dead()) == ["a2"]
+
+
+def test_a_repeat_after_a_crash_is_dropped(forgetful):
+    ends = forgetful
+    ends.start("stock")
+    ends.add("a2")
+    until(lambda: "a2" in ends.effects())
+    with ends.stopped("stock"):
+        set_position(ends, 1)
+    ends.add("a3")
+    until(lambda: "a3" in ends.effects())
+    assert (ends.effects(), ends.dead()) == (["a1", "a2", "a3"], [])
+
+
+@pytest.mark.parametrize("start", ["earliest", datetime.now(UTC) - timedelta(days=1)], ids=["earliest", "a time"])
+def test_a_new_consumer_reads_from_its_start(forgetful, start):
+    forgetful.consume("tally", anew=False, start=start)
+    forgetful.start("stock")
+    assert until(lambda: forgetful.effects("tally") or forgetful.dead()) == ["a1"]
+
+
+def test_a_redrive_runs(ends):
+    failures = [Permanent("not yet")]
+
+    def fail_once(order):
+        if failures:
+            raise failures.pop()
+
+    ends.consume(before=fail_once)
+    ends.start()
+    ends.add("a1")
+    until(ends.dead)
+    purge(ends)
+    ends("dead", "redrive", "1", "--service", "stock", "--yes")
+    assert until(ends.effects) == ["a1"]
+
+
+@on_both_stores
+def test_a_reset_backwards_runs_it_again_and_says_so_before(forgetful):
+    ends, reset = forgetful, ("consumers", "reset", forgetful.name, "--to", "earliest")
+    assert "the inbox may have forgotten 1, whose effects would happen again" in " ".join(ends(*reset, "--dry-run").split())
+    counts = ends.json(*reset, "--yes")
+    assert (counts["again"], counts["forgotten"], counts["doubtful"]) == (1, 1, 0)
+    ends.start("stock")
+    assert until(lambda: ends.effects()[1:] or ends.dead()) == ["a1"]
+
+
+@on_both_stores
+@pytest.mark.parametrize("command", ["topics recover", "consumers reset"])
+def test_after_the_position_was_lost_it_is_a_dead_letter(forgetful, command):
+    ends = forgetful
+    ends.add("a2")
+    ends.published()
+    ends.stop()
+    set_position(ends, 99)
+    if command == "topics recover":
+        ends("topics", "recover", "--yes")
+    else:
+        counts = ends.json("consumers", "reset", ends.name, "--to", "earliest", "--yes")
+        assert (counts["again"], counts["forgotten"], counts["doubtful"]) == (1, 0, 1)
+    ends.start()
+    until(lambda: "a2" in ends.effects())
+    assert (ends.effects(), ends.dead()) == (["a1", "a2"], [("a1", "maybe_handled")])
+
+
+def test_what_waited_in_a_restored_file_is_a_dead_letter(forgetful, monkeypatch):
+    ends = forgetful
+    ends.stop()
+    ends.add("b1")
+    monkeypatch.setattr("bothends.stores.restores.RECENT_S", 0.0)
+    monkeypatch.setattr("bothends.relay.rewound.RECENT_S", 0.0)
+    purge(ends)
+    ends.adopt(monkeypatch)
+    ends.start()
+    ends.add("b2")
+    until(lambda: "b2" in ends.effects())
+    assert (ends.effects(), ends.dead()) == (["a1", "b2"], [("b1", "maybe_handled")])
