@@ -20,7 +20,7 @@ MINUTES ?= 10
 CASES := kills freezes overlap outage handlers failing-key drop delay half-close stop leader full-disk clock slot server \
 	promote requests loops imports documents redis-flushed topic-deleted mosquitto-killed
 
-.PHONY: help env demo marketplace test test-changed test-all areas costs planted prepared compiled versions newest models lint format types imports budgets docs pictures check bench bench-peers prove soak services services-down release lock clean
+.PHONY: help env demo marketplace test test-changed test-all areas costs planted prepared compiled versions newest models histories histories-postgresql lint format types imports budgets docs pictures check bench bench-peers prove soak services services-down release lock clean
 
 help: ## list the tasks
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-15s %s\n", $$1, $$2}'
@@ -89,6 +89,13 @@ newest: versions-newest ## test with the newest versions of all dependencies wha
 models: $(STAMP) ## let hypothesis look for histories of several relays and workers, new ones each time (about 15 minutes)
 	@$(SERVICES)
 	HYPOTHESIS_PROFILE=long $(BIN)/pytest -q -n 2 --timeout=3600 tests/models/test_models.py $(ARGS)
+
+histories: $(STAMP) ## search all pairs and the telling triples of steps (about 30 minutes); longer histories: MINUTES=60 [SEED=N]
+	PYTHONHASHSEED=0 $(BIN)/python -m tests.histories \
+		$(if $(filter file,$(origin MINUTES)),triples,seeded --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))) $(ARGS)
+
+histories-postgresql: $(STAMP) ## pair each step of PostgreSQL with each other step, on real servers (hours); some: ARGS="--among STEP..."
+	PYTHONHASHSEED=0 $(BIN)/python -m tests.histories postgresql $(ARGS)
 
 docs: $(STAMP) ## build the site of README and docs in build/site; a broken link fails it
 	@scripts/environment docs

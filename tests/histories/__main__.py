@@ -32,19 +32,21 @@ def main():
     return bool(report.faults) or not report.has_run()
 
 
-def _search(given):
+def _tasks(given):
     grounds = given.ground or (ON_POSTGRESQL if given.verb == "postgresql" else IN_MEMORY)
     if given.verb == "seeded":
         print(f"seed {given.seed}")
-        tasks, total = search.drawn(grounds, given.seed, given.count), ""
-    else:
-        if given.verb == "postgresql":
-            tasks = [task for ground in grounds for task in search.pairs_with_postgresql(ground, given.among)]
-        else:
-            depth = 2 if given.verb == "pairs" else 3
-            by_ground = [search.trees(ground, depth, given.among) for ground in grounds]
-            tasks = [task for some in zip(*by_ground, strict=True) for task in some]
-        total = f" of {len(tasks)}"
+        return search.drawn(grounds, given.seed, given.count)
+    if given.chosen or given.verb == "postgresql":
+        chosen = given.chosen or search.steps_of_postgresql(given.among)
+        return [task for ground in grounds for task in search.pairs_with(ground, chosen, given.among)]
+    by_ground = [search.trees(ground, 2 if given.verb == "pairs" else 3, given.among) for ground in grounds]
+    return [task for some in zip(*by_ground, strict=True) for task in some]
+
+
+def _search(given):
+    tasks = _tasks(given)
+    total = f" of {len(tasks)}" if isinstance(tasks, list) else ""
     report = Report()
     began = told_at = time.monotonic()
     for done, some in enumerate(search.outcomes(tasks, jobs=given.jobs, seconds=given.minutes * 60), 1):
@@ -78,6 +80,11 @@ def _parser():
             many.add_argument("--count", type=int, default=_DRAWN_MAX, help="histories")
         else:
             many.add_argument("--among", nargs="+", type=_step, metavar="STEP", help="only these steps")
+        if verb in ("pairs", "postgresql"):
+            many.add_argument(
+                "--with", dest="chosen", nargs="+", type=_step, metavar="STEP", help="only pairs with one of these"
+            )
+        many.set_defaults(chosen=None)
     return parser
 
 

@@ -2,19 +2,20 @@
 
 import io
 import json
+import sys
 from contextlib import redirect_stderr, redirect_stdout
-from functools import cache
+from functools import cache, lru_cache
 from typing import NamedTuple
 
 import typer.main
 
-from bothends import cli
-from bothends.admin import topics
+from bothends import app, cli
+from bothends.admin import console, topics
 from bothends.cli import commands
+from bothends.stores import schema
 from tests.histories.application import MODULE
 
 _UNEXPECTED = "run it with --debug to see where"
-_build = commands.build
 
 
 class Answer(NamedTuple):
@@ -35,13 +36,21 @@ def run(arguments):
     return Answer(status, json.loads(out.getvalue() or "null"), " ".join(err.getvalue().split()))
 
 
-def speed_up():
-    """Spares each command what takes longer than its work: building a parser, and searching all modules for the services."""
-    topics.modules_of = lambda service: {MODULE}
-    parser = _parser()
-    commands.build = lambda arguments=(): parser
-
-
 @cache
-def _parser():
-    return typer.main.get_command(_build())
+def speed_up():
+    """Spares commands what takes longer than their work, and has the same result each time: building the parser, loading a
+    release, searching all modules for its services, and checking the tables of SQLite."""
+    parser = typer.main.get_command(commands.build())
+    commands.build = lambda arguments=(): parser
+    load = lru_cache(maxsize=1)(lambda release: app.load(MODULE))
+    console.load = lambda name, flags: load(sys.modules[MODULE])
+    topics.modules_of = lambda service: {MODULE}
+    check_tables, whole = schema.shape, {}
+
+    def shape(store, **options):
+        found = whole.get(store.url) or check_tables(store, **options)
+        if store.url.startswith("sqlite") and found.version and not found.problem():
+            whole[store.url] = found
+        return found
+
+    schema.shape = shape

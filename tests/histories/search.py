@@ -28,11 +28,15 @@ def trees(ground, depth, among=None):
     return sorted(tasks, key=lambda task: task[2] not in deep)  # the short ones last, so that all processes end together
 
 
-def pairs_with_postgresql(ground, among=None):
-    """Returns tasks for each step that a server changes, with each step before it and after it."""
-    names = [name for name in steps_on(ground) if among is None or name in among]
-    own = {name for name in names if STEPS[name].needs_postgresql or name.startswith("restore_")}
-    return [(_one, ground, pair) for pair in itertools.product(names, repeat=2) if own.intersection(pair)]
+def pairs_with(ground, chosen, among=None):
+    """Returns tasks for each of the ``chosen`` steps, with each step before it and after it."""
+    names = [name for name in steps_on(ground) if among is None or name in among or name in chosen]
+    return [(_one, ground, pair) for pair in itertools.product(names, repeat=2) if not set(chosen).isdisjoint(pair)]
+
+
+def steps_of_postgresql(among=None):
+    """Returns its own steps, and the restores, which use its tools."""
+    return [name for name in among or STEPS if STEPS[name].needs_postgresql or name.startswith("restore_")]
 
 
 def drawn(grounds, seed, count):

@@ -26,6 +26,7 @@ _SETTINGS = {
     "BOTHENDS_PARTITIONS": "2",
     "BOTHENDS_LEASE_S": "60",  # longer than a few ticks
     "BOTHENDS_LOG_COUNTS_S": "0",
+    "BOTHENDS_PURGE_INTERVAL_S": "300",
     "BOTHENDS_SHOP_RUNTIME_DIR": os.devnull,  # no socket wakes the relay, so it only polls
 }
 _READING = {"status", "health", "list"}
@@ -95,10 +96,10 @@ class World:
         return document
 
     def missing(self):
-        return self.read("missing", "list", "--limit", "10000")
+        return self.read("missing", "list", "--service", "stock", "--limit", "10000")
 
     def dead_letters(self, *filters):
-        return self.read("dead", "list", "--limit", "10000", *filters)
+        return self.read("dead", "list", "--service", "stock", "--limit", "10000", *filters)
 
     def refused(self, reason):
         self.note(f"refused: {reason}")
