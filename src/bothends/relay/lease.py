@@ -24,7 +24,7 @@ from bothends.relay.receipts import Receipts
 from bothends.relay.records import LANE, TOPIC
 from bothends.relay.retries import ASK_S, Retries
 from bothends.relay.settings import RelaySettings
-from bothends.stores import Store
+from bothends.stores import Store, restores
 from bothends.stores.contract import RelaySteps
 from bothends.stores.steps import Executor, run
 from bothends.system.processes import lives, this_process
@@ -82,6 +82,7 @@ class RelayLease:
         self._pipeline = Pipeline(self.me, store.admin, steps, executor, broker, settings, name, self._renew_if_due, receipts)
         self._receipts = receipts
         self._run = self._pipeline.run
+        self._pipeline.restores = self._run(restores.recorded(store.admin))
         self._retries = Retries(self._pipeline, observe)
         self._frozen = FrozenWorkers(store.sessions, store.admin, self._run, settings.lease_s)
         self._run(self._pipeline.keeper.declare(settings.keeps, starts=True))

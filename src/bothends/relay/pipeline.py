@@ -26,8 +26,8 @@ from bothends.relay.registering import Registering
 from bothends.relay.rewound import marked
 from bothends.relay.settings import Policies, RelaySettings
 from bothends.relay.tracing import Traced
-from bothends.stores import restores
 from bothends.stores.contract import AdminSteps, RelaySteps
+from bothends.stores.restores import Restore
 from bothends.stores.steps import Executor, Steps, run
 from bothends.telemetry import traces
 
@@ -71,7 +71,8 @@ class Pipeline:
         self.fetcher = Fetcher(steps, executor, settings)
         self.policies = Policies(steps.leases, self.run, settings)
         self.keeper, self.overtaking = Keeper(me, admin, steps.held, self._fenced), Overtaking(admin)
-        self._restores = self.run(restores.recorded(admin))
+        self.restores: Sequence[Restore] = ()
+        """The latest restores of this database, whose waiting events are marked."""
         self.alone: Callable[[], list[Row]] = list
         """Returns the rows that ``Retries`` has in flight."""
         self.window: deque[RowBatch] = deque()
@@ -202,8 +203,8 @@ class Pipeline:
             self.keeper.flush()
             in_flight = [*self.alone(), *(row for batch in self.window for row in batch.rows)]
             rows = self.run(self.overtaking.completed(rows, in_flight, self.keeper.on))
-        if self._restores:
-            rows = self.run(marked(self._admin, self._restores, rows))
+        if self.restores:
+            rows = self.run(marked(self._admin, self.restores, rows))
         return outgoing(rows)
 
     def send(self, batch: RowBatch) -> bool:

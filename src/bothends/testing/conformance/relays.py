@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from bothends.core.lanes import LANES, lane
 from bothends.core.relaying import BODY_MAX, DELAYED, PAGE_BYTES, TOO_LARGE, Hold
 from bothends.relay.records import BODY, FLAG, SEQ
+from bothends.stores.common.leases import IDENTITY
 from bothends.testing.conformance.bench import RELAY_LEASE_S, Bench, ManualRelay, Work, added, concerns, waiting
 
 __all__ = ["LeaseConformance", "RowConformance"]
@@ -352,3 +353,18 @@ class LeaseConformance(Bench):
         following = relays(former=relay.me)
         self.add(work, added("b"))
         assert following.publish() == ["a", "b"]
+
+    def test_a_restore_publishes_nothing_again(self, work: Work, relays: Relays) -> None:
+        """Fails: after a failover, events are repeated whose inbox rows are long gone."""
+        relay = relays()
+        leases = relay.steps.leases
+        self.add(work, added("a"))
+        assert relay.publish() == ["a"]
+        self.add(work, added("b"))
+        identity = relay.do(leases.identity())
+        relay.do(leases.stamp(IDENTITY, "another"))
+        assert not relay.do(leases.is_current(identity))
+        assert work.do(work.store.admin.free_outbox()) == []
+        assert work.transact(leases.rewind_all(IDENTITY, identity))
+        assert relay.do(leases.is_current(identity))
+        assert relays(former=relay.me).publish() == ["b"]
