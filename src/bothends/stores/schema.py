@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from bothends.config.urls import mask
 from bothends.errors import BothendsError, ConfigError, StoreUnavailable
+from bothends.stores import left_positions
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
@@ -178,9 +179,13 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
     way = plan(store, (yield from shape_of(store.admin, len(migrations(store.dialect.name)))), target)
     if not way.rolling:
         yield from _no_relay_runs(store)
+    if way.steps and target == 0:
+        yield from left_positions.leave(store.admin)
     for text in [text for _, text in way.steps] + [way.finish] * bool(way.steps):
         for statement in statements(text, store.admin.quoted):
             yield Sql(statement, rows=False)
+    if way.steps:
+        yield from left_positions.take_back(store.admin)
     return [name for name, _ in way.steps]
 
 
