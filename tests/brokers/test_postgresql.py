@@ -97,6 +97,15 @@ def test_services_with_databases_of_their_own_share_it(broker: Any, topic: str, 
         broker.grouped(groups_store).claim(f"billing.{topic}", DatabaseId("shop", "shop"))
 
 
+def test_topics_that_share_a_table_keep_their_records_apart(broker: Any, url: str, topic: str) -> None:
+    broker.create_topic(other := f"{topic}-other", 1)
+    publish(broker, numbered(topic, 0, 2) + numbered(other, 10, 13))
+    assert tables_of(url, topic) == tables_of(url, other)
+    assert values(log_of(broker, topic)) == [b"0", b"1"], "records of another topic"
+    broker.delete_topic(topic)
+    assert values(log_of(broker, other)) == [b"10", b"11", b"12"]
+
+
 def test_appenders_of_the_same_topics_in_any_order_leave_no_gap_and_never_deadlock(broker: Any, url: str) -> None:
     topics = [f"t{uuid.uuid4().hex}" for _ in range(2)]
     for name in topics:

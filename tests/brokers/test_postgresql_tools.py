@@ -177,6 +177,21 @@ def test_the_owner_upgrades_the_tables_under_released_processes_and_other_roles(
     assert (stored(url), len(sql(url, TABLES))) == ([], 15)
 
 
+def test_an_upgrade_that_is_locked_or_refused_stops_no_start_and_no_append(url: str, caplog: pytest.LogCaptureFixture) -> None:
+    create_as_released(url, "t")
+    with psycopg.connect(url) as backup:
+        backup.execute("lock table bothends_broker.segments in access share mode")
+        create(url, "t")
+        append(url, "t", 0, 1)
+    sql(url, "create function no_ddl() returns event_trigger language plpgsql as 'begin raise insufficient_privilege; end'")
+    sql(url, "create event trigger no_ddl on ddl_command_start execute function no_ddl()")
+    until(lambda: "cannot be upgraded" in caplog.text, meanwhile=lambda: create(url, "t"))
+    append(url, "t", 1, 2)
+    assert (readable(url, "t"), list(risks(url))) == ([0, 1], ["broker-tables-outdated"])
+    with pytest.raises(PublishError, match="cannot be upgraded"):
+        expire(url)
+
+
 def test_a_subscription_follows_for_weeks_and_takes_over(server: AgedServer, other: AgedServer, url: str) -> None:
     create_as_released(url, "t")
     append_as_released(url, "t", 0)

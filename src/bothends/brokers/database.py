@@ -83,7 +83,12 @@ class DatabaseRecords:
 
     def create(self, topic: str, partitions: int) -> bool:
         """Needs no write if the topic exists, so that workers also start on a server that takes none."""
-        self._tables.upgrade()
+        try:
+            self._tables.upgrade()
+        except PublishError as error:
+            if error.reason != "refused":
+                raise
+            _log.error("refused", error=error, effect="the broker's tables are not upgraded", do="see `bothends doctor`")
         return self._tables.topic(topic) is None and self._tables.create(topic, partitions, self._keep_s)
 
     def delete(self, topic: str) -> None:
@@ -163,7 +168,12 @@ class DatabaseRecords:
 
     def expire(self) -> bool:
         """Removes some expired records. Returns whether more can be removed at once."""
-        self._tables.upgrade()
+        try:
+            self._tables.upgrade()
+        except PublishError as error:
+            if error.reason == "refused":  # records expire from the earlier tables too
+                self._tables.expire()
+            raise
         return self._tables.expire()
 
     def trim(self, partition: Partition, before: int) -> None:

@@ -194,13 +194,17 @@ class PostgresqlLogTables:
                 raise ConfigError(f"{error}: another program has tables in the schema bothends_broker; move them") from error
 
     def upgrade(self) -> None:
+        began = False
         try:
             with self._connected() as connection:
                 self._check_format(connection)
-                if self._can_upgrade:
+                if began := self._can_upgrade:
                     connection.run_script(_script("log_tables_2.sql"), ANSWER_S)
                     self._can_upgrade = False
         except PublishError as error:
+            if error.reason == "denied" and began:  # the role may use the broker, so no grant of USAGE helps
+                said = f"the broker {mask(self._url)} cannot be upgraded: {error.__cause__}; {_UPGRADE}"
+                raise PublishError(said, blame=Blame.BROKER, reason="refused") from error
             if error.reason not in ("no_tables", "locked") and sqlstate_of(error.__cause__ or error) != _UPGRADED_MEANWHILE:
                 raise
 

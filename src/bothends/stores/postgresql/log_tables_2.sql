@@ -7,7 +7,7 @@
 -- it would lack those grants, and could keep pg_restore --clean of an earlier dump from replacing the tables.
 
 set local search_path = bothends_broker, pg_temp;
-set local lock_timeout = '1s';
+set local lock_timeout = '200ms';  -- readers queue behind this wait, during a backup for example
 
 do $$
 declare
