@@ -13,6 +13,7 @@ FINDING = (
     "admin/missing.py",
     "admin/status.py",
     "admin/troubles.py",
+    "stores/refusals.py",
     "stores/troubles.py",
     "worker/troubles.py",
 )
@@ -41,6 +42,7 @@ FINDINGS = {
     "outage_lasts": "unreachable worker_cut_off relay_trouble stalled",
     "publication_missing": "relay_polls",
     "publish_failed": "outbox_late",
+    "refused": "refused worker_cut_off topic_unavailable",
     "session_lost": "topic_lost",
     "slot_not_dropped": "slot",
     "slot_over_budget": "relay_polls",

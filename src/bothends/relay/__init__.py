@@ -20,6 +20,7 @@ from bothends.stores.common.leases import BROKER, IDENTITY, broker_stamp
 from bothends.stores.connection import Connection
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import fault_of
+from bothends.stores.refusals import Refusals
 from bothends.stores.steps import run
 from bothends.stores.troubles import OUTBOX, clear_stops, note_stop
 from bothends.system.wakeup import WakeUp, database_of
@@ -50,6 +51,7 @@ class Relay:
         self._store, self._broker, self._name, self._observe = store, broker, name, observe
         self._settings = settings or RelaySettings()
         self._receipts = Receipts(store, broker)
+        self._refusals = Refusals(store, OUTBOX, name, "a relay")
         self._former: int | None = None
         self._has_registered = False
         self.turns = 0
@@ -105,7 +107,7 @@ class Relay:
 
     def _pause(self, stop: threading.Event, problem: Exception, failures: int) -> None:
         pause_s = _AGAIN.after(failures, random.random())
-        outages.lost(self._broker.url if isinstance(problem, PublishError) else self._store.url, self._name, problem)
+        self._refusals.failed(self._broker.url if isinstance(problem, PublishError) else self._store.url, problem)
         if isinstance(problem, PublishError):
             self._observe(BrokerPaused(problem.reason, failures))
         else:
@@ -136,6 +138,7 @@ class Relay:
                 self._former,
                 replicate,
                 self._receipts,
+                self._refusals,
             )
             self._former = lease.me
             self._has_registered = True

@@ -26,6 +26,7 @@ from bothends.relay.retries import ASK_S, Retries
 from bothends.relay.settings import RelaySettings
 from bothends.stores import Store, restores
 from bothends.stores.contract import RelaySteps
+from bothends.stores.refusals import Refusals
 from bothends.stores.steps import Executor, run
 from bothends.system.processes import lives, this_process
 from bothends.system.wakeup import WakeUp
@@ -62,6 +63,7 @@ class RelayLease:
         former: int | None,
         replicate: Callable[[], Replication] | None,
         receipts: Receipts,
+        refusals: Refusals,
     ) -> None:
         self._steps, self._executor, self._broker, self._name = steps, executor, broker, name
         self._settings, self._wake_up, self._observe = settings, wake_up, observe
@@ -81,6 +83,7 @@ class RelayLease:
         )
         self._pipeline = Pipeline(self.me, store.admin, steps, executor, broker, settings, name, self._renew_if_due, receipts)
         self._receipts = receipts
+        self._refusals = refusals
         self._run = self._pipeline.run
         self._pipeline.restores = self._run(restores.recorded(store.admin))
         self._retries = Retries(self._pipeline, observe)
@@ -181,6 +184,7 @@ class RelayLease:
     def _report(self) -> None:
         if self._pipeline.published:
             records, self._pipeline.published = self._pipeline.published, 0
+            self._refusals.succeeded()
             self._observe(Published(records, tuple(self._pipeline.topics.items())))
             self._pipeline.topics.clear()
 
@@ -314,7 +318,9 @@ class RelayLease:
 
     def _broker_failed(self, error: PublishError) -> None:
         self._retries.trouble = None
-        outages.lost(self._broker.url, self._name, error)
+        self._refusals.failed(self._broker.url, error)
+        if error.lasts:  # the broker answers each probe, so the pauses would not grow
+            self._breaker.failures = max(self._breaker.failures, self._refusals.count - 1)
         self._breaker.fail(time.monotonic(), random.random(), f"{error.reason}: {error}"[:500])
         self._observe(BrokerPaused(error.reason, self._breaker.failures))
 

@@ -13,9 +13,10 @@ from bothends.config.settings import Settings
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.service import Consumer
 from bothends.stores import Store, warnings
-from bothends.stores.faults import fault_of
+from bothends.stores.faults import fault_of, is_refusal
+from bothends.stores.refusals import RENEW_S, Refusals
 from bothends.stores.steps import run
-from bothends.stores.troubles import Trouble, told
+from bothends.stores.troubles import OUTBOX, Trouble, told
 from bothends.telemetry import logs
 
 __all__ = ["Purger"]
@@ -39,6 +40,7 @@ class Purger:
     ) -> None:
         self._store, self._broker, self._mine, self._settings, self._retentions = store, broker, mine, settings, retentions
         self._warned = False
+        self._refusals = Refusals(store, OUTBOX, f"{settings.service} purge", "the purge")
 
     def check(self) -> None:
         """Raises ConfigError for a declared retention that is too short.
@@ -57,7 +59,8 @@ class Purger:
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
         """Purges every ``purge_interval_s``, until ``stop``. The first purge comes after ``purge_grace_s`` at the earliest.
 
-        If a server cannot be reached, it logs a warning and tries again at the next interval.
+        If a server cannot be reached, it logs a warning and tries again at the next interval. A refusal is tried again
+        sooner, since that keeps it in ``health``.
         """
         ready.set()
         wait_s = max(self._settings.purge_grace_s, self._settings.purge_interval_s)
@@ -68,8 +71,17 @@ class Purger:
             except Exception as error:
                 if not isinstance(error, StoreUnavailable | PublishError | ConfigError) and fault_of(error) is None:
                     raise
-                _log.warning("not_purged", error=error)
-                self._warn(error)
+                if is_refusal(error):
+                    self._refusals.failed(self._url_of(error), error)
+                    wait_s = min(wait_s, RENEW_S)
+                else:
+                    _log.warning("not_purged", error=error)
+                    self._warn(error)
+            else:
+                self._refusals.succeeded()
+
+    def _url_of(self, error: Exception) -> str:
+        return self._broker.url if self._broker is not None and isinstance(error, PublishError) else self._store.url
 
     def _warn(self, error: Exception) -> None:
         """Tells ``health``, unless the database cannot be written: it finds that by itself."""

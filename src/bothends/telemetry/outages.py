@@ -1,17 +1,20 @@
 """Logs outages of servers: one line when an outage begins, one a minute while it lasts, and one when it ends.
 
 All relays, workers and clients of a process notice the same outage, and each retries many times a second. They call
-``lost`` at every failed try and ``back`` at every success; this module limits the lines.
+``lost`` at every failed try and ``back`` at every success; this module limits the lines. A refusal, which will not end by
+itself, is logged as an error instead, once a minute.
 """
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from bothends.config.urls import mask
+from bothends.errors import PublishError
 from bothends.telemetry import logs
 
 __all__ = ["AGAIN_S", "back", "lasting", "lost"]
@@ -31,6 +34,7 @@ class _Outage:
     began_at: float
     told_at: float
     told: bool = False
+    refusal_told_at: float = -math.inf
     failures: int = 0
     error: object = None
     """The latest one."""
@@ -42,10 +46,11 @@ _outages: dict[str, _Outage] = {}
 _lock = threading.Lock()
 
 
-def lost(url: str, user: str, error: object) -> None:
+def lost(url: str, user: str, error: object, *, refused: bool = False) -> None:
     """Records that ``user`` cannot use the server at ``url``. Call it at each failed try. ``user`` is the name of a consumer or
-    relay; a space and the part of it that failed may follow, which lines don't show."""
-    now = time.monotonic()
+    relay; a space and the part of it that failed may follow, which lines don't show. ``refused`` says that the error of a
+    database will last; that of a broker says so itself."""
+    now, refused = time.monotonic(), refused or (isinstance(error, PublishError) and error.lasts)
     with _lock:
         outage = _outages.get(url)
         if outage is None:
@@ -57,12 +62,18 @@ def lost(url: str, user: str, error: object) -> None:
         outage.failures += 1
         outage.error = error
         outage.failing[user] = now
-        if now - outage.told_at < (AGAIN_S if outage.told else APART_S):
+        if refused:
+            if now - outage.refusal_told_at < AGAIN_S:
+                return
+            outage.refusal_told_at = now
+        elif now - outage.told_at < (AGAIN_S if outage.told else APART_S):
             return
         first, outage.told, outage.told_at = not outage.told, True, now
         fields = {"server": mask(url), "error": error, "waiting": sorted({name.partition(" ")[0] for name in outage.failing})}
         lasts_s, failures = round(now - outage.began_at, 1), outage.failures
-    if first:
+    if refused:
+        _log.error("refused", **fields, effect="it is tried again", do="remove the cause; `bothends doctor` may name it")
+    elif first:
         _log.warning("outage_began", **fields)
     else:
         _log.warning("outage_lasts", **fields, outage_s=lasts_s, failures=failures)

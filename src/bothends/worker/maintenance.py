@@ -23,6 +23,7 @@ from bothends.handling.transactions.planning import plan
 from bothends.stores import schema
 from bothends.stores.answered import note_no_inbox
 from bothends.stores.common.sessions import Session
+from bothends.stores.faults import is_refusal
 from bothends.stores.steps import Steps, drive, run
 from bothends.telemetry import logs, outages
 from bothends.worker.heartbeat import Heartbeat
@@ -112,7 +113,7 @@ class Maintenance:
                 if misfit := schema.misfit(self._config.store, error):
                     self.error = misfit
                 else:
-                    outages.lost(self._config.store.url, self.troubles.user, error)
+                    outages.lost(self._config.store.url, self.troubles.user, error, refused=is_refusal(error))
                 pause_s = _OUTAGE_S
             self._shared.wake.wait(min(pause_s, self._config.lease_s / 8))
             self._shared.wake.clear()

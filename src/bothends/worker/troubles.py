@@ -12,7 +12,7 @@ from bothends.errors import StoreUnavailable
 from bothends.message import Record
 from bothends.stores import Store, troubles, warnings
 from bothends.stores.consumers import STALLED_S, seen, seen_row
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import StoreFault, fault_of, is_refusal
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
 from bothends.telemetry import outages
@@ -125,7 +125,7 @@ class TroubleReport:
             return Trouble(
                 "worker_cut_off",
                 f"a worker cannot use {mask(url)}: {troubles.told(error)}",
-                "see `outage_lasts` in its log, and check the URL, the rights and the network of that process",
+                "see `refused` or `outage_lasts` in its log, and check the URL, the rights and the network of that process",
             )
         still_s = time.monotonic() - self._moved_at
         if still_s <= STALLED_S + config.consumer.timeout_s:
@@ -138,8 +138,12 @@ class TroubleReport:
         )
 
     def _refusal(self) -> tuple[str, object] | None:
-        """Returns the lasting failure of a duty of the maintenance thread, without which neither retries nor jobs run. A
-        database that was away or locked is left out: that could be stored only when it is over."""
+        """Returns the lasting failure of a duty of the maintenance thread, without which neither retries nor jobs run, or of
+        the thread that keeps the group. A database that was away or locked is left out: that could be stored only when it
+        is over."""
+        outage = outages.lasting({f"{self._shared.config.group} groups"}, _OUTAGE_S)
+        if outage is not None and isinstance(outage[1], Exception) and is_refusal(outage[1]):
+            return outage
         outage = outages.lasting({self.user}, _OUTAGE_S)
         if outage is None or not isinstance(error := outage[1], Exception) or isinstance(error, StoreUnavailable):
             return None

@@ -35,6 +35,7 @@ from bothends.service import Consumer
 from bothends.stores import Store, schema
 from bothends.stores.faults import fault_of
 from bothends.stores.inbox_types import RegisteredConsumer
+from bothends.stores.refusals import Refusals
 from bothends.stores.rows import queue_key
 from bothends.stores.troubles import note_stop
 from bothends.system.processes import this_process
@@ -195,9 +196,11 @@ class Worker:
     def _when_there(self, action: Callable[[], T], stop: threading.Event, *used: str) -> T | None:
         """Calls ``action`` until database and broker answer it. Returns None if ``stop`` is set before. An outage of the URLs
         ``used`` is then over."""
+        refusals = Refusals(self.store, self.group, self.group, "the start of a worker")
         while self._goes_on(stop):
             try:
                 done = action()
+                refusals.succeeded()
                 for url in used:
                     outages.back(url, self.group)
                 return done
@@ -209,7 +212,7 @@ class Worker:
                     raise
                 if misfit := schema.misfit(self.store, error):
                     raise misfit from error
-                outages.lost(self.broker.url if broker_away else self.store.url, self.group, error)
+                refusals.failed(self.broker.url if broker_away else self.store.url, error)
                 stop.wait(_START_AGAIN_S)
         return None
 

@@ -22,7 +22,7 @@ from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.message import RecordPosition
 from bothends.stores import Store, schema
 from bothends.stores.connection import Connection
-from bothends.stores.faults import fault_of
+from bothends.stores.faults import fault_of, is_refusal
 from bothends.stores.groups import GroupRows, GroupShare, LogPosition, TopicLog
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import outages
@@ -274,8 +274,8 @@ class BackgroundGroups:
         except (PublishError, StoreUnavailable) as error:
             if isinstance(error, PublishError) and ends_member(error):
                 self._end(error)
-            elif isinstance(error, StoreUnavailable):  # polls notice and report a broker that is away
-                outages.lost(self._url, user, error)
+            elif isinstance(error, StoreUnavailable) or error.lasts:  # polls notice and report a broker that is away
+                outages.lost(self._url, user, error, refused=is_refusal(error))
             with self._changed:
                 self._to_store = to_store | self._to_store
         except Exception as error:

@@ -9,13 +9,10 @@ from collections.abc import Sequence
 
 from bothends.brokers.contract import BatchReport, Outgoing
 from bothends.brokers.log.log import Records
-from bothends.brokers.log.refusing import not_sent
+from bothends.brokers.log.refusing import Failures, not_sent
 from bothends.errors import Blame, PublishError
-from bothends.telemetry import logs
 
 __all__ = ["LogPublisher"]
-
-_log = logs.get("brokers")
 
 _QUEUED_MAX = 100_000
 _LOOK_AGAIN_S = 0.05
@@ -35,6 +32,7 @@ class LogPublisher:
         self._unreported = 0
         self._culprit: PublishError | None = None
         self._broken: PublishError | None = None
+        self._failures = Failures()
 
     def send(self, batch: int, records: Sequence[Outgoing]) -> None:
         log = self._open()
@@ -74,6 +72,7 @@ class LogPublisher:
                 cause = self._culprit
                 if cause is None:
                     failures = log.append(records, max(0.0, deadline - time.monotonic()))
+                    self._failures.succeeded()
                     if failures and count > 1:
                         one_by_one = True
                         continue
@@ -85,8 +84,10 @@ class LogPublisher:
                 if cause is None and time.monotonic() >= deadline:
                     return
         except PublishError as error:
-            _log.debug("log_not_written", error=error)
-            if error.reason in ("disk_full", "denied"):  # the answer comes at once, so the relay must pause before it retries
+            self._failures.failed(error)
+            if (
+                error.lasts or error.reason == "disk_full"
+            ):  # the answer comes at once, so the relay must pause before it retries
                 self._broken = error
                 self._waiting.clear()
                 self._queued = 0

@@ -2,16 +2,39 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Callable, Collection, Sequence
 
 from bothends.brokers.contract import DatabaseId, Outgoing
 from bothends.brokers.log.log import Member
 from bothends.errors import Blame, ConfigError, PublishError
+from bothends.telemetry import logs
 
-__all__ = ["RECORD_BYTES_MAX", "check_claim", "ends_member", "fenced", "not_sent", "refusals", "refused_topics"]
+__all__ = ["RECORD_BYTES_MAX", "Failures", "check_claim", "ends_member", "fenced", "not_sent", "refusals", "refused_topics"]
 
 RECORD_BYTES_MAX = 1_048_576
 """Bytes of key, value and headers of one record. Larger records are refused, as Kafka does by default."""
+_TOLD_AFTER_S = 15.0
+_log = logs.get("brokers")
+
+
+class Failures:
+    """Logs once why the requests of a publisher keep failing. Its relay only sees that nothing is confirmed."""
+
+    def __init__(self) -> None:
+        self._since: float | None = None
+
+    def failed(self, error: PublishError) -> None:
+        self._since = time.monotonic() if self._since is None else self._since
+        if time.monotonic() - self._since < _TOLD_AFTER_S:
+            _log.debug("request_failed", error=error)
+        else:
+            self._since = math.inf
+            _log.warning("publish_failed", error=error, effect="unconfirmed events are sent again")
+
+    def succeeded(self) -> None:
+        self._since = None
 
 
 def refusals(records: Sequence[Outgoing], topic_of: Callable[[str], object]) -> dict[int, PublishError]:

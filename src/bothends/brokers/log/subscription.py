@@ -143,7 +143,7 @@ class LogSubscription(OffsetSubscription):
                     partition, self._offsets.next(partition), wanted - len(records), self._claims[partition].log
                 )
             except (PositionLost, PublishError) as error:
-                if isinstance(error, PublishError) and error.blame is Blame.TOPIC:
+                if isinstance(error, PublishError) and (error.blame is Blame.TOPIC or error.lasts):
                     self._unreadable[partition] = error
                 if isinstance(error, PositionLost) and records:
                     self._turns.rotate(1)  # else busy partitions would put the error off for ever

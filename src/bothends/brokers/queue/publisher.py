@@ -19,17 +19,15 @@ from typing import Any, NamedTuple
 
 from bothends.brokers.client_thread import ClientThreads
 from bothends.brokers.contract import BatchReport, Outgoing
-from bothends.brokers.log.refusing import not_sent
+from bothends.brokers.log.refusing import Failures, not_sent
 from bothends.brokers.queue.contract import Sender, Sending
 from bothends.core.backoff import Backoff
 from bothends.errors import Blame, PublishError
-from bothends.telemetry import logs
 
 __all__ = ["QueuePublisher"]
 
 _QUEUED_MAX = 100_000
 _AGAIN = Backoff(0.05, 2.0)
-_log = logs.get("brokers")
 
 _Key = bytes | int
 """A record without a key is its own key: its number."""
@@ -74,6 +72,7 @@ class QueuePublisher:
         self._ended: list[_Batch] = []
         self._numbers = count()
         self._unreported = self._failures = 0
+        self._logged = Failures()
         self._not_before_s = 0.0
         self._culprit: PublishError | None = None
         self._stop_at = math.inf
@@ -201,10 +200,12 @@ class QueuePublisher:
             else:
                 del topic.waiting[key]
         self._failures = self._failures + 1 if away else 0
-        if away is not None:
-            _log.debug("request_failed", error=away)
+        if away is None:
+            self._logged.succeeded()
+        else:
+            self._logged.failed(away)
             self._not_before_s = time.monotonic() + _AGAIN.after(self._failures, random.random())
-            self._broken = self._broken or (away if away.reason == "denied" else None)
+            self._broken = self._broken or (away if away.lasts else None)
 
     def _end(self, batch: _Batch, place: int, error: PublishError | None) -> None:
         if error is not None:
