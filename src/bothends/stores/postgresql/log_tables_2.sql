@@ -242,7 +242,7 @@ begin
             -- After a failover it is the next append that leaps, and tells its relay.
             perform roll(t, s.history) from topics t where t.id = s.topic and (newest(t.id)).number = s.number;
             steps_left := steps_left - 1;
-        exception when lock_not_available or sqlstate 'BE002' then
+        exception when lock_not_available or disk_full or sqlstate 'BE002' then  -- what follows may make room
             continue;
         end;
         exit when steps_left = 0;
