@@ -128,3 +128,19 @@ def test_another_handler_for_the_type_can_leave_without_making_a_loss_unprovable
     ends.resend("--id", "b1")
     until(lambda: len(ends.effects()) == 2 or ends.dead())
     assert (ends.effects(), ends.dead()) == (["a1", "b1"], [])
+
+
+@on_log_and_queue
+def test_a_consumer_names_what_was_lost_before_its_handler_left_and_not_what_it_passes_over(ends):
+    ends.consume(types=["Placed", "Noted"])
+    ends.start()
+    ends.add("a1")
+    ends.compared()
+    with ends.stopped("stock"):
+        ends.add("n1", "n2", type="Noted", lost={"n1"})
+        ends.published()
+        ends.consume()
+    ends.add("n3", "n4", type="Noted", lost={"n4"})
+    ends.add("z1", lost=True)
+    ends.compared()
+    assert ends.missing() == ["n1", "z1"]

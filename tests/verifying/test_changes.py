@@ -262,3 +262,18 @@ def test_a_worker_leaves_alone_what_only_the_next_release_reads(ends, new):
             ends.sql("update {s}.sources set checked_at = checked_at - 4000")
             comparison.round(connection, 0.0)
             assert ends.sql("select unverified, (select count(*) from {s}.manifests) from {s}.sources") == [(1, 0)]
+
+
+def test_the_last_manifest_vouches_for_nothing_after_the_keeping_has_ended(ends, monkeypatch):
+    ends.start()
+    ends.add("a1")
+    ends.compared()
+    with monkeypatch.context() as quiet:
+        quiet.setattr("bothends.codecs.manifests.HEARTBEAT_S", 3_600.0)
+        with ends.stopped("shop"):
+            ends.produce(outbox_keep=None)
+        until(lambda: ends.sql("select 1 from {s}.meta where name = 'keep:shop' and value like '%false%'", 0))
+        added_at = datetime.now(UTC)
+        ends.add("b1", lost=True)
+    until(lambda: ends.verified()["ended"])
+    assert datetime.fromisoformat(ends.verified()["until"]) <= added_at

@@ -90,7 +90,7 @@ def _changed(stored: Keep | None, seconds: float | None, now_s: float, *, starts
         return None if seconds is None else Keep(seconds, True, 0.0, now_s)
     age_s = abs(now_s - stored.declared_at)
     if seconds is None:
-        return stored._replace(on=False) if stored.on and age_s > OFF_S else None
+        return stored._replace(on=False, declared_at=now_s) if stored.on and age_s > OFF_S else None
     if not stored.on:
         return Keep(seconds, True, now_s, now_s)
     if starts or age_s > OFF_S / 4:

@@ -1,7 +1,8 @@
 """Records for which events a consumer answers: if one of them is not in its inbox, it has not run, here or in another consumer.
 
 Only such an event can be missing, and only its copy may run (ADR 56). A consumer answers for a type in a topic from where it
-began with a handler for it. Resets, dismissals and purges move that beginning on. Without a record it answers for nothing.
+began with a handler for it, until that handler left. Resets, dismissals and purges move the beginning on. Without a record it
+answers for nothing.
 
 Times are Unix seconds. Workers and commands of 0.2.0 write the same rows, except those of handlers. Alone or inside.
 """
@@ -54,6 +55,8 @@ class Beginning(NamedTuple):
     """The time of the newest record that it had read without the handler. It is its position, in terms that outlast a loss."""
     after: float = NEVER
     """A time by this database's clock, where a position says too little."""
+    ended: float | None = None
+    """When a worker started without the handler. None if one with it has started since."""
 
 
 class Start(NamedTuple):
@@ -99,6 +102,14 @@ class Answered(NamedTuple):
         beside = self.ignored.get(type_, NEVER)  # a worker of the release before may run beside the one with the handler
         return max(began.after, beside if beside > began.noted else NEVER, self._skipped_until(topic))
 
+    def ended(self, topic: str) -> dict[str, float]:
+        """Returns by type when its handler has left."""
+        return {type_: one.ended for type_, one in self.handlers.get(topic, {}).items() if one.ended is not None}
+
+    def before_the_end(self) -> Answered:
+        """Returns the record for events from before their handler left. What was ignored later says nothing about those."""
+        return self._replace(ignored={})
+
     def _skipped_until(self, topic: str) -> float:
         start = self.start(topic)
         chosen = NEVER if self.declared in ("", "earliest", "latest") else datetime.fromisoformat(self.declared).timestamp()
@@ -117,7 +128,7 @@ def answered(texts: SqlTexts, consumer: int) -> Steps[Answered]:
         now_s - float(age_s),
         declared,
         (yield from _starts(texts, consumer)),
-        {topic: {type_: Beginning(*one[:3]) for type_, one in row.fields[0].items()} for topic, row in by_topic.items()},
+        {topic: {type_: Beginning(*one[:4]) for type_, one in row.fields[0].items()} for topic, row in by_topic.items()},
         {type_: now_s - ago_s for type_, ago_s in (yield from seen(texts, "ignored", consumer)).items()},
     )
 

@@ -57,7 +57,7 @@ class Keep(NamedTuple):
     whole_since: float = 0.0
     """All events are kept that were published after this time. 0: it was never off after it had been on."""
     declared_at: float = 0.0
-    """When a relay with the option last said so."""
+    """When a relay with the option last said so, or when it was turned off."""
 
 
 class NewPage(NamedTuple):
@@ -299,6 +299,7 @@ def manifest_rows(
         last=last,
     )
     declared = (yield from keeps(texts)).get(topic.source)
+    kept_until = _NEVER if declared is None or declared.on else declared.declared_at
     by_number: dict[int, list[tuple[Any, ...]]] = {}
     for row in found.rows:
         by_number.setdefault(row[0], []).append(row)
@@ -311,7 +312,7 @@ def manifest_rows(
                 epoch,
                 number,
                 topic.began,
-                until=max(row[2] for row in rows),
+                until=min(kept_until, max(row[2] for row in rows)),
                 sent=rows[0][4],
                 pages=[msgspec.Raw(b"[%r,%b]" % (at, ids)) for _, _, at, ids, _ in rows if ids != b"{}"],
                 last=topic.ended and number == topic.listed,

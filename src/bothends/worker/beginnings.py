@@ -21,7 +21,7 @@ from bothends.telemetry import logs
 from bothends.worker.comparing import REPORTED_S
 from bothends.worker.moved_handlers import declared_as
 
-__all__ = ["Beginnings"]
+__all__ = ["Beginnings", "former_types"]
 
 _TAIL, _PARTITIONS_MAX = 200, 256
 """Records before its position that are read of each partition, and the partitions of a topic for which that is done."""
@@ -69,19 +69,29 @@ class Beginnings:
         consumer, admin = self._consumer, self._admin
         was = yield from answered.answered(admin, number)
         had = set[str]() if self._own is None else (yield from self._had_before(self._own))
-        taken_over = {} if cannot_verify(consumer) else (yield from self._taken_over(number, was))
+        taken_over = yield from self._taken_over(number, was)
         for topic in consumer.topics:
             before = was.handlers.get(topic)
-            handlers = {} if cannot_verify(consumer) else dict(before or {})
-            for type_ in () if cannot_verify(consumer) else consumer.handlers:
-                began = handlers.get(type_) or self._beginning(was, topic, type_, had)
-                handlers[type_] = began._replace(after=max(began.after, taken_over.get(type_, NEVER)))
+            handlers = {} if cannot_verify(consumer) else self._handlers(was, topic, had, taken_over)
             if handlers != before:
                 yield from answered.note_handlers(admin, number, topic, handlers)
             if topic in self._tails:
                 yield from answered.note_dropped(admin, number, self._tails[topic].names)
-            if not handlers.keys() <= set(before or had) and (self._on_queues or before is None):
+            known = set(before or had).difference(was.ended(topic))
+            if handlers and not known.issuperset(consumer.handlers) and (self._on_queues or before is None):
                 yield from verifying.verify_from_now(admin, number, topic)  # their events have not waited for a position
+
+    def _handlers(
+        self, was: Answered, topic: str, had: Collection[str], taken_over: Mapping[str, float]
+    ) -> dict[str, Beginning]:
+        handlers = dict(was.handlers.get(topic, {}))
+        for type_, began in handlers.items():
+            if type_ not in self._consumer.handlers and began.ended is None:
+                handlers[type_] = began._replace(after=was.clocked(topic, type_), ended=was.now_s)
+        for type_ in self._consumer.handlers:
+            began = handlers.get(type_) or self._beginning(was, topic, type_, had)
+            handlers[type_] = began._replace(after=max(began.after, taken_over.get(type_, NEVER)), ended=None)
+        return handlers
 
     def _beginning(self, was: Answered, topic: str, type_: str, had: Collection[str]) -> Beginning:
         """Returns it for a handler that has none on record."""
@@ -134,6 +144,15 @@ class Beginnings:
             if type_ in ages_s
             and (type_ not in today or (type_ in new and name != today[type_] and name in functions.get(type_, ())))
         }
+
+
+def former_types(admin: AdminSteps, consumer: Consumer, number: int) -> Steps[dict[str, float]]:
+    """Returns the types for which only another release of the consumer has had a handler, each with the time when it left."""
+    record = yield from answered.answered(admin, number)
+    found = dict.fromkeys((yield from functions_of(admin, number)).keys() - consumer.handlers.keys(), NEVER)
+    for topic in consumer.topics:
+        found |= record.ended(topic)
+    return found
 
 
 def _tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _Tail | None:

@@ -3,6 +3,7 @@ answers for it (ADR 56)."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Container
 from functools import partial
 
@@ -10,7 +11,7 @@ from bothends.admin.audit import in_transaction
 from bothends.codecs.manifests import Page, count_of
 from bothends.service import Consumer
 from bothends.stores import Store, verifying
-from bothends.stores.answered import Answered, answered
+from bothends.stores.answered import NEVER, Answered, answered
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import seen
 from bothends.stores.steps import Steps, run
@@ -44,6 +45,8 @@ class Comparison:
         )
         self._types: set[str] = set()
         """The types that this worker handles, or that one of another release has handled lately."""
+        self._ended: dict[str, dict[str, float]] = {}
+        """By topic and type, when a handler has left."""
         self._paused = False
         self._sources: dict[int, Source] = {}
         self._of_others: list[int] = []
@@ -101,6 +104,8 @@ class Comparison:
             for one in self._sources.values()
             if one.topic not in self._consumer.topics and now_s - one.checked_at < _RELEASE_S
         ]
+        record = yield from answered(admin, number)
+        self._ended = {topic: record.ended(topic) for topic in self._consumer.topics}
         received, handlers = (yield from seen(admin, "received", number)), (yield from seen(admin, "handler", number))
         lately = [*received.items(), *((name.rpartition(" ")[0], age_s) for name, age_s in handlers.items())]
         self._types = {*self._consumer.handlers, *(type_ for type_, age_s in lately if age_s < _RELEASE_S)}
@@ -110,7 +115,13 @@ class Comparison:
         unverified = 0
         left: list[Page] = []
         if source is not None and (one.missing or source.topic in self._consumer.topics):
-            handled = {type_ for _, by_type in one.pages for type_ in by_type if one.missing or type_ in self._types}
+            ended = self._ended.get(source.topic, {})
+            handled = {
+                type_
+                for at, by_type in one.pages
+                for type_ in by_type
+                if one.missing or type_ in self._types or at <= ended.get(type_, NEVER)
+            }
             absent = self._absent(connection, one, source, handled)
             # The next release may have a handler for the others, as long as the consumer has not read past them.
             others = any(type_ not in handled for _, by_type in one.pages for type_ in by_type)
@@ -148,11 +159,19 @@ class Comparison:
     def _owed(self, pages: list[Page], source: Source, record: Answered) -> list[Page]:
         """Returns those of these events for which the consumer answers, and which the broker had when it began."""
         began = record.start(source.topic).at if self._catching_up.began_late(source.topic) else 0.0
-        since = {}
-        for type_ in {type_ for _, by_type in pages for type_ in by_type}:
+        types, ended = {type_ for _, by_type in pages for type_ in by_type}, record.ended(source.topic)
+
+        def since_of(record: Answered, type_: str) -> float:
             clocked = max(began, record.clocked(source.topic, type_))
-            since[type_] = max(record.since(source.topic, type_), clocked + _START_S if source.began < clocked else 0.0)
-        return _only(pages, lambda at, type_, id: at > since[type_])
+            return max(record.since(source.topic, type_), clocked + _START_S if source.began < clocked else 0.0)
+
+        since = {type_: since_of(record, type_) for type_ in types & self._types}
+        former = {type_: (since_of(record.before_the_end(), type_), ended[type_]) for type_ in types & ended.keys()}
+
+        def is_owed(at: float, type_: str, _: str) -> bool:
+            return at > since.get(type_, math.inf) or (type_ in former and former[type_][0] < at <= former[type_][1])
+
+        return _only(pages, is_owed)
 
 
 def _only(pages: list[Page], keep: Callable[[float, str, str], bool]) -> list[Page]:

@@ -25,11 +25,11 @@ from bothends.stores import Store, schema
 from bothends.stores.answered import Recovery, note_no_inbox, note_recovery, recoveries
 from bothends.stores.carried_over import Carried
 from bothends.stores.common.sequences import after_absence
-from bothends.stores.consumers import functions_of, recorded
+from bothends.stores.consumers import recorded
 from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
-from bothends.worker.beginnings import Beginnings
+from bothends.worker.beginnings import Beginnings, former_types
 from bothends.worker.carrying_over import CarryOver
 from bothends.worker.moved_handlers import check_moves, handler_names
 from bothends.worker.renaming import row_of
@@ -51,8 +51,7 @@ class Registration:
     """The database's time, in Unix seconds."""
     recovered: dict[str, Recovery]
     """By topic. ``claim`` may add to it, before any record is read."""
-    former_types: frozenset[str]
-    """The types for which another release of the consumer has had a handler, and this one has none."""
+    former_types: dict[str, float]
 
 
 def check(consumer: Consumer, broker: Broker, registry: Registry | None, *, has_loop: bool) -> None:
@@ -141,7 +140,7 @@ def register(
         run(inbox.wake_schema(row.id), connection)
         run(note_start(store, row.id, name, database), connection)
         recovered = run(recoveries(store.admin, row.id), connection)
-        former = frozenset(run(functions_of(store.admin, row.id), connection)).difference(consumer.handlers)
+        former = run(former_types(store.admin, consumer, row.id), connection)
         return Registration(row, database, carried, run(inbox.consumed(row.id, 0), connection).now_s, recovered, former)
     finally:
         connection.rollback()

@@ -19,7 +19,7 @@ from bothends.handling.transactions.commands import Commands, Control, Released,
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.dead_topics import redriven
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
-from bothends.handling.transactions.resent import mark_recovered, objection, pass_over, record_probes
+from bothends.handling.transactions.resent import mark_former_types, mark_recovered, objection, pass_over, record_probes
 from bothends.handling.transactions.schemas import fetch_schemas
 from bothends.handling.transactions.sequences import out_of_turn
 from bothends.handling.transactions.suspects import Name
@@ -41,6 +41,8 @@ class Batch(HandlerTransaction):
         self.deliveries = deliveries
         if config.recovered:
             mark_recovered(config, deliveries)
+        if config.former_types:
+            mark_former_types(config, deliveries)
         self._resent = any([delivery.resent is not None for delivery in deliveries])
         self._duplicates = duplicates
         """Messages that were in the inbox a moment ago."""

@@ -56,8 +56,8 @@ class ConsumerConfig:
     """The setting ``group_prefix``."""
     recovered: Mapping[str, Recovery] = field(default_factory=dict)
     """By topic, the records that it reads again because the broker has lost its position."""
-    former_types: frozenset[str] = frozenset()
-    """The types for which another release of the consumer has had a handler, and this one has none."""
+    former_types: Mapping[str, float] = field(default_factory=dict)
+    """The types for which only another release of the consumer has had a handler, each with the Unix time when it left."""
 
     @property
     def id_name(self) -> str:

@@ -88,7 +88,7 @@ class Delivery(msgspec.Struct, eq=False):
     """The entity and its version, if the event declares ``sequence=``."""
     redactor: Redactor = NO_RULES
     dropped: bool = False
-    """Whether an upcaster has dropped its event."""
+    """Whether its id is noted although it does not run: an upcaster has dropped its event, or its handler has left."""
     resent: Resent | None = None
     """Set if it may be an old copy."""
     _hide: Callable[[str], str] | None = None

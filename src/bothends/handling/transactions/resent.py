@@ -15,13 +15,14 @@ from bothends.stores import answered, verifying
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
-__all__ = ["LATE", "UNPROVEN", "mark_recovered", "objection", "pass_over", "record_probes"]
+__all__ = ["LATE", "UNPROVEN", "mark_former_types", "mark_recovered", "objection", "pass_over", "record_probes"]
 
 LATE, UNPROVEN = "late", "maybe_handled"
 """Reasons of dead letters."""
 _LATE_FIX = 'redrive it if it may run after them; consumer(late="run") always lets it'
 _UNPROVEN_FIX = "redrive it only if its effect is missing"
 _CAUSES = {RESTORE: "it waited in a restored backup", RECOVERY: "it was read after the position was lost"}
+_SKEW_S = 3_600.0
 
 Name = tuple[str, str]
 
@@ -33,6 +34,14 @@ def mark_recovered(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> No
         recovery = config.recovered.get(origin.topic)
         if delivery.resent is None and recovery and origin.partition in recovery.partitions and 0 < at_s <= recovery.until:
             delivery.resent = Resent(RECOVERY, first=at_s, sent=0.0)
+
+
+def mark_former_types(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
+    """Lets the ids be noted of events that were published before their handler left. The consumer answers for that time, and
+    they would count as missing."""
+    for delivery in deliveries:
+        if delivery.resent is None and delivery.message is not None and delivery.message.type in config.former_types:
+            delivery.dropped = delivery.record.timestamp_ms / 1000 <= config.former_types[delivery.message.type] + _SKEW_S
 
 
 def pass_over(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
