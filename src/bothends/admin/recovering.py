@@ -50,9 +50,7 @@ def restart_consumers(console: Console, service: Service, actor: Actor) -> list[
         if row is None or not row.topics:
             continue
         moves = [
-            move
-            for move in resets.moves(broker, row, consumer.topics, StartAt(), None)
-            if not move.lag.low <= move.lag.position <= move.lag.high
+            move for move in resets.moves(broker, row, consumer.topics, StartAt(), None) if not move.lag.has(move.lag.position)
         ]
         if moves:
             resets.reset(console.database(service), broker, row, moves, actor)

@@ -42,7 +42,8 @@ class Move(NamedTuple):
 
     def recovers(self, consumer: Recorded) -> bool:
         """Returns whether the broker has lost the position, so that nobody knows which of its records the consumer has read."""
-        return self.lag.topic in consumer.topics and not 0 <= self.lag.position <= self.lag.high
+        position = self.lag.position
+        return self.lag.topic in consumer.topics and (position < 0 or (self.to < position and not self.lag.has(position)))
 
 
 class Effect(NamedTuple):

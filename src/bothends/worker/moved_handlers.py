@@ -6,7 +6,6 @@ import json
 import math
 from collections.abc import Callable, Collection, Sequence
 
-from bothends.brokers.contract import Lag
 from bothends.errors import ConfigError
 from bothends.events import queue_of
 from bothends.service import Consumer, Handler, Service, name_of
@@ -33,10 +32,10 @@ def check_moves(
     own: Recorded | None,
     recorded: Sequence[Recorded],
     services: Collection[str] | None,
-    lag: Callable[[Sequence[str]], Sequence[Lag]] | None,
+    has_backlog: Callable[[str], bool] | None,
 ) -> Steps[None]:
     """Raises ConfigError if the consumer would begin to read a topic with messages that its handlers have had in another
-    consumer. ``own`` is its row, and ``lag`` gives its positions in topics; None stands for a broker with queues."""
+    consumer. ``own`` is its row, and ``has_backlog`` tells if it would read anything in a topic; None stands for a broker with queues."""
     topics = yield from _read_from_the_past(admin, consumer, own)
     ours = {consumer.service.name, *(services or ())}
     for other in recorded if topics else ():
@@ -48,10 +47,10 @@ def check_moves(
                 age_s = yield from _had_it(admin, consumer, prefix, handler, other, topic)
                 if age_s is None or (own is not None and (yield from _placed(admin, own, handler, topic)) < age_s):
                     continue
-                if lag is None:
+                if has_backlog is None:
                     raise _moved_on_queues(prefix + consumer.name, handler.event.type, other.name)
                 reads_on = handler.event.command and topic in other.topics and (yield from applications(admin, other.id))
-                if reads_on or any(max(one.position, one.low) < one.high for one in lag([topic])):
+                if reads_on or has_backlog(topic):
                     raise _moved(prefix + consumer.name, handler.event.type, other.name, topic, has_run=own is not None)
 
 

@@ -13,6 +13,7 @@ from functools import partial
 
 from bothends.admin.missing import cannot_verify
 from bothends.admin.purge import keep_of, note_purgeable
+from bothends.admin.records import has_unread
 from bothends.brokers.contract import Broker, DatabaseId, Lag, StartAt
 from bothends.brokers.queue.refusing import check_consumer
 from bothends.config.urls import address_of
@@ -99,8 +100,8 @@ def register(
         there = run(recorded(store.admin.table), connection)
         known = find(there)
         group = name if known is None else known.group_for(name, database.id, adopt=adopt)
-        lag = partial(broker.lag, group) if broker.features.positions else None
-        run(check_moves(store.admin, consumer, prefix, known, there, services, lag), connection)
+        has_backlog = partial(_has_backlog, broker, group) if broker.features.positions else None
+        run(check_moves(store.admin, consumer, prefix, known, there, services, has_backlog), connection)
         if consumer.topics and (adopt or known is None or not known.topics or group != known.group):
             broker.claim(group, database, adopt=adopt)  # before anything is recorded, since the group may be taken
         if known is not None:  # before its topics are recorded: until then ``status`` counts the lag of retry topics
@@ -145,6 +146,10 @@ def register(
     finally:
         connection.rollback()
         connection.close()
+
+
+def _has_backlog(broker: Broker, group: str, topic: str) -> bool:
+    return any(has_unread(broker, lag, lag.high) for lag in broker.lag(group, [topic]))
 
 
 def _keep_s(consumer: Consumer, broker: Broker) -> float | None:

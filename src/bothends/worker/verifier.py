@@ -15,10 +15,11 @@ from functools import partial
 from bothends.admin.audit import in_transaction
 from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, queues_for
 from bothends.codecs import manifests
-from bothends.errors import BothendsError, PositionLost
+from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition
 from bothends.stores import verifying
 from bothends.stores.connection import Connection
+from bothends.stores.faults import is_refusal
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs, outages
 from bothends.worker.catching_up import ByPositions, ByQuiet, CatchingUp
@@ -76,7 +77,10 @@ class Verifier:
 
     def _tell(self, error: Exception) -> None:
         """Warns only once manifests are known to exist: other applications need no right to ask for them."""
-        if self._subscribed and time.monotonic() - self._told_at >= outages.AGAIN_S:
+        if self._subscribed and is_refusal(error):
+            server = self._worker.broker if isinstance(error, PublishError) else self._store
+            outages.lost(server.url, f"{self._worker.group} manifests", error, refused=True)
+        elif self._subscribed and time.monotonic() - self._told_at >= outages.AGAIN_S:
             self._told_at = time.monotonic()
             _log.warning(
                 "not_verified",
