@@ -18,6 +18,7 @@ class Excuse(Enum):
     BEFORE_ITS_START = (
         'A new consumer starts at the oldest event, unless you set start="latest". A queue gets only later events.'
     )
+    BEFORE_ITS_RECORD = "On a queue, a consumer answers for the events of an added handler from the time of that release."
     SKIPPED = "N skipped, and never handled"
     DISCARDED = "Close dead letters: their messages will not be handled."
     DISMISSED = "Give up a consumer's missing events and manifests."
@@ -27,7 +28,7 @@ class Excuse(Enum):
     RESTORED_UNDER_OTHER_CODE = "The same, if a reset cannot bring them back, since the handlers have changed."
 
 
-STILL_CLAIMED = {Excuse.DISMISSED, Excuse.NOT_KEPT, Excuse.NOT_VERIFIED, Excuse.RESTORED}
+STILL_CLAIMED = {Excuse.BEFORE_ITS_RECORD, Excuse.DISMISSED, Excuse.NOT_KEPT, Excuse.NOT_VERIFIED, Excuse.RESTORED}
 """These events have never reached their consumer, so it must not call them verified."""
 
 
@@ -45,6 +46,8 @@ def standing(world, *, has_worked=False):
         no_handler(world, absent)
     lost = [event for event in published if event.is_lost]
     _give_up(world, Excuse.NOT_KEPT, effects_of([event for event in lost if not event.is_kept], TYPE_OF))
+    for handler, added_s in world.ledger.added_s.items() if not world.ground.has_positions else ():
+        _give_up(world, Excuse.BEFORE_ITS_RECORD, effects_of([one for one in lost if one.published_s < added_s], [handler]))
     for consumer in release.consumers:
         if not consumer.inbox or consumer.has_format:
             _give_up(world, Excuse.NOT_VERIFIED, effects_of(lost, consumer.handlers))

@@ -35,8 +35,9 @@ class Ledger:
         """The excuse of each effect that need not happen."""
         self.repeats = Counter()
         """How often more than once an effect may happen."""
-        self.placed_s = {}
-        """Since when each handler is in its present consumer."""
+        self.added_s = {}
+        self.moved_s = {}
+        """By handler, when a release last added it, and when one last gave it to another consumer."""
         self.records = 0
         self.loses_events = self.loses_manifests = False
         self.keeps = True

@@ -77,7 +77,7 @@ class Look:
             effect
             for handler in consumer.handlers
             for effect in effects_of(
-                [one for one in events if one.published_s > self._ledger.placed_s.get(handler, 0)], [handler]
+                [one for one in events if one.published_s > self._ledger.moved_s.get(handler, 0)], [handler]
             )
             if effect not in self._effects and self._ledger.given_up.get(effect) in (None, *STILL_CLAIMED)
         ]

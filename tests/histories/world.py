@@ -31,6 +31,8 @@ _SETTINGS = {
 }
 _READING = {"status", "health", "list"}
 _ROUNDING_S = 0.001
+_START_S = 3
+"""How long a process takes to start."""
 
 
 class World:
@@ -135,6 +137,8 @@ class World:
     def settle(self, seconds=None):
         """Lets the product publish and handle what it can."""
         self.pace.run(seconds or self.ground.settle_s)
+        if self.ground.lacks_a_queue(self.release.consumers):
+            self.ledger.lose(self.ledger.published())
         excuses.standing(self)
         if self._crashes:
             raise Fault("crash", self._crashes[0])
@@ -166,7 +170,7 @@ class World:
         for consumer in release.consumers:
             before = self.release.consumer(consumer.first_name)
             for handler in set(consumer.handlers).difference(before.handlers if before else ()):
-                self.ledger.placed_s[handler] = time.time()
+                (self.ledger.moved_s if self.release.consumer_of(handler) else self.ledger.added_s)[handler] = time.time()
         self.release, self.ledger.keeps = release, release.keeps
         self._code = application.declare(release, self.ground.urls, self.failures)
 
@@ -186,6 +190,7 @@ class World:
 
     def new_process(self, role, *, member=0, adopt=False):
         self.note(f"$ bothends {role}{' --adopt' * adopt}")
+        self.clock.forward(_START_S)
         return Process(self.pace, role, "shop" if role == "relay" else "stock", member=member, adopt=adopt)
 
     def stop(self, *, relay=True, workers=True):

@@ -66,6 +66,10 @@ class Ground(ExitStack):
                 removed += [record for _, record in old if topic in EVENT_TOPICS]
         return removed
 
+    def lacks_a_queue(self, consumers):
+        """Returns whether what is published now does not reach one of these consumers."""
+        return False
+
     def delete_topics(self):
         with self.broker() as broker:
             for topic in TOPICS:

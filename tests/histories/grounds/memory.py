@@ -96,5 +96,8 @@ class MemoryQueueGround(_InMemory):
         for place in list(self._server()._queues):
             self._server().delete(place)
 
+    def lacks_a_queue(self, consumers):
+        return not all(self._server().stored(Place(one.group, topic)) for one in consumers for topic in one.topics)
+
     def empty_queue(self, group, topic):
         self._server().stored(Place(group, topic)).messages.clear()
