@@ -42,8 +42,7 @@ def standing(world, *, has_worked=False):
     """Applies the rules that need no step, after the product has had time to work."""
     release, published = world.release, world.ledger.published()
     if has_worked or world.workers is not None:
-        absent = [handler for handler, home in _HOMES.items() if not release.consumer_of(handler) and home not in world.paused]
-        no_handler(world, absent)
+        no_handler(world, _absent(world, set(_HOMES.values()) - world.paused))
     lost = [event for event in published if event.is_lost]
     _give_up(world, Excuse.NOT_KEPT, effects_of([event for event in lost if not event.is_kept], TYPE_OF))
     for handler, added_s in world.ledger.added_s.items() if not world.ground.has_positions else ():
@@ -70,16 +69,13 @@ def reset(world, consumer, answer):
 
     Backwards, "N messages will be handled (not in the inbox)" allows a repeat of what this inbox never had, or has forgotten.
     """
-    handlers = {*consumer.handlers, *(handler for handler, home in _HOMES.items() if home == consumer.first_name)}
     skipped, again = set(), set()
-    for move in answer["moves"]:
-        position = move["low"] if move["position"] < 0 else move["position"]
-        for offset, record in world.ground.records(move["topic"], move["partition"]):
-            if position <= offset < move["to"]:
-                skipped.add(world.ledger.event_of(record))
-            elif move["to"] <= offset:
-                again.add(world.ledger.event_of(record))
-    _give_up(world, Excuse.SKIPPED, effects_of(skipped, handlers & {*consumer.handlers, *_absent(world)}))
+    moves = {(move["topic"], move["partition"]): move for move in answer["moves"]}
+    for record in world.ground.records():
+        topic, partition, offset = record.origin
+        if (move := moves.get((topic, partition))) and offset >= min(move["position"], move["to"]):
+            (again if offset >= move["to"] else skipped).add(world.ledger.event_of(record))
+    _give_up(world, Excuse.SKIPPED, effects_of(skipped, [*consumer.handlers, *_absent(world, [consumer.first_name])]))
     if answer["again"]:
         rows = world.sql(
             "stock", f"select label, handler from effects where consumer = '{consumer.first_name}' and has_inbox = 1"
@@ -110,8 +106,9 @@ def restored_consumer(world, release_then):
     _give_up(world, Excuse.RESTORED, effects_of([event for event in published if event not in within_reach], TYPE_OF))
 
 
-def _absent(world):
-    return [handler for handler in _HOMES if not world.release.consumer_of(handler)]
+def _absent(world, consumers):
+    """Returns the handlers that a later release may add to the consumers with these first names."""
+    return [handler for handler, home in _HOMES.items() if home in consumers and not world.release.consumer_of(handler)]
 
 
 def _place(release, handler):
@@ -120,4 +117,4 @@ def _place(release, handler):
 
 
 def _in_the_log(world):
-    return set(map(world.ledger.event_of, world.ground.all_records()))
+    return set(map(world.ledger.event_of, world.ground.records()))

@@ -1,7 +1,7 @@
 """What a history knows without asking the product: the events, what became of them at the broker, and what was given up."""
 
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from dataclasses import dataclass
 
 from bothends.codecs import manifests
@@ -38,6 +38,8 @@ class Ledger:
         self.added_s = {}
         self.moved_s = {}
         """By handler, when a release last added it, and when one last gave it to another consumer."""
+        self.has_had = defaultdict(set)
+        """The handlers that each consumer has or had, by its first name."""
         self.records = 0
         self.loses_events = self.loses_manifests = False
         self.keeps = True

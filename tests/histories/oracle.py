@@ -46,11 +46,11 @@ class Look:
 
     def shown(self):
         """Returns the effects whose events are dead letters, or are named as missing."""
-        return [
-            effect
-            for consumer in self._world.release.consumers
-            for effect in effects_of(self._listed(self.dead, consumer, "message_id") + self.named(consumer), consumer.handlers)
-        ]
+        found = []
+        for consumer in self._world.release.consumers:
+            events = self._listed(self.dead, consumer, "message_id") + self.named(consumer)
+            found += effects_of(events, self._ledger.has_had[consumer.first_name])
+        return found
 
     def check_claims(self):
         """Holds whenever the product has had time to compare."""

@@ -73,17 +73,22 @@ def mend_causes(world):
 
 
 def redrive(world, letters):
-    """Redrives dead letters. Of those that are ``maybe_handled``, "redrive it only if its effect is missing". Returns whether
-    it has redriven any."""
+    """Redrives dead letters, or discards them. Returns whether it has redriven any."""
     there = world.effects() if letters else {}
-    chosen = {"redrive": [], "discard": []}
-    for letter in letters:
-        consumer = next((one for one in world.release.consumers if letter["consumer"] in (one.full_name, one.group)), None)
-        if consumer is not None:
-            effects = effects_of([world.ledger.events[letter["message_id"]]], consumer.handlers)
-            is_done = letter["reason"] == "maybe_handled" and all(effect in there for effect in effects)
-            chosen["discard" if is_done else "redrive"].append(str(letter["id"]))
-    for verb, numbers in chosen.items():
-        if numbers:
+    verbs = {str(letter["id"]): _verb_for(world, letter, there) for letter in letters}
+    for verb in ("redrive", "discard"):
+        if numbers := [number for number in verbs if verbs[number] == verb]:
             world.change("dead", verb, *numbers, "--service", "stock")
-    return bool(chosen["redrive"])
+    return "redrive" in verbs.values()
+
+
+def _verb_for(world, letter, there):
+    """Of ``maybe_handled`` the manual says "redrive it only if its effect is missing". A letter stays if its handler has left."""
+    consumer = next((one for one in world.release.consumers if letter["consumer"] in (one.full_name, one.group)), None)
+    if consumer is None:
+        return None
+    event = world.ledger.events[letter["message_id"]]
+    effects = effects_of([event], world.ledger.has_had[consumer.first_name])
+    if letter["reason"] == "maybe_handled" and all(effect in there for effect in effects):
+        return "discard"
+    return "redrive" if effects_of([event], consumer.handlers) else None

@@ -168,6 +168,7 @@ class World:
 
     def declare(self, release):
         for consumer in release.consumers:
+            self.ledger.has_had[consumer.first_name].update(consumer.handlers)
             before = self.release.consumer(consumer.first_name)
             for handler in set(consumer.handlers).difference(before.handlers if before else ()):
                 (self.ledger.moved_s if self.release.consumer_of(handler) else self.ledger.added_s)[handler] = time.time()

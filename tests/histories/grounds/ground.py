@@ -35,36 +35,24 @@ class Ground(ExitStack):
         """Returns the parts that are restored together with this one."""
         return {other for other, url in self.urls.items() if url == self.urls[part]}
 
-    def records(self, topic, partition):
-        """Returns what a partition of the log has, as pairs of offset and record."""
+    def records(self, topics=EVENT_TOPICS):
+        """Returns what the log has of these topics. Queues have nothing that a new reader could get."""
         found = []
         with self.broker() as broker:
-            [(offset, high)] = [(lag.low, lag.high) for lag in broker.lag("nobody", [topic]) if lag.partition == partition]
-            while offset < high and (page := broker.read(topic, partition=partition, offset=offset, max_records=_PAGE)):
-                found += [(record.origin.offset, record) for record in page]
-                offset = found[-1][0] + 1
+            for topic, partition, _, offset, high in broker.lag("nobody", topics) if self.has_positions else ():
+                while offset < high and (page := broker.read(topic, partition=partition, offset=offset, max_records=_PAGE)):
+                    found += page
+                    offset = page[-1].origin.offset + 1
         return found
-
-    def partitions(self, topics):
-        with self.broker() as broker:
-            return [(lag.topic, lag.partition) for lag in broker.lag("nobody", topics)] if self.has_positions else []
-
-    def all_records(self):
-        """Returns the events that the log has. Queues have none that a new reader could get."""
-        return [record for place in self.partitions(EVENT_TOPICS) for _, record in self.records(*place)]
 
     def trim(self, before_s):
         """Removes the records from before that time, and returns those of events."""
-        removed = []
-        for topic, partition in self.partitions(TOPICS):
-            old = [
-                (offset, record) for offset, record in self.records(topic, partition) if record.timestamp_ms < before_s * 1000
-            ]
-            if old:
-                with self.broker() as broker:
-                    broker.trim(topic, partition=partition, before=old[-1][0] + 1)
-                removed += [record for _, record in old if topic in EVENT_TOPICS]
-        return removed
+        old = [record for record in self.records(TOPICS) if record.timestamp_ms < before_s * 1000]
+        ends = {(record.origin.topic, record.origin.partition): record.origin.offset + 1 for record in old}
+        with self.broker() as broker:
+            for (topic, partition), end in ends.items():
+                broker.trim(topic, partition=partition, before=end)
+        return [record for record in old if record.origin.topic in EVENT_TOPICS]
 
     def lacks_a_queue(self, consumers):
         """Returns whether what is published now does not reach one of these consumers."""

@@ -60,7 +60,7 @@ class _OnPostgresql(Ground):
 
     def expire(self, before_s):
         """Removes nothing, since relays do that."""
-        return [record for record in self.all_records() if record.timestamp_ms < before_s * 1000]
+        return [record for record in self.records() if record.timestamp_ms < before_s * 1000]
 
     def back_up(self):
         dumps = {name: self.server.dump(name, f"dump{next(self._numbers)}") for name in set(self._names.values())}

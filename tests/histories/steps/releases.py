@@ -123,7 +123,7 @@ def move_handler_to_new_consumer(world):
 def _move(world, old, new):
     """On a log by "Move a handler" in operate.md, on queues by the steps in the worker's error."""
     has_run = bool(new.handlers)
-    _finish_work(world, [old, new] if has_run else [old])
+    repairs.repair(world)  # the backlog, parked messages, dead letters and missing events
     world.stop()
     now = datetime.fromtimestamp(time.time(), UTC)
     release = world.release.without_handler("refund")
@@ -138,21 +138,6 @@ def _move(world, old, new):
     if not world.release.consumer(old.first_name):
         world.change("consumers", "forget", old.full_name)
     world.start()
-
-
-def _finish_work(world, consumers):
-    """Lets consumers finish their backlog, their parked messages and their dead letters."""
-    world.start()
-    for consumer in consumers:
-        if consumer.first_name in world.paused:
-            world.change("consumers", "resume", consumer.full_name)
-            world.paused.discard(consumer.first_name)
-    repairs.mend_causes(world)
-    world.settle()
-    if world.workers.errors or world.relay.errors:
-        repairs.repair(world)
-    if repairs.redrive(world, world.dead_letters()):
-        world.settle()
 
 
 def deploy(world, release, *, has_new_queues=False):

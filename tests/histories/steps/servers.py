@@ -19,12 +19,14 @@ class Backup(NamedTuple):
 
 @step(in_triples=True)
 def lose_events(world):
-    """The broker confirms some events and drops them. Their manifests arrive."""
+    """The broker confirms some events and drops them. Their manifests arrive, and consumers have the time to name them."""
     _lose(world, manifests=False)
+    world.settle(world.ground.compare_s)
 
 
 @step
 def lose_events_and_manifests(world):
+    """The next step comes before a consumer can know."""
     _lose(world, manifests=True)
 
 
