@@ -99,7 +99,7 @@ class History:
         except Fault as fault:
             self.fault = fault
         except (Exception, Hang):
-            self.fault = Fault("crash", traceback.format_exc()[-2000:])
+            self.fault = Fault("crash", traceback.format_exc()[-2000:].strip())
 
 
 @contextmanager

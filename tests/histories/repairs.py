@@ -83,7 +83,7 @@ def redrive(world, letters):
 
 
 def _verb_for(world, letter, there):
-    """Of ``maybe_handled`` the manual says "redrive it only if its effect is missing". A letter stays if its handler has left."""
+    """For ``maybe_handled``: "Redrive it only if its effect is missing". A letter stays if its handler has left."""
     consumer = next((one for one in world.release.consumers if letter["consumer"] in (one.full_name, one.group)), None)
     if consumer is None:
         return None

@@ -39,8 +39,9 @@ class Ground(ExitStack):
         """Returns what the log has of these topics. Queues have nothing that a new reader could get."""
         found = []
         with self.broker() as broker:
-            for topic, partition, _, offset, high in broker.lag("nobody", topics) if self.has_positions else ():
-                while offset < high and (page := broker.read(topic, partition=partition, offset=offset, max_records=_PAGE)):
+            for lag in broker.lag("nobody", topics) if self.has_positions else ():
+                offset = lag.low
+                while page := broker.read(lag.topic, partition=lag.partition, offset=offset, max_records=_PAGE):
                     found += page
                     offset = page[-1].origin.offset + 1
         return found
