@@ -11,10 +11,14 @@ from tests.verifying.test_no_false_alarms import rounds_pass
 from tests.waiting import until
 
 
-def hand_over(ends, *, stays):
-    """The consumer "payments" handles ``p1``. A release gives its handler to "count", for which the topic is new."""
+def paid(ends):
     fields = [("key", str), ("name", str)]
     ends.app.Paid = event("order.paid", key="key", topic=f"{ends.topic}-paid")(make_dataclass("Paid", fields))
+
+
+def hand_over(ends, *, stays):
+    """The consumer "payments" handles ``p1``. A release gives its handler to "count", for which the topic is new."""
+    paid(ends)
     ends.consume("payments", anew=False, types=["Paid", "Noted"], function="pay")
     ends("topics", "create")
     ends.start()
@@ -144,3 +148,62 @@ def test_a_consumer_names_what_was_lost_before_its_handler_left_and_not_what_it_
     ends.add("z1", lost=True)
     ends.compared()
     assert ends.missing() == ["n1", "z1"]
+
+
+@pytest.mark.parametrize("broker", ["memqueue"])
+def test_a_handler_that_comes_back_from_another_service_on_a_queue(ends):
+    """count has Paid, gives it (and the topic) to the service billing, and gets it back."""
+    paid(ends)
+    ends.consume(types=["Placed", "Paid"])
+    ends("topics", "create")
+    ends.start()
+    ends.add("p0", type="Paid")
+    until(ends.effects)
+    ends.stop("stock")
+    ends.consume()
+    ends.start("stock")
+    ends.add("p1", type="Paid", lost=True)  # count has no queue now; billing's handles it
+    ends.published()
+    ends.stop("stock")
+    ends.consume(types=["Placed", "Paid"])
+    ends.start("stock")
+    ends.resend("--all-consumers", "--since", "2h")
+    until(lambda: "p1" in ends.effects() or ends.dead())
+    assert (ends.effects(), ends.dead()) == (["p0"], [("p1", "maybe_handled")])
+
+
+def test_forgetting_one_consumer_hides_no_loss_of_another(ends):
+    ends.consume("mail", anew=False, function="thank")
+    ends.start()
+    ends.add("a1")
+    ends.compared(2)
+    ends.stop("stock")
+    ends.add("b1", lost=True)
+    ends.published()
+    ends.consume()
+    ends("consumers", "forget", f"{ends.prefix}stock.mail", "--yes", "--unhandled")
+    ends.start("stock")
+    ends.compared()
+    assert ends.missing() == ["b1"]
+
+
+def test_a_move_that_is_taken_back_after_a_kill(ends, monkeypatch):
+    """count -> payments -> count, by the steps of "Move a handler". payments is killed before it reports its last events."""
+    ends.consume(types=["Placed", "Noted"], function="pay")
+    ends.start()
+    ends.add("a1")
+    until(ends.effects)
+    ends.stop("stock")
+    ends.consume(types=["Noted"], function="pay")
+    ends.consume("payments", anew=False, function="pay", start=datetime.now(UTC))
+    with monkeypatch.context() as killed:
+        killed.setattr("bothends.worker.counts.OutcomeCounts.types", lambda _: [])
+        ends.start("stock")
+        ends.add("p1")
+        until(lambda: ends.effects("payments"))
+        ends.stop("stock")
+    ends.consume(types=["Placed", "Noted"], function="pay")
+    ends.start("stock")
+    ends.resend("--all-consumers", "--since", "2h")
+    until(lambda: "p1" in ends.effects() or ends.dead())
+    assert (ends.effects(), ends.effects("payments")) == (["a1"], ["p1"])

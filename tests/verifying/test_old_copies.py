@@ -88,13 +88,13 @@ def test_a_reset_backwards_runs_it_again_and_says_so_before(forgetful):
 
 
 @on_both_stores
-@pytest.mark.parametrize("command", ["topics recover", "consumers reset"])
-def test_after_the_position_was_lost_it_is_a_dead_letter(forgetful, command):
+@pytest.mark.parametrize(("command", "position"), [("topics recover", 99), ("topics recover", 0), ("consumers reset", 99)])
+def test_after_the_position_was_lost_it_is_a_dead_letter(forgetful, command, position):
     ends = forgetful
     ends.add("a2")
     ends.published()
     ends.stop()
-    set_position(ends, 99)
+    set_position(ends, position)
     if command == "topics recover":
         ends("topics", "recover", "--yes")
     else:
@@ -103,17 +103,3 @@ def test_after_the_position_was_lost_it_is_a_dead_letter(forgetful, command):
     ends.start()
     until(lambda: "a2" in ends.effects())
     assert (ends.effects(), ends.dead()) == (["a1", "a2"], [("a1", "maybe_handled")])
-
-
-def test_what_waited_in_a_restored_file_is_a_dead_letter(forgetful, monkeypatch):
-    ends = forgetful
-    ends.stop()
-    ends.add("b1")
-    monkeypatch.setattr("bothends.stores.restores.RECENT_S", 0.0)
-    monkeypatch.setattr("bothends.relay.rewound.RECENT_S", 0.0)
-    purge(ends)
-    ends.adopt(monkeypatch)
-    ends.start()
-    ends.add("b2")
-    until(lambda: "b2" in ends.effects())
-    assert (ends.effects(), ends.dead()) == (["a1", "b2"], [("b1", "maybe_handled")])

@@ -9,6 +9,7 @@ from bothends.admin.audit import Actor, Refused, audit
 from bothends.admin.console import Console, Database
 from bothends.brokers.contract import Broker, StartAt
 from bothends.service import Service
+from bothends.stores.answered import note_recovery
 from bothends.stores.common.leases import BROKER, broker_stamp
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
@@ -43,16 +44,21 @@ def _adopt(database: Database, stamp: str, actor: Actor) -> Steps[bool]:
 
 
 def restart_consumers(console: Console, service: Service, actor: Actor) -> list[str]:
-    """Lets consumers read from the first record wherever the broker lacks their position. Returns those that it has reset."""
+    """Lets consumers read from the first record wherever the broker lacks their position. Returns those that it has reset.
+    A position that a restored broker has may be an old one, so all earlier records count as old copies."""
     found = []
     for consumer in service.consumers.values() if console.has_positions(service) else ():
         row, broker = console.recorded(service, *console.names(consumer)), console.answering_broker(service)
         if row is None or not row.topics:
             continue
+        database, lags = console.database(service), broker.lag(row.group, row.topics)
+        for topic in row.topics:
+            lost = [lag.partition for lag in lags if lag.topic == topic]
+            database.transact(partial(note_recovery, database.store.admin, row.id, topic, lost=lost))
         moves = [
             move for move in resets.moves(broker, row, consumer.topics, StartAt(), None) if not move.lag.has(move.lag.position)
         ]
         if moves:
-            resets.reset(console.database(service), broker, row, moves, actor)
+            resets.reset(database, broker, row, moves, actor)
             found.append(row.name)
     return found

@@ -177,6 +177,6 @@ def _skipping(admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequ
         looked_at += len(page)
         if looked_at > LOOKED_AT_MAX:
             return by_time
-        names = [_name(None, record) for record in page if resent.find(record.headers) is None]
+        names = [_name(None, record) for record in page if resent.HEADER not in dict(record.headers)]
         by_id.append(partial(answered.note_dropped, admin, consumer.id, list(filter(None, names))))
     return by_id

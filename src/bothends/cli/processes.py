@@ -36,7 +36,9 @@ CreateTopics = Annotated[bool, typer.Option("--create-topics", help="Make missin
 StopTimeout = Annotated[float | None, duration_option("--stop-timeout", "How long a stop may take", 0, 3600)]
 Adopt = Annotated[
     bool,
-    typer.Option("--adopt", help="Confirm a move: of the outbox to this broker, or of the consumer groups to this database."),
+    typer.Option(
+        "--adopt", help="Confirm a move or a restore: of the outbox to this broker, or of the consumer groups to this database."
+    ),
 ]
 DatabaseUrl = Annotated[str | None, typer.Option("--database", help="URL; wins over every other source.")]
 BrokerUrl = Annotated[str | None, typer.Option("--broker", help="URL; wins over every other source.")]

@@ -9,9 +9,23 @@ from msgspec.structs import replace
 
 from bothends.message import Headers, Message
 
-__all__ = ["HEADER", "ID_PREFIX", "LATER_BYTES", "RECOVERY", "RESTORE", "Resent", "bytes_of", "encode", "find", "hidden"]
+__all__ = [
+    "HEADER",
+    "ID_PREFIX",
+    "LATER_BYTES",
+    "NAMES",
+    "RECOVERY",
+    "RESTORE",
+    "Resent",
+    "bytes_of",
+    "encode",
+    "find",
+    "hidden",
+]
 
 HEADER = "bothends-resent"
+NAMES = (HEADER, "bothends-restored")
+"""The second is for ``RESTORE``, which workers of 0.2.0 would take for a resend."""
 ID_PREFIX = "resent:"
 """Begins the id of the outbox row that carries such a copy. The record has the event's own id."""
 RESTORE, RECOVERY = "restore", "recovery"
@@ -56,13 +70,13 @@ _decoder = msgspec.json.Decoder(Resent)
 
 
 def encode(resent: Resent) -> tuple[str, bytes]:
-    return HEADER, msgspec.json.encode(resent)
+    return NAMES[resent.resend == RESTORE], msgspec.json.encode(resent)
 
 
 def find(headers: Headers) -> Resent | None:
     """Returns what the header says, or None without one. One that cannot be read proves nothing, and says so."""
     for name, value in headers:
-        if name == HEADER:
+        if name in NAMES:
             try:
                 return _decoder.decode(value)
             except (msgspec.DecodeError, ValueError, RecursionError):
@@ -72,7 +86,7 @@ def find(headers: Headers) -> Resent | None:
 
 def hidden(message: Message) -> Message:
     """Returns the message without the header. A handler may pass its headers on, and a new event must not count as resent."""
-    headers = [one for one in message.headers if one[0] != HEADER]
+    headers = [one for one in message.headers if one[0] not in NAMES]
     return message if len(headers) == len(message.headers) else replace(message, headers=headers)
 
 

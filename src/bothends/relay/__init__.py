@@ -158,20 +158,17 @@ class Relay:
     def _check_identity(self, steps: RelaySteps, connection: Connection) -> None:
         """Makes the cursors fit if they were stored elsewhere: before a failover, an upgrade or a restore. Only the
         operator's ``adopt`` tells of a restored SQLite file or disk."""
-        identity = run(steps.leases.identity(), connection)
-        if run(steps.leases.is_current(identity), steps.executor(connection)):
-            if self._settings.adopt and not self._has_registered:
-                run(restores.note_if_quiet(self._store.admin), steps.executor(connection))
-            return
-        connection.begin()
-        try:
-            if run(steps.leases.rewind_all(IDENTITY, identity), connection):
-                _log.warning(
-                    "database_restored", effect="the relay goes on with the events that this database has not published"
-                )
-            connection.commit()
-        finally:
-            connection.rollback()
+        identity, executor = run(steps.leases.identity(), connection), steps.executor(connection)
+        if not run(steps.leases.is_current(identity), executor):
+            connection.begin()
+            try:
+                if run(steps.leases.rewind_all(IDENTITY, identity), connection):
+                    _log.warning("database_restored", effect="the relay goes on with what this database has not published")
+                connection.commit()
+            finally:
+                connection.rollback()
+        if self._settings.adopt and not self._has_registered:
+            run(restores.note_if_quiet(self._store.admin), executor)
 
     def _check_broker(self, steps: RelaySteps, connection: Connection) -> None:
         mine = broker_stamp(self._broker.url, self._broker.cluster_id())

@@ -100,7 +100,7 @@ def _copy(row: tuple[Any, ...], said: Resent) -> OutboxRow:
         delay_s=None,
         strict=False,
         given_id=False,
-        headers=[resent.encode(said), *(one for one in record.headers if one[0] != resent.HEADER)],
+        headers=[resent.encode(said), *(one for one in record.headers if one[0] not in resent.NAMES)],
     )
 
 

@@ -23,7 +23,7 @@ from bothends.relay.overtaking import Overtaking
 from bothends.relay.receipts import Receipts
 from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, TYPE, Row, is_resent, judged, outgoing
 from bothends.relay.registering import Registering
-from bothends.relay.rewound import marked
+from bothends.relay.restored import marked
 from bothends.relay.settings import Policies, RelaySettings
 from bothends.relay.tracing import Traced
 from bothends.stores.contract import AdminSteps, RelaySteps

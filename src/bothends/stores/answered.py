@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from datetime import datetime
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from bothends.codecs import manifests
 from bothends.stores import dated_rows
@@ -24,14 +24,15 @@ from bothends.stores.steps import Steps
 __all__ = [
     "NEVER",
     "Answered",
-    "Beginning",
+    "Reading",
     "Recovery",
+    "Stretch",
     "answered",
     "is_dropped",
     "last_read",
     "note_dropped",
-    "note_handlers",
     "note_no_inbox",
+    "note_reading",
     "note_recovery",
     "note_retired",
     "note_start",
@@ -47,16 +48,30 @@ _ROWS_MAX = 10_000
 _STARTS, _HANDLERS, _RECOVERED, _RETIRED = "reads", "answers", "recovered", "retired:"
 
 
-class Beginning(NamedTuple):
-    """From where a consumer has had its handler for one type in one topic."""
+class Stretch(NamedTuple):
+    """The time in which a consumer has had a handler for one type in one topic."""
 
+    function: str
     noted: float
     read_until: float = NEVER
     """The time of the newest record that it had read without the handler. It is its position, in terms that outlast a loss."""
     after: float = NEVER
     """A time by this database's clock, where a position says too little."""
+    taken_over: float = NEVER
+    """Up to when the handler may have run in another consumer."""
     ended: float | None = None
-    """When a worker started without the handler. None if one with it has started since."""
+    """When the handler left."""
+
+
+class Reading(NamedTuple):
+    """What the starts of a consumer's workers have recorded about one topic."""
+
+    stretches: Mapping[str, Stretch]
+    """By type."""
+    provable: bool = True
+    """Whether the last worker that started had an inbox with the producers' ids."""
+    oldest: float | None = None
+    """When the consumer got the topic, the log had removed no record after this time. None if that is unknown."""
 
 
 class Start(NamedTuple):
@@ -82,38 +97,54 @@ class Answered(NamedTuple):
     declared: str
     """The ``start=`` of the first start, which later releases cannot change."""
     starts: Mapping[str, Start]
-    handlers: Mapping[str, Mapping[str, Beginning]]
-    """By topic and type. A topic has no types if its last worker had no inbox that knows the producers' ids."""
+    topics: Mapping[str, Reading]
     ignored: Mapping[str, float]
     """By type, when a worker last passed over one."""
 
     def start(self, topic: str) -> Start:
         return self.starts.get(topic, Start(self.first_start, skipped=False))
 
+    def stretch(self, topic: str, type_: str) -> Stretch | None:
+        return self.topics[topic].stretches.get(type_) if topic in self.topics else None
+
     def since(self, topic: str, type_: str) -> float:
         """Returns the time of publication after which the consumer answers for these events; infinity if for none."""
-        if (began := self.handlers.get(topic, {}).get(type_)) is None:
+        if (stretch := self.stretch(topic, type_)) is None or not self.topics[topic].provable:
             return math.inf
-        return max(self.purged_until or NEVER, began.read_until, self.clocked(topic, type_))
+        return max(self.purged_until or NEVER, stretch.read_until, self.clocked(topic, type_))
 
     def clocked(self, topic: str, type_: str) -> float:
         """Returns the part of ``since`` that was read from a clock as it happened, and so may be off by a moment."""
-        began = self.handlers.get(topic, {}).get(type_, Beginning(NEVER))
+        stretch = self.stretch(topic, type_) or Stretch("", NEVER)
         beside = self.ignored.get(type_, NEVER)  # a worker of the release before may run beside the one with the handler
-        return max(began.after, beside if beside > began.noted else NEVER, self._skipped_until(topic))
+        return max(stretch.after, beside if beside > stretch.noted else NEVER, self.given_until(topic, type_))
+
+    def given_until(self, topic: str, type_: str) -> float:
+        """Returns up to when these events were left to another consumer, skipped on purpose, or run without an inbox."""
+        start, stretch = self.start(topic), self.stretch(topic, type_) or Stretch("", NEVER)
+        if topic in self.topics and not self.topics[topic].provable:  # its workers move ``start`` on all the time
+            start = Start(self.first_start, skipped=False)
+        chosen = NEVER if self.declared in ("", "earliest", "latest") else datetime.fromisoformat(self.declared).timestamp()
+        return max(stretch.taken_over, chosen, start.at if start.skipped or self.declared == "latest" else NEVER)
 
     def ended(self, topic: str) -> dict[str, float]:
         """Returns by type when its handler has left."""
-        return {type_: one.ended for type_, one in self.handlers.get(topic, {}).items() if one.ended is not None}
+        stretches = self.topics[topic].stretches if topic in self.topics else {}
+        return {type_: one.ended for type_, one in stretches.items() if one.ended is not None}
 
     def before_the_end(self) -> Answered:
         """Returns the record for events from before their handler left. What was ignored later says nothing about those."""
         return self._replace(ignored={})
 
-    def _skipped_until(self, topic: str) -> float:
-        start = self.start(topic)
-        chosen = NEVER if self.declared in ("", "earliest", "latest") else datetime.fromisoformat(self.declared).timestamp()
-        return max(chosen, start.at if start.skipped or self.declared == "latest" else NEVER)
+    def without(self, topic: str, types: Container[str]) -> Reading:
+        """Returns the topic's record after the handlers of these types have left."""
+        stretches = {
+            type_: one._replace(after=self.clocked(topic, type_), ended=self.now_s)
+            if type_ in types and one.ended is None
+            else one
+            for type_, one in self.topics[topic].stretches.items()
+        }
+        return self.topics[topic]._replace(stretches=stretches)
 
 
 def answered(texts: SqlTexts, consumer: int) -> Steps[Answered]:
@@ -128,9 +159,13 @@ def answered(texts: SqlTexts, consumer: int) -> Steps[Answered]:
         now_s - float(age_s),
         declared,
         (yield from _starts(texts, consumer)),
-        {topic: {type_: Beginning(*one[:4]) for type_, one in row.fields[0].items()} for topic, row in by_topic.items()},
+        {topic: _reading(row.fields) for topic, row in by_topic.items()},
         {type_: now_s - ago_s for type_, ago_s in (yield from seen(texts, "ignored", consumer)).items()},
     )
+
+
+def _reading(fields: Sequence[Any]) -> Reading:
+    return Reading({type_: Stretch(*one[:6]) for type_, one in fields[0].items()}, *fields[1:3])
 
 
 def rows_of(consumer: int) -> list[str]:
@@ -146,9 +181,9 @@ def _read(texts: SqlTexts, kind: str, consumer: int) -> Steps[dict[str, dated_ro
 # Beginnings
 
 
-def note_handlers(texts: SqlTexts, consumer: int, topic: str, handlers: Mapping[str, Beginning]) -> Steps[None]:
-    """Inside, under the lock of the consumer's registration. Replaces what is recorded for the topic."""
-    yield from dated_rows.write(texts, f"{_HANDLERS}:{consumer}:{topic}", [handlers])
+def note_reading(texts: SqlTexts, consumer: int, topic: str, reading: Reading) -> Steps[None]:
+    """Inside, under the lock of a registration. Replaces what is recorded for the topic."""
+    yield from dated_rows.write(texts, f"{_HANDLERS}:{consumer}:{topic}", reading)
 
 
 def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = False, ahead_s: float = 0.0) -> Steps[None]:

@@ -165,6 +165,10 @@ class AdminSteps(SqlTexts):
         yield from ()
         return []
 
+    def repair_sequences(self) -> Steps[None]:
+        """Alone. Lets new rows of a copied database have higher numbers than the copied ones, except in the outbox."""
+        yield from ()
+
     def recent_times(self, rows_max: int) -> Sql:
         """Returns a statement for the times of the newest events in the outbox."""
         return self.sql("select time from {s}.outbox order by seq desc limit :rows_max", rows_max=rows_max)

@@ -15,15 +15,22 @@ RECENT_S = 300.0
 """Seconds within which a copy counts as a repeat after a crash, which every inbox knows. A failover takes less."""
 _ROW = "restored:"
 _RESTORES_MAX = 10
+_MESSAGES = 1 << 62
+"""Numbers from here on belong to events that were messages in the log, and no rows."""
 
 
 class Restore(NamedTuple):
     last_seq: int
     """The highest number of an event that the original had."""
+    last_message: int
+    """The same for events that have come through the log, and are held or delayed."""
     since: float
     """When a relay last worked on the original, as far as the backup knows."""
     until: float
     """When a relay first worked on the restored database."""
+
+    def has(self, seq: int) -> bool:
+        return seq <= self.last_seq or _MESSAGES <= seq <= self.last_message
 
 
 def quiet_since(texts: SqlTexts) -> Steps[float | None]:
@@ -35,23 +42,30 @@ def quiet_since(texts: SqlTexts) -> Steps[float | None]:
     return float(now_s - age_s) if age_s > RECENT_S else None
 
 
-def note(texts: SqlTexts, last_seq: int, since: float) -> Steps[None]:
-    """Must be called before a relay stores a cursor."""
-    yield from dated_rows.write(texts, f"{_ROW}{last_seq}:{since:.0f}", [last_seq, since])
+def note(texts: SqlTexts, since: float, last_seq: int | None = None) -> Steps[None]:
+    """Must be called before a relay stores a cursor. Without ``last_seq`` it is about all events that wait now. Does nothing if
+    another relay has noted this restore."""
+    if any(abs(one.since - since) < 1.0 for one in (yield from recorded(texts)) if since):
+        return
+    highest = " union all ".join(
+        f"select max(seq) as seq from {{s}}.{table} where seq {{side}} {_MESSAGES}" for table in ("outbox", "held", "delayed")
+    )
+    rows, messages = (f"(select coalesce(max(seq), 0) from ({highest.replace('{side}', side)}) t)" for side in ("<", ">="))
+    now_s, last_row, last_message = (yield texts.sql(f"select {{unix}}, {rows}, {messages}")).rows[0]
+    if last_row or last_message:
+        yield from dated_rows.write(texts, f"{_ROW}{now_s}", [last_row if last_seq is None else last_seq, last_message, since])
 
 
 def note_if_quiet(texts: SqlTexts) -> Steps[None]:
-    """Does the same for all events that wait now, if no relay has worked lately."""
+    """Does the same if no relay has worked lately."""
     if (since := (yield from quiet_since(texts))) is not None:
-        highest = " union all ".join(f"select max(seq) as seq from {{s}}.{table}" for table in ("outbox", "held", "delayed"))
-        if (last_seq := (yield texts.sql(f"select max(seq) from ({highest}) tables")).rows[0][0]) is not None:
-            yield from note(texts, last_seq, since)
+        yield from note(texts, since)
 
 
 def recorded(texts: SqlTexts) -> Steps[list[Restore]]:
     """Returns the latest ones."""
     rows = yield from dated_rows.read(texts, _ROW, _RESTORES_MAX)
-    return [Restore(row.fields[0], row.fields[1], row.at_s) for row in rows]
+    return [Restore(row.fields[0], row.fields[1], row.fields[2], row.at_s) for row in rows]
 
 
 def due_times(texts: SqlTexts, seqs: Sequence[int]) -> Steps[dict[int, float]]:

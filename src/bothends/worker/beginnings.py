@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Container, Sequence
 from typing import NamedTuple
 
 from bothends.admin.missing import cannot_verify
@@ -13,13 +13,12 @@ from bothends.errors import ConfigError, PositionLost, PublishError, Undecodable
 from bothends.message import Record
 from bothends.service import Consumer, name_of
 from bothends.stores import answered, verifying
-from bothends.stores.answered import NEVER, Answered, Beginning
+from bothends.stores.answered import NEVER, Answered, Reading, Stretch
 from bothends.stores.consumers import Recorded, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Run, Steps
 from bothends.telemetry import logs
-from bothends.worker.comparing import REPORTED_S
-from bothends.worker.moved_handlers import declared_as
+from bothends.worker.handovers import Handovers
 
 __all__ = ["Beginnings", "former_types"]
 
@@ -42,108 +41,93 @@ class Beginnings:
     def __init__(
         self, admin: AdminSteps, consumer: Consumer, prefix: str, own: Recorded | None, there: Sequence[Recorded]
     ) -> None:
-        self._admin, self._consumer, self._prefix, self._own = admin, consumer, prefix, own
-        self._others = [one for one in there if one is not own and one.handled and one.service == consumer.service.name]
+        self._admin, self._consumer, self._own = admin, consumer, own
+        self._functions = {type_: name_of(handler.function) for type_, handler in consumer.handlers.items()}
+        others = [one for one in there if one is not own and one.service == consumer.service.name]
+        self._handovers = Handovers(admin, consumer.service, prefix, others, self._functions)
+        self._provable = cannot_verify(consumer) is None
         self._on_queues = False
         self._tails: dict[str, _Tail] = {}
+        self._oldest: dict[str, float | None] = {}
 
     def ask_broker(self, broker: Broker, group: str, run: Run) -> None:
-        """Finds the consumer's position in the topics for which it has a new handler. Must be called outside a transaction."""
+        """Finds the consumer's position wherever it has a new topic or handler. Must be called outside a transaction."""
         self._on_queues = not broker.features.positions
-        if self._own is None or self._on_queues or cannot_verify(self._consumer):
+        if self._on_queues or not self._provable or not self._consumer.topics:
             return
-        was = run(answered.answered(self._admin, self._own.id))
-        had = run(self._had_before(self._own))
-        for topic in set(self._consumer.topics).intersection(self._own.topics):
-            new = {
-                type_
-                for type_, handler in self._consumer.handlers.items()
-                if type_ not in was.handlers.get(topic, had)
-                and (self._consumer.declared_topics is not None or handler.event.topic == topic)
-            }
+        number = 0 if self._own is None else self._own.id
+        was, had = run(answered.answered(self._admin, number)), run(_types_had(self._admin, number))
+        for topic in self._consumer.topics:
+            if topic not in was.topics and not self._has_read(topic):
+                self._oldest[topic] = _oldest(broker, group, topic)
+                continue
+            new = {type_ for type_ in self._types_of(topic) if not self._goes_on(was, topic, type_, had)}
             if new and (tail := _tail(broker, group, topic, new)) is not None:
                 self._tails[topic] = tail
 
     def note(self, number: int) -> Steps[None]:
         """Inside, under the lock of the registration, and before the handlers of this start are recorded."""
-        consumer, admin = self._consumer, self._admin
-        was = yield from answered.answered(admin, number)
-        had = set[str]() if self._own is None else (yield from self._had_before(self._own))
-        taken_over = yield from self._taken_over(number, was)
-        for topic in consumer.topics:
-            before = was.handlers.get(topic)
-            handlers = {} if cannot_verify(consumer) else self._handlers(was, topic, had, taken_over)
-            if handlers != before:
-                yield from answered.note_handlers(admin, number, topic, handlers)
+        admin = self._admin
+        was, had = (yield from answered.answered(admin, number)), (yield from _types_had(admin, number))
+        for topic in sorted({*was.topics, *self._consumer.topics}):
+            functions = self._functions if topic in self._consumer.topics else {}
+            reading = Reading({}, oldest=self._oldest.get(topic))
+            if topic in was.topics:
+                reading = was.without(topic, was.topics[topic].stretches.keys() - functions.keys())
+            stretches = dict(reading.stretches)
+            for type_ in functions:
+                stretches[type_] = yield from self._stretch(was, topic, type_, had)
+            reading = reading._replace(stretches=stretches, provable=self._provable)
+            if reading != was.topics.get(topic):
+                yield from answered.note_reading(admin, number, topic, reading)
             if topic in self._tails:
                 yield from answered.note_dropped(admin, number, self._tails[topic].names)
-            known = set(before or had).difference(was.ended(topic))
-            if handlers and not known.issuperset(consumer.handlers) and (self._on_queues or before is None):
-                yield from verifying.verify_from_now(admin, number, topic)  # their events have not waited for a position
+            waited_for_position = topic in was.topics and not self._on_queues
+            if not waited_for_position and not all(self._goes_on(was, topic, type_, had) for type_ in functions):
+                yield from verifying.verify_from_now(admin, number, topic)
 
-    def _handlers(
-        self, was: Answered, topic: str, had: Collection[str], taken_over: Mapping[str, float]
-    ) -> dict[str, Beginning]:
-        handlers = dict(was.handlers.get(topic, {}))
-        for type_, began in handlers.items():
-            if type_ not in self._consumer.handlers and began.ended is None:
-                handlers[type_] = began._replace(after=was.clocked(topic, type_), ended=was.now_s)
-        for type_ in self._consumer.handlers:
-            began = handlers.get(type_) or self._beginning(was, topic, type_, had)
-            handlers[type_] = began._replace(after=max(began.after, taken_over.get(type_, NEVER)), ended=None)
-        return handlers
+    def _has_read(self, topic: str) -> bool:
+        return self._own is not None and topic in self._own.topics
 
-    def _beginning(self, was: Answered, topic: str, type_: str, had: Collection[str]) -> Beginning:
-        """Returns it for a handler that has none on record."""
-        now_s, ignored = was.now_s, was.ignored.get(type_, NEVER)
-        read_before = self._own is not None and topic in self._own.topics
-        if read_before and topic not in was.handlers and type_ in had:  # under a release that kept no such record
-            return Beginning(now_s, after=max(ignored, was.start(topic).at if self._on_queues else NEVER))
-        if self._on_queues or was.handlers.get(topic) == {}:
-            return Beginning(now_s, after=now_s)
+    def _types_of(self, topic: str) -> list[str]:
+        consumer = self._consumer
+        return [one for one, by in consumer.handlers.items() if consumer.declared_topics is not None or by.event.topic == topic]
+
+    def _goes_on(self, was: Answered, topic: str, type_: str, had: Container[str]) -> bool:
+        """Returns whether the consumer has had a handler for the type up to this start."""
+        if topic not in was.topics:  # releases up to 0.2.0 kept no such record
+            return self._has_read(topic) and type_ in had
+        return (stretch := was.stretch(topic, type_)) is not None and stretch.ended is None
+
+    def _stretch(self, was: Answered, topic: str, type_: str, had: Container[str]) -> Steps[Stretch]:
+        function, now_s, ignored = self._functions[type_], was.now_s, was.ignored.get(type_, NEVER)
+        stretch, goes_on = was.stretch(topic, type_), self._goes_on(was, topic, type_, had)
+        if goes_on and stretch is None:
+            after = max(ignored, was.start(topic).at if self._on_queues else NEVER)
+            return Stretch(
+                function, now_s, after=after, taken_over=(yield from self._handovers.until(type_, now_s, is_new=False))
+            )
+        if stretch is None or not goes_on:
+            stretch = self._new_stretch(topic, now_s, ignored, stretch)
+        if stretch.function != function:
+            taken_over = max(stretch.taken_over, (yield from self._handovers.until(type_, now_s, is_new=True)))
+            stretch = stretch._replace(function=function, taken_over=taken_over)
+        has_turned_inbox_on = self._provable and topic in was.topics and not was.topics[topic].provable
+        return stretch._replace(after=now_s) if has_turned_inbox_on else stretch
+
+    def _new_stretch(self, topic: str, now_s: float, ignored: float, former: Stretch | None) -> Stretch:
+        """Returns one without a function. It does not reach back into the time before a ``former`` one began."""
+        stretch = (former or Stretch("", now_s))._replace(function="", noted=now_s, ended=None)
+        if self._on_queues:
+            return stretch._replace(after=now_s)
         if topic in self._tails:
-            return Beginning(now_s, read_until=min(self._tails[topic].until, now_s))
-        return Beginning(now_s, after=ignored)
+            return stretch._replace(read_until=max(stretch.read_until, min(self._tails[topic].until, now_s)))
+        return stretch._replace(after=max(stretch.after, ignored))
 
-    def _had_before(self, row: Recorded) -> Steps[set[str]]:
-        """Returns the types for which the workers of this row have had handlers."""
-        functions = yield from functions_of(self._admin, row.id)
-        return {*functions, *(yield from seen(self._admin, "received", row.id))}
 
-    def _taken_over(self, number: int, was: Answered) -> Steps[dict[str, float]]:
-        """Returns by type up to when this handler may have run in another consumer, whose inbox this one does not have."""
-        own = yield from functions_of(self._admin, number)
-        received = yield from seen(self._admin, "received", number)
-        new = {one for one, handler in self._consumer.handlers.items() if name_of(handler.function) not in own.get(one, ())}
-        given_up = list((yield from answered.retired(self._admin)).items())
-        for other in self._others:
-            left = yield from self._left(other, new)
-            # Its workers may still run, or have been killed before they reported their last events.
-            given_up += [(type_, was.now_s if type_ in new else was.now_s - age_s) for type_, age_s in left.items()]
-        found: dict[str, float] = {}
-        for type_, at in given_up:
-            ran_beside = was.handlers and type_ not in new and was.now_s - received.get(type_, was.now_s) > at - REPORTED_S
-            if not ran_beside:  # else it was another handler for the same type
-                found[type_] = max(at, found.get(type_, NEVER))
-        return found
-
-    def _left(self, other: Recorded, new: Collection[str]) -> Steps[Mapping[str, float]]:
-        """Returns the types whose handler has left the other consumer, with the seconds since it last had one of them."""
-        functions = yield from functions_of(self._admin, other.id)
-        ages_s = {type_: min(by_name.values()) for type_, by_name in functions.items()}
-        ages_s |= yield from seen(self._admin, "received", other.id)
-        today = {
-            type_: name_of(handler.function)
-            for one in declared_as(self._consumer.service, self._prefix, other)
-            for type_, handler in one.handlers.items()
-        }
-        ours = {type_: name_of(handler.function) for type_, handler in self._consumer.handlers.items()}
-        return {
-            type_: ages_s[type_]
-            for type_, name in ours.items()
-            if type_ in ages_s
-            and (type_ not in today or (type_ in new and name != today[type_] and name in functions.get(type_, ())))
-        }
+def _types_had(admin: AdminSteps, consumer: int) -> Steps[set[str]]:
+    """Returns the types for which the consumer's workers have reported handlers."""
+    return {*(yield from functions_of(admin, consumer)), *(yield from seen(admin, "received", consumer))}
 
 
 def former_types(admin: AdminSteps, consumer: Consumer, number: int) -> Steps[dict[str, float]]:
@@ -169,6 +153,21 @@ def _tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _Ta
         _log.debug("position_not_read", topic=topic, error=error, effect="the new handler answers from the last ignored event")
         return None
     return _Tail(until, names) if until > 0 else None
+
+
+def _oldest(broker: Broker, group: str, topic: str) -> float | None:
+    """Returns the time after which the log has removed no record; None if it has none left of a partition, or does not tell."""
+    try:
+        trimmed = [lag for lag in (broker.lag(group, [topic]) if broker.topic_ids([topic]) else ()) if lag.low]
+        firsts = [
+            broker.read(topic, partition=one.partition, offset=one.low, max_records=1) for one in trimmed[:_PARTITIONS_MAX]
+        ]
+    except (ConfigError, PositionLost, PublishError) as error:
+        _log.debug("position_not_read", topic=topic, error=error, effect="earlier events that are absent count as not verified")
+        return None
+    if len(firsts) < len(trimmed) or not all(found and found[0].timestamp_ms > 0 for found in firsts):
+        return None
+    return max((found[0].timestamp_ms / 1000 for found in firsts), default=NEVER)
 
 
 def _name(record: Record, types: Collection[str]) -> tuple[str, str] | None:

@@ -29,6 +29,7 @@ _RELEASE_S = 3_600.0
 """Seconds for which two releases may run side by side."""
 _ABSENT_MAX, _MANIFESTS_MAX, _AT_ONCE = 4_000, 200, 5
 """A round ends after it has looked for so many events in vain, or at so many manifests."""
+_IGNORED_ROUNDS = 5
 _log = logs.get("worker")
 
 
@@ -54,14 +55,20 @@ class Comparison:
         self._missing_after = 0
         """Manifests with missing events take turns, and go on behind this id."""
         self._lacked = False
-        """Whether the last round has left a manifest waiting. Only then is the broker asked."""
+        """Whether the last round has left an event waiting that has a handler. The broker is then asked in every round."""
+        self._waited = False
+        """Whether it has left any. For those without a handler, it is asked in every few."""
+        self._rounds = 0
 
     def round(self, connection: Connection, now: float) -> bool:
         """Looks at the oldest manifests. Returns whether it should be called again at once."""
         count, newest = run(verifying.pending(self._admin, self._number), connection)
-        passed = self._catching_up.passed(newest, now) if count and self._lacked else 0  # before the inbox is read
+        self._rounds += 1
+        asks = self._lacked or (self._waited and self._rounds % _IGNORED_ROUNDS == 0)
+        passed = self._catching_up.passed(newest, now) if count and asks else 0  # before the inbox is read
+        self._lacked = False
         _, absent, more = self._look(connection, missing=False, after=0, passed=passed)
-        self._lacked = absent > 0
+        self._waited = absent > 0
         self._missing_after, _, more_missing = self._look(connection, missing=True, after=self._missing_after, passed=0)
         return more or more_missing
 
@@ -127,6 +134,7 @@ class Comparison:
             others = any(type_ not in handled for _, by_type in one.pages for type_ in by_type)
             others_wait = others and self._catching_up.has_positions and (self._paused or not final)
             final = final and not others_wait
+            self._lacked = self._lacked or bool(absent and not final and not one.missing)
             if absent or others_wait:
                 left = _only(one.pages, lambda at, type_, id: id in absent if type_ in handled else others_wait)
             if final and left:
@@ -158,7 +166,9 @@ class Comparison:
 
     def _owed(self, pages: list[Page], source: Source, record: Answered) -> list[Page]:
         """Returns those of these events for which the consumer answers, and which the broker had when it began."""
-        began = record.start(source.topic).at if self._catching_up.began_late(source.topic) else 0.0
+        began = record.topics[source.topic].oldest if source.topic in record.topics else None
+        if began is None:
+            began = record.start(source.topic).at if self._catching_up.began_late(source.topic) else 0.0
         types, ended = {type_ for _, by_type in pages for type_ in by_type}, record.ended(source.topic)
 
         def since_of(record: Answered, type_: str) -> float:

@@ -35,7 +35,8 @@ def check_moves(
     has_backlog: Callable[[str], bool] | None,
 ) -> Steps[None]:
     """Raises ConfigError if the consumer would begin to read a topic with messages that its handlers have had in another
-    consumer. ``own`` is its row, and ``has_backlog`` tells if it would read anything in a topic; None stands for a broker with queues."""
+    consumer. ``own`` is its row, and ``has_backlog`` tells if it would read anything in a topic;
+    None stands for a broker with queues."""
     topics = yield from _read_from_the_past(admin, consumer, own)
     ours = {consumer.service.name, *(services or ())}
     for other in recorded if topics else ():

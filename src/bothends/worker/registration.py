@@ -98,6 +98,8 @@ def register(
         database = DatabaseId(run(inbox.database(), connection), address_of(store.url))
         find = partial(row_of, consumer, prefix, database.id, services=services)
         there = run(recorded(store.admin.table), connection)
+        if any(one.is_copy(database.id) for one in there):
+            run(store.admin.repair_sequences(), connection)
         known = find(there)
         group = name if known is None else known.group_for(name, database.id, adopt=adopt)
         has_backlog = partial(_has_backlog, broker, group) if broker.features.positions else None

@@ -50,6 +50,12 @@ class Site:
         self.command("topics", "create")
         self.python("shop.py")
 
+    def rewrite(self, old, new):
+        """Changes the program for the processes that start afterwards."""
+        text = (self.folder / "shop.py").read_text()
+        assert old in text
+        (self.folder / "shop.py").write_text(text.replace(old, new))
+
     def sql(self, text):
         with psycopg.connect(self.url, autocommit=True) as connection:
             cursor = connection.execute(text)
@@ -61,8 +67,8 @@ class Site:
                 shop.place(connection, name, **options)
 
     @contextmanager
-    def at_work(self):
-        with running(self.folder, "-m", "bothends", "run", "--adopt", **self._variables()) as one:
+    def at_work(self, command="run"):
+        with running(self.folder, "-m", "bothends", command, "--adopt", **self._variables()) as one:
             self._running = one
             yield one
             assert one.stop() == 0, one.said()

@@ -113,8 +113,15 @@ def test_no_effect_is_repeated_or_lost(site, move):
     assert len(published) == len(set(published)), "workers of earlier releases get no copies either"
 
 
-@pytest.mark.parametrize("options", [(), ("--clean", "--if-exists")], ids=["new", "clean"])
-def test_events_that_waited_in_an_old_backup_do_not_run_twice(site, options):
+@pytest.mark.parametrize(
+    ("restore", "release"),
+    [
+        pytest.param(restore_into_a_new_database, None, id="new"),
+        pytest.param(restore_over_the_old, None, id="clean"),
+        pytest.param(restore_over_the_old, LAST, id=f"clean-{LAST}", marks=pytest.mark.history),
+    ],
+)
+def test_events_that_waited_in_an_old_backup_do_not_run_twice(site, restore):
     """Only the producer's tables go back: the consumer stands for another service."""
     site.place("first")
     site.work_until("first")
@@ -123,12 +130,13 @@ def test_events_that_waited_in_an_old_backup_do_not_run_twice(site, options):
     site.place("not-yet-due", delay=timedelta(days=15))
     producer = [f"--table=bothends.{name}" for name in ("outbox*", "relay*", "meta", "held", "delayed")]
     dump = site.server.dump("shop", "old", "--data-only", *producer)
+    site.release = None
     site.age(2)
     site.work_until("delayed")
     forget_the_old(site)
     site.sql("truncate bothends.outbox, bothends.relay_progress, bothends.meta, bothends.delayed, bothends.relays cascade")
     site.server.restore(dump, "shop")
-    (restore_over_the_old if options else restore_into_a_new_database)(site)
+    restore(site)
     site.place("new")
     with site.at_work():
         site.until(lambda: "new" in site.effects() and len(site.dead()) == 2)
@@ -147,3 +155,19 @@ def test_first_deliveries_run_however_old_they_are(site):
     site.command("purge", "--yes")
     site.work_until("waited")
     assert site.effects() == ["first", "waited"]
+
+
+@pytest.mark.history
+def test_a_long_upgrade_makes_no_dead_letter_at_a_worker_of_the_last_release(site):
+    site.rewrite("inbox_keep=timedelta(days=8) if _EMBEDDED else None", "inbox=False")
+    site.place("first")
+    site.work_until("first")
+    site.place("waited")
+    site.age(0.1)
+    promote(site)
+    with site.at_work("relay"):
+        site.until(lambda: "waited" in site.published())
+    site.release = LAST
+    with site.at_work():
+        site.until(lambda: "waited" in site.effects() or site.dead())
+    assert (site.effects(), site.dead()) == (["first", "waited"], [])

@@ -26,6 +26,7 @@ from bothends.handling.transactions.suspects import Name
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.handling.transactions.verdict import Contended
 from bothends.handling.transactions.writes import PendingWrites
+from bothends.stores.answered import answered
 from bothends.stores.inbox_types import Entry, Known
 from bothends.stores.rows import BlockedKey, OrderingKey
 
@@ -216,12 +217,10 @@ class Batch(HandlerTransaction):
         """Makes dead letters of resent events that must not run. They hold no key, whose later events have come already."""
         yield from record_probes(self.config, part, fresh)
         settled = {id(delivery) for delivery, _ in writes.outcomes}
-        for delivery in part:
-            if (
-                id(delivery) not in settled
-                and delivery.message is not None
-                and (found := (yield from objection(self.config, delivery, part, fresh)))
-            ):
+        copies = [d for d in part if d.resent is not None and id(d) not in settled and d.message is not None]
+        record = (yield from answered(self.config.store.admin, self.config.number)) if copies else None
+        for delivery in copies:
+            if delivery.message is not None and (found := (yield from objection(self.config, delivery, part, fresh, record))):
                 delivery.problem = Undecodable(found[1], reason=found[0])  # for the log
                 self._store(
                     delivery,

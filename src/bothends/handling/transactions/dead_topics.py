@@ -49,7 +49,7 @@ def copy_of(config: ConsumerConfig, stored: StoredMessage) -> OutboxRow:
     topic = config.consumer.dead_letter_topic
     assert topic is not None
     record = stored.record()
-    headers = [(_writable(name), value) for name, value in record.headers if name not in (*HEADERS, resent.HEADER)]
+    headers = [(_writable(name), value) for name, value in record.headers if name not in (*HEADERS, *resent.NAMES)]
     headers += [
         (REASON, stored.reason.encode()),
         (ATTEMPTS, str(stored.attempts).encode()),

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from bothends.admin.missing import cannot_verify
 from bothends.codecs.resent import RECOVERY, RESTORE, Resent
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
+from bothends.service import Consumer
 from bothends.stores import answered, verifying
+from bothends.stores.answered import Answered
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
@@ -85,13 +88,15 @@ def objection(
     delivery: Delivery,
     part: Sequence[Delivery],
     fresh: Collection[Name],
+    record: Answered | None = None,
 ) -> Steps[tuple[str, str] | None]:
     """Returns reason and error of the dead letter that a resent event must become, or None if it may run. The inbox must not
-    have had it. ``part`` are the messages of its transaction."""
+    have had it. ``part`` are the messages of its transaction, and ``record`` is what that has read already."""
     consumer, resent = config.consumer, delivery.resent
     if resent is None or consumer.built_in:  # a request's row recognises copies of its reply
         return None
-    if (why := (yield from _unproven(config, delivery, resent))) is not None:
+    record = record or (yield from answered.answered(config.store.admin, config.number))
+    if (why := (yield from _unproven(config, delivery, resent, record))) is not None:
         how = _CAUSES.get(resent.resend, "it was resent")
         return UNPROVEN, f"{how}, and may have been handled before: {why}; {_UNPROVEN_FIX}"
     key = delivery.record.key
@@ -111,33 +116,42 @@ def objection(
     return None
 
 
-def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent) -> Steps[str | None]:
+def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent, record: Answered) -> Steps[str | None]:
     """Returns why the lack of an inbox row does not prove that the event is new, or None."""
-    consumer, admin, headers = config.consumer, config.store.admin, dict(delivery.record.headers)
-    type_ = "" if delivery.message is None else delivery.message.type
+    topic, type_ = delivery.record.origin.topic, "" if delivery.message is None else delivery.message.type
     if type_ in config.former_types:
         return "this consumer has no handler for it any more, and another may have"
-    if not consumer.inbox:  # it takes repeats by choice, and after an outage every waiting event comes from a "restore"
-        return None if resent.resend == RESTORE else "this consumer has inbox=False"
-    if not resent.resend:
-        return "its header bothends-resent cannot be read"
-    record = yield from answered.answered(admin, config.number)
-    first = resent.first - max(0.0, resent.sent - record.now_s)
+    if (why := _unrecognised(config.consumer, delivery, resent)) is not None:
+        return why
+    ahead_s = max(0.0, resent.sent - record.now_s)
+    first, sent = resent.first - ahead_s, resent.sent - ahead_s
+    if resent.resend == RESTORE and sent <= max(record.purged_until, record.first_start):
+        return None  # it was not published to this inbox: a reset or a new consumer reads it
     if record.purged_until and not first > record.purged_until:
         return "the inbox has been purged of its time"
-    own_name = tuple(part.encode(errors="replace") for part in delivery.name)
-    if consumer.at_most_once or consumer.format is not None or (headers.get("ce_source"), headers.get("ce_id")) != own_name:
-        if resent.resend in _CAUSES:  # the record is unchanged, so the inbox knows it by the same id
-            return None
-        return (
-            "this consumer has at_most_once=True"
-            if consumer.at_most_once
-            else "this consumer's format= may have given it another id"
-        )
-    if not first > record.since(delivery.record.origin.topic, type_):
+    # An event that waited in a backup may as well have waited through an upgrade. It is enough that nobody else has had it.
+    only_by_others = resent.resend == RESTORE or (resent.resend == RECOVERY and cannot_verify(config.consumer))
+    if not first > (record.given_until if only_by_others else record.since)(topic, type_):
         return "at its time this consumer had not begun, had no inbox or no handler for it, or was moved past it"
-    if (yield from answered.is_dropped(admin, config.number, delivery.name)):
+    if (yield from answered.is_dropped(config.store.admin, config.number, delivery.name)):
         return "it was passed over: it had no handler, an upcaster has dropped it, or an operator has skipped or dismissed it"
+    return None
+
+
+def _unrecognised(consumer: Consumer, delivery: Delivery, resent: Resent) -> str | None:
+    """Returns why the inbox would not know this copy even if it had the event, or None."""
+    if not resent.resend:
+        return "its header cannot be read"
+    if not consumer.inbox:  # it takes repeats by choice, and that is all that an upgrade's waiting events can be
+        return None if resent.resend == RESTORE else "this consumer has inbox=False"
+    if resent.resend in _CAUSES:  # the record is unchanged, so it gets the same id
+        return None
+    if consumer.at_most_once:
+        return "this consumer has at_most_once=True"
+    headers = dict(delivery.record.headers)
+    own_name = tuple(part.encode(errors="replace") for part in delivery.name)
+    if consumer.format is not None or (headers.get("ce_source"), headers.get("ce_id")) != own_name:
+        return "this consumer's format= may have given it another id"
     return None
 
 

@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 from bothends.core.sources import SERVER_MIN
 from bothends.errors import ConfigError
 from bothends.stores.dialect import AdminSteps, Dialect, quoted_schema
-from bothends.stores.postgresql import rotation
+from bothends.stores.postgresql import rotation, sequences
 from bothends.stores.postgresql.risks import objects
 from bothends.stores.postgresql.wal.slots import SlotSteps
 from bothends.stores.steps import Result, Sql, Steps
@@ -147,6 +147,9 @@ class PostgresqlAdmin(AdminSteps):
 
     def free_outbox(self) -> Steps[list[str]]:
         return rotation.free_beside_relays(self)
+
+    def repair_sequences(self) -> Steps[None]:
+        return sequences.catch_up(self)
 
     def slots(self) -> Steps[Result]:
         """Returns the recorded slots, and the temporary slot that a relay reads rows from instead: (name, carries messages,

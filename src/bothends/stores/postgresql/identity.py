@@ -9,7 +9,7 @@ from bothends.stores.dialect import SqlTexts
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["TABLE", "TABLE_OID", "Identity", "identity", "is_moved"]
+__all__ = ["TABLE", "TABLE_OID", "Identity", "identity", "is_moved", "is_promotion"]
 
 TABLE, TABLE_OID = "outbox table", "'{s}.outbox'::regclass::oid::text"
 """The row of ``meta`` with the number of the table for which the cursors hold, and the SQL for that number. It changes with
@@ -41,6 +41,12 @@ def identity() -> Steps[Identity]:
         current = False
         found = yield Sql("select upper(lpad(to_hex(timeline_id), 8, '0')) from pg_control_checkpoint()")
     return Identity(f"{system}/{found.rows[0][0]}/{database}", current)
+
+
+def is_promotion(before: str, now: str) -> bool:
+    """Returns whether two identities differ in nothing but the timeline."""
+    system, _, database = now.split("/") if now.count("/") == 2 else ("", "", "")
+    return bool(system) and before.startswith(f"{system}/") and before.endswith(f"/{database}")
 
 
 def is_moved(texts: SqlTexts) -> Steps[bool]:

@@ -3,8 +3,8 @@
 A cursor compares sequence numbers and transaction ids. Both go on after a promotion, after ``pg_upgrade``, and after a dump
 into the same cluster. Logical replication leaves the sequence behind, and another cluster has other transaction ids.
 
-A row is *native* if it was added here, and not copied. Its column ``xid`` then names the transaction that wrote it, which began
-after the cursors had arrived. A copied row has the ``xmin`` of the transaction that copied it.
+A row is *native* if it was added here, and not copied. Its column ``xid`` then names the transaction that wrote it. A copied
+row has the ``xmin`` of the transaction that copied it, and arrives before the cursors that have passed its number.
 """
 
 from __future__ import annotations
@@ -14,90 +14,113 @@ from typing import NamedTuple
 from bothends.core.relaying import EVERY_LANE, signed
 from bothends.errors import ConfigError
 from bothends.stores.common.held import FIELDS
+from bothends.stores.postgresql import sequences
 from bothends.stores.postgresql.dialect import PostgresqlAdmin
-from bothends.stores.postgresql.rotation import CURSORS
+from bothends.stores.postgresql.rotation import CHILD_ROWS, CURSORS
 from bothends.stores.postgresql.wal.pgoutput import MESSAGE_SEQ
 from bothends.stores.steps import Steps
 
-__all__ = ["last_seq", "repair"]
+__all__ = ["repair"]
 
 _AHEAD = "(select pg_snapshot_xmax(pg_current_snapshot())::text::bigint + 1000000000)"
 _WRITER = f"({_AHEAD} - (({_AHEAD} - o.xmin::text::bigint) & 4294967295))"
 """``xmin`` of the row ``o`` in 64 bits."""
-# A subtransaction has a higher id than its transaction. A copying transaction writes rows with many ids.
-_NATIVE = f"""native as materialized (
-    select c.writer, c.xid from (
-        select distinct o.xmin::text as writer, o.xid from {{s}}.outbox o
-        where o.xid > cast(cast(:arrived as text) as xid8) and o.xid::text::bigint <= {_WRITER}) c
-    where not exists (select from {{s}}.outbox x where x.xmin::text = c.writer and x.xid <> c.xid))"""
-_IS_NATIVE = "exists (select from native n where n.writer = o.xmin::text and n.xid = o.xid)"
+_ROWS = f"""
+    stored as materialized (
+        select o.tableoid as child, o.ctid as place, o.seq, o.xid::text::bigint as xid, {_WRITER} as writer
+        from {{s}}.outbox o),
+    arrived as materialized (select {_WRITER} as writer, o.hwm from {{s}}.relay_progress o),
+    own as (
+        select * from stored
+        where xid <= writer and writer in (select writer from stored group by writer having min(xid) = max(xid))),
+    twice as (
+        select seq, min(writer - xid) filter (where xid <= writer) as closest from stored group by seq having count(*) > 1),
+    timeline as (
+        select *, max(hwm) over (order by xid, hwm nulls first) as passed from (
+            select *, null as hwm from own union all select null, null, null, writer, writer, hwm from arrived) both_kinds),
+    native as materialized (
+        select child, place, seq, reused
+        from timeline left join twice using (seq), coalesce(seq <= passed or writer - xid = closest, false) reused
+        where hwm is null and (reused or xid > (select coalesce(max(writer), 0) from arrived)))"""
+"""Defines ``stored``, ``arrived`` (the cursors) and ``native``. A row may be its writer's ``own`` if that has written no rows
+with other ids, as a copying transaction does, and if its id is not above the writer's, which may be a subtransaction. That can
+be chance. So it must also have begun after all cursors arrived, or have a number that is ``reused``: a cursor had passed it
+before, or another row has it too."""
 _LAST = "(select last_value - (not is_called)::int from {s}.outbox_seq)"
-_PASSED = """greatest((select max(hwm) from cursors), (select max(seq) from {s}.held where seq < :messages),
-    (select max(seq) from {s}.delayed where seq < :messages), 0)"""
 _FUTURE = "o.xid >= pg_snapshot_xmax(pg_current_snapshot()) and o.xid <> pg_current_xact_id()"
 
 
-class _Facts(NamedTuple):
-    copied_seq: int
-    """The highest number that the original has given out, as far as rows show it."""
-    numbered_anew: bool
-    """Whether the sequence has given out numbers a second time, or would."""
-    other_ids: bool
-    """Whether transaction ids of the original could be taken for those of open or future transactions."""
-
-
-def last_seq(texts: PostgresqlAdmin) -> Steps[int]:
-    return int((yield texts.sql(f"select {_LAST}")).rows[0][0])
+class _Numbers(NamedTuple):
+    copied: int
+    """The highest that the original has given out, as far as the rows show it."""
+    given: int
+    """The sequence's last value."""
+    highest: int
+    """Of all rows."""
+    reused: bool
 
 
 def repair(texts: PostgresqlAdmin) -> Steps[int]:
     """Inside, while no relay is registered. Changes only what does not fit. Returns the highest number of a copied row."""
-    newest = yield texts.sql(f"select {_WRITER} from {{s}}.relay_progress o order by id desc limit 1")
-    arrived = str(newest.rows[0][0] if newest.rows else 0)
-    facts = yield from _facts(texts, arrived)
-    yield texts.sql(
-        "select setval('{s}.relay_progress_seq', top) from (select max(id) as top from {s}.relay_progress) p, "
-        "{s}.relay_progress_seq where top >= last_value"
-    )
-    if facts.numbered_anew:
-        yield from _renumber(texts, arrived)
-    if facts.other_ids:
+    yield from sequences.catch_up(texts)
+    numbers = yield from _numbers(texts)
+    if numbers.reused or numbers.given < max(numbers.copied, numbers.highest):
+        yield from _renumber(texts, numbers)
+    if (yield from _has_other_ids(texts)):
         yield from _start_over(texts)
-    return facts.copied_seq
+    return numbers.copied
 
 
-def _facts(texts: PostgresqlAdmin, arrived: str) -> Steps[_Facts]:
+def _numbers(texts: PostgresqlAdmin) -> Steps[_Numbers]:
     found = yield texts.sql(
-        f"""with cursors as materialized ({CURSORS}), {_NATIVE}
-        select greatest({_PASSED}, (select max(seq) from {{s}}.outbox o where not {_IS_NATIVE})),
-            {_LAST} < greatest({_PASSED}, (select max(seq) from {{s}}.outbox)) or exists (
-                select from native n join {{s}}.outbox o on o.xid = n.xid and o.xmin::text = n.writer
-                where o.seq <= (select max(hwm) from cursors) or (select count(*) from {{s}}.outbox x where x.seq = o.seq) > 1),
-            exists (select from cursors where pg_snapshot_xmax(snapshot) > pg_snapshot_xmin(pg_current_snapshot()))
-                or exists (select from {{s}}.outbox o where {_FUTURE})""",
-        arrived=arrived,
+        f"""with {_ROWS}
+        select greatest(0, (select max(hwm) from arrived), (select max(seq) from {{s}}.held where seq < :messages),
+                (select max(seq) from {{s}}.delayed where seq < :messages),
+                (select max(seq) from stored r where not exists (
+                    select from native n where n.child = r.child and n.place = r.place))),
+            {_LAST}, (select coalesce(max(seq), 0) from stored), exists (select from native where reused)""",
         messages=MESSAGE_SEQ,
     )
-    return _Facts(*found.rows[0])
+    return _Numbers(*found.rows[0])
 
 
-def _renumber(texts: PostgresqlAdmin, arrived: str) -> Steps[None]:
-    """Puts the sequence, and then the native rows, behind all copied rows. The lock waits for transactions that have added
-    events, and lets others read."""
-    yield texts.change("lock table {s}.outbox in exclusive mode")
+def _has_other_ids(texts: PostgresqlAdmin) -> Steps[bool]:
+    """Returns whether transaction ids of the original could be taken for those of open or future transactions."""
     found = yield texts.sql(
-        f"""with cursors as materialized ({CURSORS}), {_NATIVE} select exists (select from native),
-        setval('{{s}}.outbox_seq', greatest({_LAST}, {_PASSED}, (select max(seq) from {{s}}.outbox)) + 1)""",
-        arrived=arrived,
-        messages=MESSAGE_SEQ,
+        f"select exists (select from ({CURSORS}) c where pg_snapshot_xmax(snapshot) > pg_snapshot_xmin(pg_current_snapshot())) "
+        f"or exists (select from {{s}}.outbox o where {_FUTURE})"
     )
-    if found.rows[0][0]:
+    return bool(found.rows[0][0])
+
+
+def _renumber(texts: PostgresqlAdmin, numbers: _Numbers) -> Steps[None]:
+    """Moves the native rows behind all copied ones, and the sequence behind those. The lock only waits for the transactions
+    that have taken a low number, and is given up at once."""
+    lowest_new = numbers.given + CHILD_ROWS  # applications go on taking numbers
+    shift = max(numbers.copied, numbers.highest, lowest_new)
+    yield texts.sql("select setval('{s}.outbox_seq', :value::bigint)", value=shift + lowest_new)
+    for text in (
+        "savepoint waiting",
+        "lock table {s}.outbox in share mode",
+        "rollback to savepoint waiting",
+        "release waiting",
+    ):
+        yield texts.change(text)
+    found = yield texts.sql(
+        f"with {_ROWS} select child::int8, array_agg(place::text) from native where seq <= :low::bigint group by child",
+        low=lowest_new,
+    )
+    if found.rows:
         yield from _allow_changes(texts)
+    for child, places in found.rows:
         yield texts.change(
-            f"""with {_NATIVE}, moved as (delete from {{s}}.outbox o where {_IS_NATIVE} returning o.*)
-            insert into {{s}}.outbox ({FIELDS}, deliver_at) select {FIELDS}, deliver_at from moved order by seq
+            f"""with moved as (
+                delete from {{s}}.outbox where tableoid = :child::int8::oid and ctid = any(:places::text[]::tid[]) returning *)
+            insert into {{s}}.outbox (seq, {FIELDS}, deliver_at) select seq + :shift::bigint, {FIELDS}, deliver_at from moved
             on conflict do nothing""",
-            arrived=arrived,
+            child=child,
+            places=places,
+            shift=shift,
         )
 
 

@@ -16,7 +16,7 @@ from bothends.stores.common.leases import IDENTITY, LeaseSteps
 from bothends.stores.contract import RelaySteps
 from bothends.stores.postgresql import moved_outbox
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
-from bothends.stores.postgresql.identity import TABLE, TABLE_OID, identity
+from bothends.stores.postgresql.identity import TABLE, TABLE_OID, identity, is_promotion
 from bothends.stores.postgresql.relay_connection import RelayConnection, RelayExecutor
 from bothends.stores.postgresql.relay_rows import FENCE, ME, PostgresqlRows
 from bothends.stores.postgresql.wal.relay_log import LogSteps
@@ -122,16 +122,18 @@ class PostgresqlLeases(LeaseSteps):
         [(before, table)] = (
             yield admin.sql(f"select value, {TABLE_OID} from {{s}}.meta where name = :name {{lock}}", name=name)
         ).rows
-        same_table = (yield from self.stamp(TABLE, table)) == table
-        if before == identity and same_table:
+        former_table = yield from self.recorded(TABLE)
+        yield from self.stamp(TABLE, table)
+        if before == identity and former_table in (None, table):
+            if former_table is None:  # a relay of 0.2.0 was the last, so nothing tells whether the tables were restored since
+                yield from restores.note_if_quiet(admin)
             return False
         yield admin.change("delete from {s}.relays")
-        # The system identifier and the database's number, around the timeline
-        was_promoted = same_table and before.split("/")[::2] == identity.split("/")[::2]
         quiet_since = yield from restores.quiet_since(admin)
-        last_seq = yield from (moved_outbox.last_seq if was_promoted else moved_outbox.repair)(admin)
+        was_promoted = former_table in (None, table) and is_promotion(before, identity)
+        last_seq = None if was_promoted else (yield from moved_outbox.repair(admin))
         if before and quiet_since is not None:
-            yield from restores.note(admin, last_seq, quiet_since)
+            yield from restores.note(admin, quiet_since, last_seq)
         # Positions in another cluster's log mean nothing here. A promoted stand-by continues the same log, so they stay.
         if before and before.partition("/")[0] != identity.partition("/")[0]:
             yield admin.change("update {s}.relay_log set position = null")

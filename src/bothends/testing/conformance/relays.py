@@ -365,6 +365,7 @@ class LeaseConformance(Bench):
         relay.do(leases.stamp(IDENTITY, "another"))
         assert not relay.do(leases.is_current(identity))
         assert work.do(work.store.admin.free_outbox()) == []
+        work.do(work.store.admin.repair_sequences())
         assert work.transact(leases.rewind_all(IDENTITY, identity))
         assert relay.do(leases.is_current(identity))
         assert relays(former=relay.me).publish() == ["b"]

@@ -1,4 +1,4 @@
-"""Marks the events that waited in an old backup as possible copies, so that consumers prove that they are new (ADR 57)."""
+"""Marks the events that waited in a restored backup, since its original may have published them (ADR 57)."""
 
 from __future__ import annotations
 
@@ -9,32 +9,29 @@ from bothends.codecs.cloudevents import pack_headers, unpack_headers
 from bothends.relay.records import HEADERS, SEQ, TYPE, Row, added_at
 from bothends.stores import kept, restores
 from bothends.stores.dialect import SqlTexts
-from bothends.stores.restores import RECENT_S, Restore
+from bothends.stores.restores import Restore
 from bothends.stores.steps import Steps
 
 __all__ = ["marked"]
 
 
 def marked(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
-    """Returns ``rows``, with the header ``bothends-resent`` on each that the original may have published well before the
+    """Returns ``rows``, with the header ``bothends-restored`` on each that the original may have published well before the
     restore. Raises ValueError if the headers of such a row cannot be read."""
-    last_seq, until = max(restore.last_seq for restore in known), max(restore.until for restore in known)
-    restored = {
-        row[SEQ] for row in rows if row[SEQ] <= last_seq and row[TYPE] not in ("", manifests.TYPE) and added_at(row) < until
-    }
-    if not restored:
+    seqs = {row[SEQ] for row in rows if row[TYPE] not in ("", manifests.TYPE) and any(one.has(row[SEQ]) for one in known)}
+    if not seqs:
         return rows
-    due = yield from restores.due_times(texts, sorted(restored))
+    due = yield from restores.due_times(texts, sorted(seqs))
     now_s = yield from kept.now_s(texts)
-    return [_marked(row, known, due.get(row[SEQ], 0.0), now_s) if row[SEQ] in restored else row for row in rows]
+    return [_marked(row, known, due.get(row[SEQ], 0.0), now_s) if row[SEQ] in seqs else row for row in rows]
 
 
 def _marked(row: Row, known: Sequence[Restore], due_s: float, now_s: float) -> Row:
-    ready_s = max(added_at(row), due_s)
+    """Only its own time tells an event that was added after a promotion or to a restored file. One in the future is wrong."""
+    added_s = added_at(row)
+    ready_s = max(due_s, added_s if added_s <= now_s + restores.RECENT_S else 0.0)
     firsts = [
-        first
-        for restore in known
-        if row[SEQ] <= restore.last_seq and (first := max(restore.since, ready_s)) < restore.until - RECENT_S
+        first for one in known if one.has(row[SEQ]) and (first := max(one.since, ready_s)) < one.until - restores.RECENT_S
     ]
     if not firsts:
         return row
