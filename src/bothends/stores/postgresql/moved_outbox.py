@@ -20,7 +20,7 @@ from bothends.stores.postgresql.rotation import CHILD_ROWS, CURSORS
 from bothends.stores.postgresql.wal.pgoutput import MESSAGE_SEQ
 from bothends.stores.steps import Steps
 
-__all__ = ["repair"]
+__all__ = ["last_copied", "repair"]
 
 _AHEAD = "(select pg_snapshot_xmax(pg_current_snapshot())::text::bigint + 1000000000)"
 _WRITER = f"({_AHEAD} - (({_AHEAD} - o.xmin::text::bigint) & 4294967295))"
@@ -69,6 +69,11 @@ def repair(texts: PostgresqlAdmin) -> Steps[int]:
     if (yield from _has_other_ids(texts)):
         yield from _start_over(texts)
     return numbers.copied
+
+
+def last_copied(texts: PostgresqlAdmin) -> Steps[int]:
+    """Returns the highest number of a row that may have been copied."""
+    return (yield from _numbers(texts)).copied
 
 
 def _numbers(texts: PostgresqlAdmin) -> Steps[_Numbers]:

@@ -124,12 +124,12 @@ class PostgresqlLeases(LeaseSteps):
         ).rows
         former_table = yield from self.recorded(TABLE)
         yield from self.stamp(TABLE, table)
+        quiet_since = yield from restores.quiet_since(admin)
         if before == identity and former_table in (None, table):
-            if former_table is None:  # a relay of 0.2.0 was the last, so nothing tells whether the tables were restored since
-                yield from restores.note_if_quiet(admin)
+            if former_table is None and quiet_since is not None:  # after 0.2.0 nothing tells whether the tables were restored
+                yield from restores.note(admin, quiet_since, (yield from moved_outbox.last_copied(admin)))
             return False
         yield admin.change("delete from {s}.relays")
-        quiet_since = yield from restores.quiet_since(admin)
         was_promoted = former_table in (None, table) and is_promotion(before, identity)
         last_seq = None if was_promoted else (yield from moved_outbox.repair(admin))
         if before and quiet_since is not None:
