@@ -519,3 +519,12 @@ def test_a_purge_expires_a_quiet_log_by_the_retention_of_its_publisher(
     holder.execute("update records set at_ms = at_ms - 20 * 86400000")
     broker.expire(lambda: True)
     assert holder.execute("select count(*) from records").fetchone() == (left,)
+
+
+@pytest.mark.parametrize("days", [0, 30])
+def test_a_longer_retention_holds_before_the_next_event(broker: EmbeddedBroker, holder: sqlite3.Connection, days: int) -> None:
+    publish(broker, numbered(0, 3))
+    holder.execute("update records set at_ms = at_ms - 20 * 86400000")
+    with closing(EmbeddedBroker(f"{broker.url}?retention_days={days}")) as restarted:
+        restarted.expire(lambda: True)
+    assert holder.execute("select count(*) from records").fetchone() == (3,)

@@ -325,11 +325,12 @@ class FileLog(GroupsInRows):
 
     def _expire(self, connection: sqlite3.Connection) -> bool:
         """Removes some of the records that are too old and that every group of their topic has read. Returns whether there
-        may be more. The retention is that of the latest publisher, since others need not have it in their URL."""
+        may be more. The retention is that of the latest publisher, since others need not have it in their URL, or this
+        URL's if that is longer: it may have been raised since."""
         keep_s = next((float(value) for (value,) in connection.execute("select value from meta where name = 'keep_s'")), 0)
-        if not keep_s:
+        if not keep_s or not self._keep_s:
             return False
-        before_ms, more = int((time.time() - keep_s) * 1000), False
+        before_ms, more = int((time.time() - max(keep_s, self._keep_s)) * 1000), False
         read_by_all = connection.execute(
             "select t.id, p.number, min(position) from bothends_group_positions p join topics t using (log) "
             "group by t.id, p.number union all select topic, number, high from partitions where topic not in "
