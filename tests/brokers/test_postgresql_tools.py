@@ -192,6 +192,60 @@ def test_an_upgrade_that_is_locked_or_refused_stops_no_start_and_no_append(url: 
         expire(url)
 
 
+@pytest.mark.parametrize("code", ["disk_full", "query_canceled"])
+def test_an_upgrade_that_fails_for_now_stops_no_start_and_no_expiry(server: AgedServer, url: str, code: str) -> None:
+    create_as_released(url, "t")
+    append_as_released(url, "t", 0)
+    sql(url, f"create function failing() returns event_trigger language plpgsql as 'begin raise {code}; end'")
+    sql(url, "create event trigger failing on ddl_command_start when tag in ('ALTER TABLE') execute function failing()")
+    server.age(9 * DAY_S)
+    append(url, "t", 1, 2)
+    assert stored(url) == [1]
+    create(url, "t")
+    expire(url)
+
+
+@pytest.mark.parametrize(("left_by_restore", "new_session"), [(True, True), (False, True), (False, False)])
+def test_an_append_that_has_waited_for_the_upgrade_is_sent_again(
+    server: AgedServer, url: str, left_by_restore: bool, new_session: bool
+) -> None:
+    create_as_released(url, "t")
+    sql(url, "select bothends_broker.create_topic('endless', 1, null)")
+    append_as_released(url, "t", 0)
+    dump = server.dump("shop")
+    server.age(2 * DAY_S)
+    if left_by_restore:
+        append_as_released(url, "t", 100)
+        with pytest.raises(Exception, match="depends on schema bothends_broker"):
+            server.restore(dump, "shop", *CLEAN)
+    broker: Any = open_broker(role_with_usage(url))
+    with closing(broker), closing(broker.open_records()) as records, ThreadPoolExecutor(1) as pool:
+        assert records.append(numbered("endless", 0, 1), HANG_S) == {}  # no expiry is due after it
+        if new_session:  # as after any error
+            records.close()
+        with psycopg.connect(url) as upgrading:
+            upgrading.execute(files("bothends.stores.postgresql").joinpath("log_tables_2.sql").read_text("utf-8"))
+            appending = pool.submit(records.append, numbered("t", 1, 2), HANG_S)
+            until(lambda: appending.done() or sql(url, "select 1 from pg_locks where not granted"))
+        if (error := appending.exception(HANG_S)) is not None:
+            assert isinstance(error, PublishError)
+            assert not error.lasts
+            assert records.append(numbered("t", 1, 2), HANG_S) == {}
+    append(url, "t", 2, 3)
+    assert readable(url, "t") == [0, 1, 2]
+
+
+def test_records_expire_after_a_dump_is_restored_over_tables_that_were_not_upgraded(server: AgedServer, url: str) -> None:
+    create(url, "t")
+    append(url, "t", 0, 2)
+    create_as_released(staging := server.create("staging"), "t")
+    with pytest.raises(Exception, match="depends on schema bothends_broker"):
+        server.restore(server.dump("shop"), "staging", *CLEAN)
+    server.age(9 * DAY_S)
+    expire(staging)
+    assert stored(staging) == []
+
+
 def test_a_subscription_follows_for_weeks_and_takes_over(server: AgedServer, other: AgedServer, url: str) -> None:
     create_as_released(url, "t")
     append_as_released(url, "t", 0)

@@ -80,7 +80,8 @@ class LogTables(Protocol):
         """Also creates the tables, if this is the first topic."""
 
     def upgrade(self) -> None:
-        """Brings tables of an earlier release up to date, if this role owns them and nothing locks them. They work without."""
+        """Brings tables of an earlier release up to date, if this role owns them. They work without, so a failure of the
+        change itself is raised only if it lasts."""
 
     def delete(self, topic: str) -> None: ...
 

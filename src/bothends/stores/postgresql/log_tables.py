@@ -39,6 +39,7 @@ _OUTDATED = """select pg_has_role(relowner, 'member') and not current_setting('t
 """Has a row if the tables lack ``log_tables_2.sql``, unless a restore is still at work: whether this session can run it."""
 _TROUBLES = {
     "42P07": ("refused", f"a restore has left this table; {_UPGRADE}"),
+    "42804": ("unavailable", "this goes on by itself if its tables have just been upgraded"),
     "42501": (
         "denied",
         "let its owner run: grant usage on schema bothends_broker to ROLE; grant execute on all routines in "
@@ -205,7 +206,10 @@ class PostgresqlLogTables:
             if error.reason == "denied" and began:  # the role may use the broker, so no grant of USAGE helps
                 said = f"the broker {mask(self._url)} cannot be upgraded: {error.__cause__}; {_UPGRADE}"
                 raise PublishError(said, blame=Blame.BROKER, reason="refused") from error
-            if error.reason not in ("no_tables", "locked") and sqlstate_of(error.__cause__ or error) != _UPGRADED_MEANWHILE:
+            if began:  # the earlier tables work, and their expiry makes room on a full disk
+                if error.lasts and sqlstate_of(error.__cause__ or error) != _UPGRADED_MEANWHILE:
+                    raise
+            elif error.reason not in ("no_tables", "locked"):
                 raise
 
     def delete(self, topic: str) -> None:

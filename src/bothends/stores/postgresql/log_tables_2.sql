@@ -22,16 +22,28 @@ alter table segments add column stored_in text;  -- its table; null: the one of 
 
 do $$ begin
     for n in 1 .. 10 loop
-        -- It exists if an earlier dump was restored over it.
+        -- It exists if an earlier dump was restored over it. The trigger has a condition of its own, since a restore over
+        -- earlier tables leaves the earlier refuse_change.
         execute format(
             'drop table if exists records_%1$s;
              create table records_%1$s (partition int, "offset" bigint, at_ms bigint not null, key bytea, value bytea,
                 headers bytea not null, topic int, primary key (topic, partition, "offset"));
-             create trigger unchanged before update or delete or truncate on records_%1$s execute function refuse_change()', n);
+             create trigger unchanged before update or delete or truncate on records_%1$s
+                when (current_setting(''bothends_broker.removing'', true) is distinct from ''on'')
+                execute function refuse_change()', n);
     end loop;
 end $$;
 
 -- Helpers
+
+-- A call that has waited for this change goes on with its earlier code, which takes each segment for a table of its own. It must
+-- fail: a restore may have left a table of that name, in which nobody would look for records.
+create or replace function table_of(s segments) returns text language plpgsql stable as $$ begin
+    if s.stored_in is not null then
+        raise 'its tables have just been upgraded' using errcode = 'serialization_failure';
+    end if;
+    return 'bothends_broker.records_' || s.topic::text || '_' || s.number::text;
+end $$;
 
 create or replace function refuse_change() returns trigger language plpgsql as $$ begin
     if current_setting('bothends_broker.removing', true) = 'on' then
