@@ -51,4 +51,10 @@ def restore_consumer_anew(world):
 
 @step(needs_postgresql=True)
 def restore_broker_anew(world):
-    restore(world, "broker", anew=True)
+    restore(world, "broker", recovers=True, anew=True)
+
+
+@step(needs_postgresql=True)
+def restore_broker_unannounced(world):
+    """As after a failover to a standby that was behind, the operator follows only what workers, relays and `health` print."""
+    restore(world, "broker")

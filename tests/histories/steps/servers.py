@@ -1,5 +1,6 @@
 """Brokers lose events, and servers fail over or are restored. A backup exists from the beginning."""
 
+from dataclasses import replace
 from typing import NamedTuple
 
 from tests.histories import excuses
@@ -74,11 +75,7 @@ def restore_consumer(world):
 
 @step(in_triples=True)
 def restore_broker(world):
-    restore(world, "broker")
-
-
-@step
-def restore_broker_and_recover(world):
+    """And goes on as if the broker was gone."""
     restore(world, "broker", recovers=True)
 
 
@@ -110,6 +107,7 @@ def _read_again(world):
     """The manual says to reset the consumer to before the backup. On queues the producer resends."""
     if world.ground.has_positions:
         for consumer in world.release.consumers:
-            operators.reset(world, consumer, "earliest")
+            then = world.backup.release.consumer(consumer.first_name) or consumer
+            operators.reset(world, replace(consumer, is_renamed=then.is_renamed), "earliest")  # by the name in the backup
     else:
         operators.resend_unverified(world)
