@@ -15,17 +15,18 @@ _HOMES = {"refund": "orders", "note": "orders"}
 
 class Excuse(Enum):
     NO_HANDLER = "It ignores event types that it has no handler for."
-    BEFORE_ITS_START = (
-        'A new consumer starts at the oldest event, unless you set start="latest". A queue gets only later events.'
-    )
-    BEFORE_ITS_RECORD = "On a queue, a consumer answers for the events of an added handler from the time of that release."
-    SKIPPED = "N skipped, and never handled"
-    DISCARDED = "Close dead letters: their messages will not be handled."
-    DISMISSED = "Give up a consumer's missing events and manifests."
+    BEFORE_ITS_START = 'A new consumer starts at the topic\'s oldest event, unless you set `start="latest"`.'
+    BEFORE_ITS_QUEUE = "A queue gets only the events that are published after it was made"
+    BEFORE_ITS_RECORD = "| a release that adds the handler | at its position, so the backlog is included | at that time |"
+    SKIPPED = "skipped, and never handled"
+    DISCARDED = "Close dead letters: their messages will not be handled"
+    DISMISSED = "Give up a consumer's missing events and manifests"
     NOT_KEPT = "Without that option, bothends is only as durable as your broker."
-    NOT_VERIFIED = "Not verified: consumers with inbox=False, at_most_once=True or format=."
-    RESTORED = "A consumer's database is restored: recent effects are lost."
-    RESTORED_UNDER_OTHER_CODE = "The same, if a reset cannot bring them back, since the handlers have changed."
+    NOT_VERIFIED = "A consumer with `inbox=False`, `at_most_once=True` or `format=` answers for nothing"
+    RESTORED = "| A consumer's database is restored | Recent effects are lost."
+    RESTORED_UNDER_OTHER_CODE = "Later effects are gone."
+    RESET_BACKWARDS = "will be handled (not in the inbox)"
+    """The only one that allows a repeat."""
 
 
 STILL_CLAIMED = {Excuse.BEFORE_ITS_RECORD, Excuse.DISMISSED, Excuse.NOT_KEPT, Excuse.NOT_VERIFIED, Excuse.RESTORED}
@@ -61,28 +62,36 @@ def before_its_start(world, handler, *, reads_the_past):
     """A new handler is about to get a topic that its consumer has not read."""
     within_reach = _in_the_log(world) if reads_the_past else set()
     earlier = [event for event in world.ledger.published() if event not in within_reach]
-    _give_up(world, Excuse.BEFORE_ITS_START, effects_of(earlier, [handler]))
+    excuse = Excuse.BEFORE_ITS_START if world.ground.has_positions else Excuse.BEFORE_ITS_QUEUE
+    _give_up(world, excuse, effects_of(earlier, [handler]))
 
 
 def reset(world, consumer, answer):
-    """An operator has chosen a reset, whose preview was ``answer``. One that the product prints or does itself excuses nothing.
-
-    Backwards, "N messages will be handled (not in the inbox)" allows a repeat of what this inbox never had, or has forgotten.
-    """
+    """An operator has chosen a reset, with the preview ``answer``. One that the product prints or does excuses nothing."""
     skipped, again = set(), set()
     moves = {(move["topic"], move["partition"]): move for move in answer["moves"]}
     for record in world.ground.records():
         topic, partition, offset = record.origin
-        if (move := moves.get((topic, partition))) and offset >= min(move["position"], move["to"]):
-            (again if offset >= move["to"] else skipped).add(world.ledger.event_of(record))
+        if move := moves.get((topic, partition)):
+            if move["position"] <= offset < move["to"]:
+                skipped.add(world.ledger.event_of(record))
+            elif offset >= move["to"] and not 0 <= move["position"] <= offset:
+                again.add(world.ledger.event_of(record))
     _give_up(world, Excuse.SKIPPED, effects_of(skipped, [*consumer.handlers, *_absent(world, [consumer.first_name])]))
     if answer["again"]:
-        rows = world.sql(
-            "stock", f"select label, handler from effects where consumer = '{consumer.first_name}' and has_inbox = 1"
-        )
-        recent = [event for event in again if time.time() - event.published_s < INBOX_KEEP_S]
-        in_inbox = set(map(tuple, rows)).intersection(effects_of(recent, consumer.handlers))
-        world.ledger.repeats.update(set(effects_of(again, consumer.handlers)).intersection(world.effects()) - in_inbox)
+        _allow_repeats(world, consumer, again)
+
+
+def _allow_repeats(world, consumer, events):
+    """``RESET_BACKWARDS``: only of effects that this consumer's inbox never had, or may have forgotten."""
+    own = f"select label, handler from effects where consumer = '{consumer.first_name}' and has_inbox = 1"
+    recent = [event for event in events if time.time() - event.published_s < INBOX_KEEP_S]
+    in_inbox = set(map(tuple, world.sql("stock", own))).intersection(effects_of(recent, consumer.handlers))
+    world.ledger.repeats.update(set(effects_of(events, consumer.handlers)).intersection(world.effects()) - in_inbox)
+
+
+def used(ledger):
+    return {*ledger.given_up.values(), *([Excuse.RESET_BACKWARDS] if ledger.repeats else [])}
 
 
 def discarded(world, consumer, event):
@@ -95,7 +104,8 @@ def dismissed(world, consumer, named):
 
 
 def restored_consumer(world, release_then):
-    """The manual's reset or resend must bring back whatever the log or the producer still has."""
+    """The manual's reset or resend must bring back whatever the log or the producer still has. It cannot for a handler
+    that was added or moved since the backup."""
     published = world.ledger.published()
     moved = [handler for handler in TYPE_OF if _place(release_then, handler) != _place(world.release, handler)]
     _give_up(world, Excuse.RESTORED_UNDER_OTHER_CODE, effects_of(published, moved))

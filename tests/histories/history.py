@@ -8,7 +8,7 @@ from collections import Counter
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from tests.histories import commands, oracle, repairs
+from tests.histories import commands, excuses, oracle, repairs
 from tests.histories.clock import HOUR_S, MINUTE_S, Clock
 from tests.histories.faults import Fault
 from tests.histories.forking import Hang, in_fork, time_limit
@@ -87,7 +87,7 @@ class History:
                 look.check_nothing_is_hidden()
                 world.note(f"effects: {' '.join(sorted(label for label, _ in world.effects()))}")
                 world.counts["effects"] = world.effects().total()
-                world.counts.update(f"excuse {excuse.name}" for excuse in set(world.ledger.given_up.values()))
+                world.counts.update(f"excuse {excuse.name}" for excuse in excuses.used(world.ledger))
         kind, fault = (self.fault.kind, str(self.fault)) if self.fault else (None, "")
         return Outcome(self.ground_name, self.steps, world.counts, kind, fault, tuple(world.transcript))
 

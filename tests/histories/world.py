@@ -1,8 +1,5 @@
 """The application on its databases and its broker, with the verbs of which steps are made."""
 
-import logging
-import os
-import random
 import shlex
 import time
 from collections import Counter
@@ -10,26 +7,17 @@ from contextlib import closing, contextmanager
 from datetime import datetime, timedelta
 
 from bothends import ConfigError
-from bothends.brokers.log.broker import LogBroker
-from bothends.brokers.queue.broker import QueueBroker
-from bothends.demo.lossy import LossyPublisher
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
-from tests.histories import application, commands, excuses
+from tests.histories import application, commands, excuses, wiring
 from tests.histories.application import CLASS_OF, TABLES, TOPIC_OF, Release
 from tests.histories.faults import Fault
 from tests.histories.ledger import Event, Ledger
 from tests.histories.processes import Process
 
-_SETTINGS = {
-    "BOTHENDS_APP": application.MODULE,
-    "BOTHENDS_PARTITIONS": "2",
-    "BOTHENDS_LEASE_S": "60",  # longer than a few ticks
-    "BOTHENDS_LOG_COUNTS_S": "0",
-    "BOTHENDS_PURGE_INTERVAL_S": "300",
-    "BOTHENDS_SHOP_RUNTIME_DIR": os.devnull,  # no socket wakes the relay, so it only polls
-}
 _READING = {"status", "health", "list"}
+_KEYS = ("key-1", "key-4")
+"""They are in different partitions."""
 _ROUNDING_S = 0.001
 _START_S = 3
 """How long a process takes to start."""
@@ -49,28 +37,12 @@ class World:
         self.transcript = []
         self.counts = Counter()
         self._crashes = []
-        self._install()
+        wiring.connect(loses=self.ledger.sees, note=self.note, crashed=self._crashes.append)
         self.declare(self.release)
         self.run("schema", "apply")
         self.run("topics", "create")
         for service, table in TABLES.items():
             self.sql(service, f"create table {table}")
-
-    def _install(self):
-        for name in [name for name in os.environ if name.startswith("BOTHENDS_")]:
-            del os.environ[name]
-        os.environ.update(_SETTINGS)
-        os.chdir("/")  # where no file has settings
-        random.seed(0)
-        commands.speed_up()
-        for kind in (LogBroker, QueueBroker):
-            kind.publisher = self._watched(kind.publisher)
-        log = logging.getLogger("bothends")
-        log.handlers, log.propagate = [_Listener(self)], False
-        log.setLevel(logging.WARNING)
-
-    def _watched(self, publisher):
-        return lambda broker, name: _PromptPublisher(publisher(broker, name), self.ledger.sees)
 
     def note(self, line):
         self.transcript.append(line)
@@ -117,7 +89,7 @@ class World:
         return Counter(map(tuple, self.sql("stock", "select label, handler from effects")))
 
     def traffic(self, *, delay_s=0, failure=None):
-        """Commits one event of each type. Two keys take turns."""
+        """Commits one event of each type."""
         with closing(open_store(self.ground.urls["shop"]).connect()) as connection:
             connection.begin()
             for type_ in TOPIC_OF:
@@ -125,9 +97,8 @@ class World:
                 label = f"{type_}-{number}"
                 delay = timedelta(seconds=delay_s) if delay_s else None
                 connection.execute(Sql(f"insert into orders values ('{label}')"))
-                id = self._code.shop.outbox.add(
-                    connection.driver, CLASS_OF[type_](f"key-{number % 2 * 3 + 1}", label), delay=delay
-                )
+                happened = CLASS_OF[type_](_KEYS[number % len(_KEYS)], label)
+                id = self._code.shop.outbox.add(connection.driver, happened, delay=delay)
                 self.ledger.events[str(id)] = Event(label, type_, time.time() + delay_s)
                 if failure is not None:
                     self.failures[label] = failure
@@ -153,9 +124,8 @@ class World:
 
     def is_verified(self, missing, *, unless_missing=False):
         """Returns whether, by this answer of `missing list`, each consumer has verified the latest event of each topic."""
-        latest_s = {
-            event.topic: event.published_s for event in sorted(self.ledger.published(), key=lambda one: one.published_s)
-        }
+        in_order = sorted(self.ledger.published(), key=lambda event: event.published_s)
+        latest_s = {event.topic: event.published_s for event in in_order}
         verified = [
             entry
             for entry in missing["verified"]
@@ -212,23 +182,3 @@ class World:
         self.stop(relay=relay, workers=workers)
         yield
         self.start(relay=relay, workers=workers)
-
-
-class _PromptPublisher(LossyPublisher):
-    """Always waits for the broker's answer. A relay that looked for it a tick later would take the broker for silent."""
-
-    def poll(self, timeout_s):
-        return super().poll(max(timeout_s, 0.001))
-
-
-class _Listener(logging.Handler):
-    """Puts the product's warnings into the transcript. What it logs as critical is its own error."""
-
-    def __init__(self, world):
-        super().__init__()
-        self._world = world
-
-    def emit(self, record):
-        self._world.note(f"log: {record.getMessage()}"[:300])
-        if record.levelno >= logging.CRITICAL:
-            self._world._crashes.append(self.format(record))

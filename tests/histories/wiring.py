@@ -1,0 +1,59 @@
+"""Connects the product in this process with a history: its settings, what it publishes, and what it logs."""
+
+import logging
+import os
+import random
+
+from bothends.brokers.log.broker import LogBroker
+from bothends.brokers.queue.broker import QueueBroker
+from bothends.demo.lossy import LossyPublisher
+from tests.histories import application, commands
+
+_SETTINGS = {
+    "BOTHENDS_APP": application.MODULE,
+    "BOTHENDS_PARTITIONS": "2",
+    "BOTHENDS_LEASE_S": "60",  # longer than a few ticks
+    "BOTHENDS_LOG_COUNTS_S": "0",
+    "BOTHENDS_PURGE_INTERVAL_S": "300",
+    "BOTHENDS_SHOP_RUNTIME_DIR": os.devnull,  # no socket wakes the relay, so it only polls
+}
+_LINE_MAX = 300
+
+
+def connect(*, loses, note, crashed):
+    """``loses`` sees each record on its way to a broker, and decides whether it arrives. ``note`` gets each warning of the log,
+    and ``crashed`` each error that the product takes for its own."""
+    for name in [name for name in os.environ if name.startswith("BOTHENDS_")]:
+        del os.environ[name]
+    os.environ.update(_SETTINGS)
+    os.chdir("/")  # where no file has settings
+    random.seed(0)
+    commands.speed_up()
+    for kind in (LogBroker, QueueBroker):
+        kind.publisher = _watched(kind.publisher, loses)
+    log = logging.getLogger("bothends")
+    log.handlers = [_Listener(note, crashed)]
+    log.propagate = False
+    log.setLevel(logging.WARNING)
+
+
+def _watched(publisher, loses):
+    return lambda broker, name: _PromptPublisher(publisher(broker, name), loses)
+
+
+class _PromptPublisher(LossyPublisher):
+    """Always waits for the broker's answer. A relay that looked for it a tick later would take the broker for silent."""
+
+    def poll(self, timeout_s):
+        return super().poll(max(timeout_s, 0.001))
+
+
+class _Listener(logging.Handler):
+    def __init__(self, note, crashed):
+        super().__init__()
+        self._note, self._crashed = note, crashed
+
+    def emit(self, record):
+        self._note(f"log: {record.getMessage()}"[:_LINE_MAX])
+        if record.levelno >= logging.CRITICAL:
+            self._crashed(self.format(record))
