@@ -23,6 +23,7 @@ from bothends.brokers.log.publisher import LogPublisher
 from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.relay import Relay, RelaySettings
 from bothends.runtime.purger import Purger
+from bothends.stores import open_store
 from bothends.stores.faults import is_refusal
 from bothends.testing.conformance.topics import log_of, numbered
 from bothends.worker import Worker
@@ -122,6 +123,13 @@ def test_which_errors_of_postgresql_last(code: str, lasts: bool) -> None:
     wrapped = StoreUnavailable("the groups failed")
     wrapped.__cause__ = psycopg.errors.lookup(code)()
     assert is_refusal(wrapped) is is_refusal(wrapped.__cause__) is lasts
+
+
+@pytest.mark.parametrize(("old", "new"), [("/postgres", "/no_such_database"), ("//postgres@", "//no_such_role@")])
+def test_a_login_that_is_refused_lasts(postgresql_url: str, old: str, new: str) -> None:
+    with pytest.raises(StoreUnavailable) as refused:
+        open_store(new.join(postgresql_url.rsplit(old, 1))).connect()
+    assert is_refusal(refused.value)
 
 
 def test_a_publisher_names_an_error_of_unknown_kind_that_stays(

@@ -3,6 +3,7 @@
 import gc
 import os
 import weakref
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -10,6 +11,7 @@ from sqlalchemy import text
 
 from bothends import AsyncContext, ConfigError, Context, Permanent, Retry, Service
 from bothends.testing import Scenario
+from bothends.testing.asking import RefusingCaller, asking_through
 from tests.testing.shops import OrderPlaced, StockUpdated
 
 COSTS = {"card": 2, "warehouse": 3, "mail": 25, "ledger": 4}
@@ -196,3 +198,14 @@ def test_an_ending_scenario_leaves_the_inbox_to_a_later_one_of_its_service() -> 
     assert service.inbox._store is of_second
     second.close()
     assert service.inbox._store is own
+
+
+def test_users_of_one_service_give_its_caller_back_in_any_order() -> None:
+    service, callers = shop(), [RefusingCaller(), RefusingCaller()]
+    own, (first, second) = service.caller, (ExitStack(), ExitStack())
+    first.enter_context(asking_through(service, callers[0]))
+    second.enter_context(asking_through(service, callers[1]))
+    first.close()
+    assert service.caller is callers[1]
+    second.close()
+    assert service.caller is own

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import enum
+import re
 import sqlite3
 from collections.abc import Iterator
 
 from bothends.core.error_texts import attribute_of
-from bothends.errors import PublishError
+from bothends.errors import PublishError, StoreUnavailable
 
 __all__ = [
     "StoreFault",
@@ -40,6 +41,10 @@ _TIMED_OUT = frozenset({"25P03", "25P04", "57014", "57P05"})
 _UNAVAILABLE = frozenset({"57P01", "57P02", "57P03", "53100", "53300", "53400", "58000", "58030"})
 _PASSING = ("25006", "40", "53", "55006", "57")
 """Further codes and classes that end by themselves: a server that is read-only during a failover, or lacks a resource."""
+_LOGIN_REFUSED = re.compile(
+    r'(database|role) "[^"]*" (does not exist|is not permitted)|authentication failed|no pg_hba.conf entry'
+)
+"""libpq gives no SQLSTATE when a login is refused, so this needs the server's messages in English."""
 _SQLITE_CONTENTION = frozenset({sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED})
 _SQLITE_UNAVAILABLE = frozenset({sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_FULL})
 
@@ -107,6 +112,8 @@ def is_refusal(error: BaseException) -> bool:
     error of a database counts as such unless its code is known to pass."""
     if isinstance(error, PublishError):
         return error.lasts
+    if any(isinstance(one, StoreUnavailable) and _LOGIN_REFUSED.search(str(one)) for one in within(error)):
+        return True
     found = next((one for one in within(error) if fault_of(one) is not None), None)
     return found is not None and fault_of(found) is StoreFault.OTHER and not (sqlstate_of(found) or "").startswith(_PASSING)
 

@@ -184,8 +184,7 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
     for text in [text for _, text in way.steps] + [way.finish] * bool(way.steps):
         for statement in statements(text, store.admin.quoted):
             yield Sql(statement, rows=False)
-    if way.steps:
-        yield from left_positions.take_back(store.admin)
+    yield from left_positions.take_back(store.admin)  # also after the SQL was run by hand
     return [name for name, _ in way.steps]
 
 

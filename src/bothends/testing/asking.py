@@ -14,17 +14,16 @@ from bothends.service import Service
 from bothends.stores.common.requests import ended_requests
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import StageDatabase
+from bothends.testing.replacing import replacing
 
 __all__ = ["RefusingCaller", "SettlingCaller", "asking_through"]
 
 
 @contextmanager
 def asking_through(service: Service, caller: Caller) -> Iterator[None]:
-    before, service.caller = service.caller, caller
-    try:
+    with replacing() as put:
+        put(service, "caller", caller)
         yield
-    finally:
-        service.caller = before
 
 
 class RefusingCaller:
