@@ -487,7 +487,7 @@ def test_records_that_wait_for_the_id_of_their_topic_are_an_outage(
     said: list[str] = []
     failed: Future[Any] = Future()
     failed.set_exception(KafkaException(KafkaError(KafkaError._TIMED_OUT)))
-    monkeypatch.setattr(outages, "lost", lambda *_: said.append("lost"))
+    monkeypatch.setattr(outages, "lost", lambda *_, **__: said.append("lost"))
     monkeypatch.setattr(outages, "back", lambda *_: said.append("back"))
     reader = Reader(kafka, topic + "-g", topic)
     publish(kafka, numbered(topic, 0, 1))

@@ -466,7 +466,7 @@ def test_a_network_that_swallows_everything_hangs_nobody(
         publisher.send(1, numbered(topic, 20, 40))
         with monkeypatch.context() as patch:
             patch.setattr("bothends.brokers.time_limit.POLL_S", 0.1)
-            patch.setattr("bothends.telemetry.outages.lost", lambda _, user, __: lost.append(user))
+            patch.setattr("bothends.telemetry.outages.lost", lambda _, user, __, **how: lost.append(user))
             assert returned(lambda: publisher.poll(0.05)) == []
             reader.subscription._records._last.topics.forget(topic)  # as after a while: it asks anew
             until(lambda: lost.count(f"{topic_prefix}stock") > 2, meanwhile=lambda: returned(reader.poll))

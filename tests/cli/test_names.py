@@ -141,6 +141,7 @@ def test_a_renamed_consumer_still_owns_its_dead_letters(bothends: Cli, shelf: Sh
     (project / "shop.py").write_text(source)
     number = shelf.letter("m1", consumer="inventory.store")  # no worker of the new release has started yet
     assert bothends.json("dead", "discard", str(number), *CHANGE)["discarded"] == 1
+    assert bothends.json("consumers", "pause", "stock", *CHANGE)["consumer"] == "inventory.store"
 
 
 def test_printed_commands_have_the_application_that_was_given(

@@ -126,7 +126,7 @@ def test_a_request_that_a_stop_has_cut_off_is_no_outage(monkeypatch):
         stop.set()
         raise PublishError("the client is closing", blame=Blame.BROKER, reason="destroy")
 
-    monkeypatch.setattr("bothends.telemetry.outages.lost", lambda *told: lost.append(told))
+    monkeypatch.setattr("bothends.telemetry.outages.lost", lambda *told, **_: lost.append(told))
     TopicMaker([("memory://stopping", create)]).run(stop, threading.Event())
     assert closed.wait(HANG_S)
     assert lost == []

@@ -277,3 +277,15 @@ def test_the_last_manifest_vouches_for_nothing_after_the_keeping_has_ended(ends,
         ends.add("b1", lost=True)
     until(lambda: ends.verified()["ended"])
     assert datetime.fromisoformat(ends.verified()["until"]) <= added_at
+
+
+@pytest.mark.parametrize("broker", ["memqueue"])
+def test_a_removed_consumer_without_a_queue_is_to_be_forgotten(ends):
+    ends.consume("mail", anew=False, function="thank")
+    ends("topics", "create")
+    ends.start()
+    ends.stop()
+    ends.consume()
+    with closing(open_broker(ends.broker)) as broker:
+        broker.forget(f"{ends.prefix}stock.mail")
+    assert f"`bothends consumers forget {ends.prefix}stock.mail`" in ends.findings()["topic_unavailable"]["fix"]

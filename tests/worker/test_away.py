@@ -70,7 +70,7 @@ def test_a_worker_that_starts_while_kafka_is_away_writes_one_line_and_is_not_rea
     topic = f"{topic_prefix}orders"
     failures: list[Any] = []
     plain = outages.lost
-    monkeypatch.setattr(outages, "lost", lambda *said: (failures.append(said), plain(*said)))
+    monkeypatch.setattr(outages, "lost", lambda *said, **how: (failures.append(said), plain(*said, **how)))
     monkeypatch.setattr("bothends.brokers.kafka.REQUEST_S", 0.2)
     proxies.cut("kafka")
     there = proxies.addresses["kafka"]

@@ -35,7 +35,7 @@ def without(desk, monkeypatch):
             desk.connection.execute(desk.store.admin.change(f"alter table {{s}}.{table} rename column {old} to {new}"))
 
         reported = []
-        monkeypatch.setattr(outages, "lost", lambda url, user, error: reported.append(error))
+        monkeypatch.setattr(outages, "lost", lambda url, user, error, **_: reported.append(error))
         rename(column, "gone")
         try:
             yield pytest.raises(ConfigError, match=f"{table} has no column {column}; undo the change")

@@ -237,7 +237,7 @@ class Console:
             names = ", ".join(full for _, full in found)
             raise ConfigError(f"several services have a consumer {name!r}; write which: {names}")
         for one, full in found:
-            known = self.recorded(one.service, full) or self.loop(one.service, one.name)
+            known = self.recorded(one.service, *self.names(one)) or self.loop(one.service, one.name)
             return one.service, full if known is None else known.name
         for service in self.app.services:
             for full in (name, self.app.settings[service.name].group_prefix + name):

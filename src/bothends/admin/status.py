@@ -115,6 +115,8 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
             elif broker is not None:
                 add = _add_lag if broker.features.positions else _add_backlog
                 add(consumer, broker, unknown, STALLED_S + (declared.timeout_s if declared is not None else 0))
+                if declared is None:
+                    _advise_forgetting(consumer)
         consumers += mine
         databases |= {consumer["consumer"]: database for consumer in mine}
     _add_unheard(console, consumers, databases, read_from, unknown)
@@ -136,6 +138,16 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
 def unread(unknown: Sequence[HealthFinding]) -> dict[str, Any]:
     """Returns what could not be read: as findings in ``unknown``, and as lines in ``problems``."""
     return {"unknown": [one._asdict() for one in unknown], "problems": [f"{one.where}: {one.what}" for one in unknown]}
+
+
+def _advise_forgetting(consumer: dict[str, Any]) -> None:
+    """No command of this application creates the topics and queues of a consumer that it does not declare."""
+    for trouble in consumer["troubles"]:
+        if trouble["kind"] == "topic_unavailable":
+            trouble["fix"] = (
+                f"this application does not declare it. If it was removed, `bothends consumers forget {consumer['consumer']}`; "
+                "else check its topics in the application that does"
+            )
 
 
 def _add_verification(consumer: dict[str, Any], database: Database, declared: Consumer | None, *, has_positions: bool) -> None:

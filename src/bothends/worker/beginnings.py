@@ -57,13 +57,16 @@ class Beginnings:
             return
         number = 0 if self._own is None else self._own.id
         was, had = run(answered.answered(self._admin, number)), run(_types_had(self._admin, number))
-        for topic in self._consumer.topics:
-            if topic not in was.topics and not self._has_read(topic):
-                self._oldest[topic] = _oldest(broker, group, topic)
-                continue
-            new = {type_ for type_ in self._types_of(topic) if not self._goes_on(was, topic, type_, had)}
-            if new and (tail := _tail(broker, group, topic, new)) is not None:
-                self._tails[topic] = tail
+        try:
+            for topic in self._consumer.topics:
+                if topic not in was.topics and not self._has_read(topic):
+                    self._oldest[topic] = _oldest(broker, group, topic)
+                    continue
+                new = {type_ for type_ in self._types_of(topic) if not self._goes_on(was, topic, type_, had)}
+                if new and (tail := _tail(broker, group, topic, new)) is not None:
+                    self._tails[topic] = tail
+        except (ConfigError, PositionLost, PublishError) as error:  # the worker reports it when it subscribes
+            _log.debug("position_not_read", consumer=group, error=error, effect="new handlers answer from a time instead")
 
     def note(self, number: int) -> Steps[None]:
         """Inside, under the lock of the registration, and before the handlers of this start are recorded."""
@@ -140,31 +143,20 @@ def former_types(admin: AdminSteps, consumer: Consumer, number: int) -> Steps[di
 
 
 def _tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _Tail | None:
-    """Returns None if the broker does not tell, or has none of the records that the group has read."""
-    until, names = NEVER, list[tuple[str, str]]()
-    try:
-        lags = broker.lag(group, [topic])
-        for lag in lags if len(lags) <= _PARTITIONS_MAX else ():
-            if lag.low < lag.position <= lag.high:
-                for page in pages(broker, topic, lag.partition, lag.back(lag.position, _TAIL), lag.position):
-                    until = max([until, *(record.timestamp_ms / 1000 for record in page)])
-                    names += filter(None, (_name(record, types) for record in page))
-    except (ConfigError, PositionLost, PublishError) as error:
-        _log.debug("position_not_read", topic=topic, error=error, effect="the new handler answers from the last ignored event")
-        return None
+    """Returns None if the broker has none of the records that the group has read."""
+    until, names, lags = NEVER, list[tuple[str, str]](), broker.lag(group, [topic])
+    for lag in lags if len(lags) <= _PARTITIONS_MAX else ():
+        if lag.low < lag.position <= lag.high:
+            for page in pages(broker, topic, lag.partition, lag.back(lag.position, _TAIL), lag.position):
+                until = max([until, *(record.timestamp_ms / 1000 for record in page)])
+                names += filter(None, (_name(record, types) for record in page))
     return _Tail(until, names) if until > 0 else None
 
 
 def _oldest(broker: Broker, group: str, topic: str) -> float | None:
-    """Returns the time after which the log has removed no record; None if it has none left of a partition, or does not tell."""
-    try:
-        trimmed = [lag for lag in (broker.lag(group, [topic]) if broker.topic_ids([topic]) else ()) if lag.low]
-        firsts = [
-            broker.read(topic, partition=one.partition, offset=one.low, max_records=1) for one in trimmed[:_PARTITIONS_MAX]
-        ]
-    except (ConfigError, PositionLost, PublishError) as error:
-        _log.debug("position_not_read", topic=topic, error=error, effect="earlier events that are absent count as not verified")
-        return None
+    """Returns the time after which the log has removed no record, or None if a partition has none left to tell it."""
+    trimmed = [lag for lag in (broker.lag(group, [topic]) if broker.topic_ids([topic]) else ()) if lag.low]
+    firsts = [broker.read(topic, partition=one.partition, offset=one.low, max_records=1) for one in trimmed[:_PARTITIONS_MAX]]
     if len(firsts) < len(trimmed) or not all(found and found[0].timestamp_ms > 0 for found in firsts):
         return None
     return max((found[0].timestamp_ms / 1000 for found in firsts), default=NEVER)
