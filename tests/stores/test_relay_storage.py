@@ -265,3 +265,15 @@ def test_a_purge_leaves_a_restored_outbox_to_the_relay(outbox: Outbox) -> None:
     assert run(admin.free_outbox(), outbox.connection) == []
     outbox.sql.execute("delete from bothends.meta where name = 'cluster'")
     assert run(admin.free_outbox(), outbox.connection) == ["outbox_0"]
+
+
+def test_a_move_to_another_cluster_is_a_loss_of_the_messages_in_its_log(outbox: Outbox) -> None:
+    leases = outbox.steps.leases
+    outbox.sql.execute("update bothends.relay_log set slot = 'ours', position = '1/A0'")
+    run(leases.stamp("cluster", "other/00000001/1"), outbox.connection)
+    outbox.connection.begin()
+    run(leases.rewind_all("cluster", run(leases.identity(), outbox.connection)), outbox.connection)
+    outbox.connection.commit()
+    found = outbox.sql.execute("select verb, target, detail::json ->> 'after' from bothends.audit").fetchall()
+    assert found == [("lost the slot", "ours", "1/A0")]
+    assert outbox.sql.execute("select count(position) from bothends.relay_log").fetchone() == (0,)

@@ -1,11 +1,12 @@
 """A consumer answers for an event only by its record: then the event can be missing, and its copy runs."""
 
+import asyncio
 from dataclasses import make_dataclass
 from datetime import UTC, datetime
 
 import pytest
 
-from bothends import event
+from bothends import ConfigError, event, running
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
 from tests.verifying.test_no_false_alarms import rounds_pass
 from tests.waiting import until
@@ -207,3 +208,51 @@ def test_a_move_that_is_taken_back_after_a_kill(ends, monkeypatch):
     ends.resend("--all-consumers", "--since", "2h")
     until(lambda: "p1" in ends.effects() or ends.dead())
     assert (ends.effects(), ends.effects("payments")) == (["a1"], ["p1"])
+
+
+def test_a_recovery_does_not_pass_for_the_move_of_a_handler(ends):
+    hand_over(ends, stays=True)
+    ends.stop()
+    ends.consume(types=["Placed", "Paid"], function="pay")
+    ends.consume("payments", anew=False, types=["Noted"], function="pay")
+    ends.lose_topic(ends.topic)
+    ends("topics", "recover", "--yes")
+
+    async def start():
+        async with running(ends.app.stock):
+            pass
+
+    with pytest.raises(ConfigError, match="would handle every old"):
+        asyncio.run(start())
+
+
+def test_a_reset_into_an_empty_topic_leaves_its_past_to_another_service(ends):
+    """Its records are gone, and the consumer knows nothing of the one that had them."""
+    paid(ends)
+    ends("topics", "create")
+    ends.start()
+    ends.add("a1")
+    until(ends.effects)
+    ends.stop()
+    ends.consume(types=["Placed", "Paid"])
+    ends("topics", "create")
+    ends.start("shop")
+    ends.add("p1", type="Paid", lost=True)
+    ends.add("a2")
+    ends.published()
+    ends("consumers", "reset", ends.name, "--topic", f"{ends.topic}-paid", "--to", datetime.now(UTC).isoformat(), "--yes")
+    ends.start("stock")
+    ends.resend("--id", "p1")
+    until(lambda: "p1" in ends.effects() or ends.dead())
+    assert ends.dead() == [("p1", "maybe_handled")]
+
+
+def test_a_reset_for_a_new_handler_takes_back_what_was_verified_without_it(ends):
+    ends.start()
+    ends.add("n1", "n2", type="Noted", lost={"n1"})
+    lost_at = datetime.now(UTC)
+    ends.compared()
+    with ends.stopped("stock"):
+        ends.consume(types=["Placed", "Noted"])
+        ends("consumers", "reset", ends.name, "--to", "earliest", "--yes")
+    assert datetime.fromisoformat(ends.verified()["since"]) > lost_at

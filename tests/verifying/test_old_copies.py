@@ -103,3 +103,16 @@ def test_after_the_position_was_lost_it_is_a_dead_letter(forgetful, command, pos
     ends.start()
     until(lambda: "a2" in ends.effects())
     assert (ends.effects(), ends.dead()) == (["a1", "a2"], [("a1", "maybe_handled")])
+
+
+def test_a_recovery_leaves_the_backlog_of_a_consumer_without_an_inbox_alone(ends):
+    ends.consume(inbox=False)
+    ends.start()
+    ends.add("a1", "a2")
+    until(lambda: len(ends.effects()) == 2)
+    ends.stop()
+    set_position(ends, 1)  # as if it had stopped before ``a2``
+    ends.sql("delete from effects where n > 0")
+    ends("topics", "recover", "--yes")
+    ends.start()
+    assert until(lambda: ends.effects()[1:] or ends.dead()) == ["a2"]

@@ -6,7 +6,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.verifying.test_old_copies import purge
+from tests.verifying.conftest import on_both_stores
+from tests.verifying.test_old_copies import purge, set_position
 from tests.waiting import until
 
 
@@ -89,3 +90,57 @@ def test_a_restored_event_from_a_clock_that_is_ahead(ends, at_once, monkeypatch,
     ends.add("b2")
     until(lambda: "b2" in ends.effects())
     assert ends.effects() == ["b0", "b1", "b2"], ends.dead()
+
+
+def test_a_restored_event_whose_new_consumer_starts_after_the_relay(ends, at_once, monkeypatch, tmp_path):
+    ends.consume("payments", function="pay")
+    ends.add("p1")
+    copy(tmp_path, "shop.db", "backup.db")
+    ends.start()
+    until(lambda: ends.effects("payments"))
+    ends.stop()
+    ends.consume(function="pay", start=datetime.now(UTC))
+    ends("consumers", "forget", f"{ends.prefix}stock.payments", "--yes", "--unhandled")
+    copy(tmp_path, "backup.db", "shop.db")
+    ends.adopt(monkeypatch)
+    ends.start("shop")
+    ends.published()
+    ends.start("stock")
+    ends.add("p2")
+    until(lambda: "p2" in ends.effects())
+    assert (ends.effects("payments"), ends.effects()) == (["p1"], ["p2"])
+
+
+def wait_through_an_upgrade(ends, monkeypatch, id, **options):
+    ends.start()
+    ends.add("a0")
+    until(ends.effects)
+    ends.stop()
+    ends.add(id, **options)
+    ends.adopt(monkeypatch)
+    ends.start()
+    ends.add(f"{id[0]}2")
+    until(lambda: f"{id[0]}2" in ends.effects())
+
+
+def test_a_marked_record_is_an_old_copy_like_others_after_a_recovery(ends, at_once, monkeypatch):
+    wait_through_an_upgrade(ends, monkeypatch, "a1")
+    ends.stop()
+    purge(ends)
+    set_position(ends, 99)
+    ends("topics", "recover", "--yes")
+    ends.start()
+    ends.add("a3")
+    until(lambda: "a3" in ends.effects())
+    assert ends.effects() == ["a0", "a1", "a2", "a3"]
+
+
+@on_both_stores
+def test_a_reset_brings_a_marked_record_to_a_new_handler(ends, at_once, monkeypatch):
+    wait_through_an_upgrade(ends, monkeypatch, "n1", type="Noted")
+    with ends.stopped("stock"):
+        ends.consume(types=["Placed", "Noted"])
+    with ends.stopped("stock"):
+        ends("consumers", "reset", ends.name, "--to", "earliest", "--yes")
+    until(lambda: "n1" in ends.effects() or ends.dead())
+    assert ends.dead() == []

@@ -45,19 +45,19 @@ def _adopt(database: Database, stamp: str, actor: Actor) -> Steps[bool]:
 
 def restart_consumers(console: Console, service: Service, actor: Actor) -> list[str]:
     """Lets consumers read from the first record wherever the broker lacks their position. Returns those that it has reset.
-    A position that a restored broker has may be an old one, so all earlier records count as old copies."""
+    A position that a restored broker has may be an old one, so all earlier records count as old copies, unless the
+    consumer has no inbox to tell them from its backlog."""
     found = []
     for consumer in service.consumers.values() if console.has_positions(service) else ():
         row, broker = console.recorded(service, *console.names(consumer)), console.answering_broker(service)
-        if row is None or not row.topics:
+        # A topic that is new in this release has lost no position, and a reset would pass for the move of its handler.
+        if row is None or not (topics := [topic for topic in consumer.topics if topic in row.topics]):
             continue
-        database, lags = console.database(service), broker.lag(row.group, row.topics)
-        for topic in row.topics:
+        database, lags = console.database(service), broker.lag(row.group, topics)
+        for topic in topics if consumer.inbox else ():
             lost = [lag.partition for lag in lags if lag.topic == topic]
             database.transact(partial(note_recovery, database.store.admin, row.id, topic, lost=lost))
-        moves = [
-            move for move in resets.moves(broker, row, consumer.topics, StartAt(), None) if not move.lag.has(move.lag.position)
-        ]
+        moves = [move for move in resets.moves(broker, row, topics, StartAt(), None) if not move.lag.has(move.lag.position)]
         if moves:
             resets.reset(database, broker, row, moves, actor)
             found.append(row.name)

@@ -24,11 +24,13 @@ from bothends.stores.carried_over import carried
 from bothends.stores.consumers import Recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
+from bothends.stores.verifying import verify_from_now
 
 __all__ = ["LOOKED_AT_MAX", "Effect", "Move", "effect", "moves", "reset", "target"]
 
 LOOKED_AT_MAX = 100_000
 """Largest number of records that are read to predict the result of a reset."""
+Note = Callable[[], Steps[None]]
 
 
 class Move(NamedTuple):
@@ -144,17 +146,16 @@ def _name(declared: Consumer | None, record: Record) -> tuple[str, str] | None:
 def reset(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], actor: Actor) -> None:
     """Sets the positions, and writes the audit row. Events that it skips do not count as missing. Records that it reads
     again after their position was lost are old copies."""
+    admin, notes = database.store.admin, list[Note]()
     for topic in sorted({move.lag.topic for move in moves}):
         own = [move for move in moves if move.lag.topic == topic]
         lost = [move.lag.partition for move in own if move.recovers(consumer)]
-        chosen = [move.lag.partition for move in own if not move.recovers(consumer) and move.to < move.lag.position]
-        database.transact(partial(answered.note_recovery, database.store.admin, consumer.id, topic, lost=lost, chosen=chosen))
-    forward = [move for move in moves if move.to > max(move.lag.position, move.lag.low)]
-    notes = [
-        note
-        for topic in sorted({move.lag.topic for move in forward})
-        for note in _skipping(database.store.admin, broker, consumer, [one for one in forward if one.lag.topic == topic])
-    ]
+        back = [move for move in own if not move.recovers(consumer) and move.to < move.lag.position]
+        chosen = [move.lag.partition for move in back]
+        database.transact(partial(answered.note_recovery, admin, consumer.id, topic, lost=lost, chosen=chosen))
+        notes += _skipping(admin, broker, consumer, own)
+        if back and has_manifests(broker, topic):
+            notes += _going_back(database, broker, consumer, back)
     for move in moves:
         broker.set_position(consumer.group, RecordPosition(move.lag.topic, move.lag.partition, move.to))
     for note in notes:
@@ -163,20 +164,37 @@ def reset(database: Database, broker: Broker, consumer: Recorded, moves: Sequenc
     database.transact(lambda: audit(database.store.admin, actor, "consumers reset", consumer.name, detail))
 
 
-def _skipping(admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Callable[[], Steps[None]]]:
+def _skipping(admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Note]:
     """Returns the steps that record which events of one topic are skipped: their ids, or the time if they are too many.
-    A resent copy says nothing about its event: it may be for another consumer. In a topic that is new to the consumer, the
-    events that the broker has lost or removed are skipped too."""
-    topic, spans = moves[0].lag.topic, [(move.lag.partition, max(move.lag.position, move.lag.low), move.to) for move in moves]
-    by_time: list[Callable[[], Steps[None]]] = [partial(answered.note_start, admin, consumer.id, topic, skipped=True)]
-    if topic not in consumer.topics or not has_manifests(broker, topic):
+    In a topic that is new to the consumer, the events that the broker has lost or removed are skipped too."""
+    topic = moves[0].lag.topic
+    spans = [(lag.partition, begin, to) for lag, to in moves if to > (begin := max(lag.position, lag.low))]
+    by_time: list[Note] = [partial(answered.note_start, admin, consumer.id, topic, skipped=True)]
+    if topic not in consumer.topics or (spans and not has_manifests(broker, topic)):
         return by_time
-    by_id: list[Callable[[], Steps[None]]] = []
+    names, whole = _names_in(broker, topic, spans)
+    return [partial(answered.note_dropped, admin, consumer.id, some) for some in names] if whole else by_time
+
+
+def _going_back(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Note]:
+    """Returns the steps that record that events of one topic are no longer passed over. Those without a handler were never
+    looked for, so their time is no longer verified."""
+    admin, topic = database.store.admin, moves[0].lag.topic
+    names, _ = _names_in(broker, topic, [(lag.partition, to, lag.position) for lag, to in moves])
+    notes: list[Note] = [partial(answered.forget_dropped, admin, consumer.id, some) for some in names]
+    if database.ask(answered.answered(admin, consumer.id)).ignored:
+        notes.append(partial(verify_from_now, admin, consumer.id, topic))
+    return notes
+
+
+def _names_in(broker: Broker, topic: str, spans: Sequence[tuple[int, int, int]]) -> tuple[list[list[tuple[str, str]]], bool]:
+    """Returns the names of the events in these ranges of offsets, in pages, and whether these are all. A resent copy says
+    nothing about its event: it may be for another consumer."""
+    found: list[list[tuple[str, str]]] = []
     looked_at = 0
     for page in (page for span in spans for page in pages(broker, topic, *span)):
         looked_at += len(page)
         if looked_at > LOOKED_AT_MAX:
-            return by_time
-        names = [_name(None, record) for record in page if resent.HEADER not in dict(record.headers)]
-        by_id.append(partial(answered.note_dropped, admin, consumer.id, list(filter(None, names))))
-    return by_id
+            return found, False
+        found.append(list(filter(None, (_name(None, record) for record in page if resent.HEADER not in dict(record.headers)))))
+    return found, True

@@ -28,6 +28,7 @@ __all__ = [
     "Recovery",
     "Stretch",
     "answered",
+    "forget_dropped",
     "is_dropped",
     "last_read",
     "note_dropped",
@@ -121,11 +122,16 @@ class Answered(NamedTuple):
 
     def given_until(self, topic: str, type_: str) -> float:
         """Returns up to when these events were left to another consumer, skipped on purpose, or run without an inbox."""
-        start, stretch = self.start(topic), self.stretch(topic, type_) or Stretch("", NEVER)
+        stretch = self.stretch(topic, type_)
+        return max(NEVER if stretch is None else stretch.taken_over, self.skipped_until(topic))
+
+    def skipped_until(self, topic: str) -> float:
+        """Returns the part of that which holds for all types."""
+        start = self.start(topic)
         if topic in self.topics and not self.topics[topic].provable:  # its workers move ``start`` on all the time
             start = Start(self.first_start, skipped=False)
         chosen = NEVER if self.declared in ("", "earliest", "latest") else datetime.fromisoformat(self.declared).timestamp()
-        return max(stretch.taken_over, chosen, start.at if start.skipped or self.declared == "latest" else NEVER)
+        return max(chosen, start.at if start.skipped or self.declared == "latest" else NEVER)
 
     def ended(self, topic: str) -> dict[str, float]:
         """Returns by type when its handler has left."""
@@ -225,6 +231,16 @@ def note_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]
     yield texts.change(
         "insert into {s}.dropped (consumer, id, source, at) select :consumer, id, source, {unix} "
         "from {rows:names id text, source text} where true order by id, source on conflict do nothing",
+        consumer=consumer,
+        names=json.dumps([{"source": source, "id": id} for source, id in names], ensure_ascii=False),
+    )
+
+
+def forget_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
+    """Inside. Undoes ``note_dropped`` for messages that the consumer is about to read again."""
+    yield texts.change(
+        "delete from {s}.dropped where consumer = :consumer and (id, source) in "
+        "(select id, source from {rows:names id text, source text})",
         consumer=consumer,
         names=json.dumps([{"source": source, "id": id} for source, id in names], ensure_ascii=False),
     )

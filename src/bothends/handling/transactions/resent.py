@@ -25,6 +25,7 @@ LATE, UNPROVEN = "late", "maybe_handled"
 _LATE_FIX = 'redrive it if it may run after them; consumer(late="run") always lets it'
 _UNPROVEN_FIX = "redrive it only if its effect is missing"
 _CAUSES = {RESTORE: "it waited in a restored backup", RECOVERY: "it was read after the position was lost"}
+_NOT_ITS_TIME = "at its time this consumer had not begun, had no inbox or no handler for it, or was moved past it"
 _SKEW_S = 3_600.0
 
 Name = tuple[str, str]
@@ -35,8 +36,9 @@ def mark_recovered(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> No
     for delivery in deliveries:
         origin, at_s = delivery.record.origin, delivery.record.timestamp_ms / 1000
         recovery = config.recovered.get(origin.topic)
-        if delivery.resent is None and recovery and origin.partition in recovery.partitions and 0 < at_s <= recovery.until:
-            delivery.resent = Resent(RECOVERY, first=at_s, sent=0.0)
+        is_again = recovery is not None and origin.partition in recovery.partitions and 0 < at_s <= recovery.until
+        if is_again and (delivery.resent is None or delivery.resent.resend == RESTORE):
+            delivery.resent = Resent(RECOVERY, first=at_s if delivery.resent is None else delivery.resent.first, sent=0.0)
 
 
 def mark_former_types(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
@@ -126,13 +128,14 @@ def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent, record
     ahead_s = max(0.0, resent.sent - record.now_s)
     first, sent = resent.first - ahead_s, resent.sent - ahead_s
     if resent.resend == RESTORE and sent <= max(record.purged_until, record.first_start):
-        return None  # it was not published to this inbox: a reset or a new consumer reads it
+        # It was not published to this inbox: a reset or a new consumer reads it.
+        return None if first > record.skipped_until(topic) else _NOT_ITS_TIME
     if record.purged_until and not first > record.purged_until:
         return "the inbox has been purged of its time"
     # An event that waited in a backup may as well have waited through an upgrade. It is enough that nobody else has had it.
     only_by_others = resent.resend == RESTORE or (resent.resend == RECOVERY and cannot_verify(config.consumer))
     if not first > (record.given_until if only_by_others else record.since)(topic, type_):
-        return "at its time this consumer had not begun, had no inbox or no handler for it, or was moved past it"
+        return _NOT_ITS_TIME
     if (yield from answered.is_dropped(config.store.admin, config.number, delivery.name)):
         return "it was passed over: it had no handler, an upcaster has dropped it, or an operator has skipped or dismissed it"
     return None

@@ -136,7 +136,7 @@ class PostgresqlLeases(LeaseSteps):
             yield from restores.note(admin, quiet_since, last_seq)
         # Positions in another cluster's log mean nothing here. A promoted stand-by continues the same log, so they stay.
         if before and before.partition("/")[0] != identity.partition("/")[0]:
-            yield admin.change("update {s}.relay_log set position = null")
+            yield from LogSteps(admin.schema, messages=True).forget_positions()
         yield from self.restamp(name, identity)
         yield from self.restamp(TABLE, table)
         return bool(before)

@@ -189,12 +189,23 @@ class LogSteps:
         )
         return bool(found.rows[0][0])
 
-    def record_loss(self, slot: str, after: int, until: int, why: str) -> Steps[None]:
+    def forget_positions(self) -> Steps[None]:
+        """Inside. Forgets how far another cluster's log was read. Its unread messages stay there, and those that were added
+        here have no slot yet, so this is recorded as a loss."""
+        found = yield Sql(
+            f"select slot, (position - '0/0')::bigint from {self._s}.relay_log where messages and position is not null "
+            "and slot <> ''"
+        )
+        for slot, position in found.rows:
+            yield from self.record_loss(slot, position, None, "the database has moved to another cluster")
+        yield Sql(f"update {self._s}.relay_log set position = null", rows=False)
+
+    def record_loss(self, slot: str, after: int, until: int | None, why: str) -> Steps[None]:
         """Records in the audit that messages between two positions of the log may be lost."""
         yield Sql(
             f"insert into {self._s}.audit (by, reason, verb, target, detail) values ('relay', :why, 'lost the slot', :slot, "
             "json_build_object('after', :after::text, 'until', :until::text)::text)",
-            {"why": why, "slot": slot, "after": lsn_text(after), "until": lsn_text(until)},
+            {"why": why, "slot": slot, "after": lsn_text(after), "until": "the end" if until is None else lsn_text(until)},
             rows=False,
         )
 
