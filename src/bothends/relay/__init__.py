@@ -21,7 +21,8 @@ from bothends.stores.connection import Connection
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import fault_of
 from bothends.stores.refusals import Refusals
-from bothends.stores.steps import run
+from bothends.stores.restores import Restore
+from bothends.stores.steps import Executor, run
 from bothends.stores.troubles import OUTBOX, clear_stops, note_stop
 from bothends.system.wakeup import WakeUp, database_of
 from bothends.telemetry import logs, outages
@@ -139,6 +140,7 @@ class Relay:
                 replicate,
                 self._receipts,
                 self._refusals,
+                self._restores(steps.executor(connection)),
             )
             self._former = lease.me
             self._has_registered = True
@@ -156,19 +158,23 @@ class Relay:
         schema.need(self._store, connection=connection)
 
     def _check_identity(self, steps: RelaySteps, connection: Connection) -> None:
-        """Makes the cursors fit if they were stored elsewhere: before a failover, an upgrade or a restore. Only the
-        operator's ``adopt`` tells of a restored SQLite file or disk."""
-        identity, executor = run(steps.leases.identity(), connection), steps.executor(connection)
-        if not run(steps.leases.is_current(identity), executor):
-            connection.begin()
-            try:
-                if run(steps.leases.rewind_all(IDENTITY, identity), connection):
-                    _log.warning("database_restored", effect="the relay goes on with what this database has not published")
-                connection.commit()
-            finally:
-                connection.rollback()
+        """Makes the cursors fit if they were stored elsewhere: before a failover, an upgrade or a restore."""
+        identity = run(steps.leases.identity(), connection)
+        if run(steps.leases.is_current(identity), steps.executor(connection)):
+            return
+        connection.begin()
+        try:
+            if run(steps.leases.rewind_all(IDENTITY, identity), connection):
+                _log.warning("database_restored", effect="the relay goes on with what this database has not published")
+            connection.commit()
+        finally:
+            connection.rollback()
+
+    def _restores(self, executor: Executor) -> list[Restore]:
+        """Returns the latest restores. Only the operator's ``adopt`` tells of a restored SQLite file or disk."""
         if self._settings.adopt and not self._has_registered:
             run(restores.note_if_quiet(self._store.admin), executor)
+        return run(restores.recorded(self._store.admin), executor)
 
     def _check_broker(self, steps: RelaySteps, connection: Connection) -> None:
         mine = broker_stamp(self._broker.url, self._broker.cluster_id())

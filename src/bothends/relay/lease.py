@@ -7,7 +7,7 @@ import random
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from bothends.brokers.contract import Broker
@@ -24,9 +24,10 @@ from bothends.relay.receipts import Receipts
 from bothends.relay.records import LANE, TOPIC
 from bothends.relay.retries import ASK_S, Retries
 from bothends.relay.settings import RelaySettings
-from bothends.stores import Store, restores
+from bothends.stores import Store
 from bothends.stores.contract import RelaySteps
 from bothends.stores.refusals import Refusals
+from bothends.stores.restores import Restore
 from bothends.stores.steps import Executor, run
 from bothends.system.processes import lives, this_process
 from bothends.system.wakeup import WakeUp
@@ -64,6 +65,7 @@ class RelayLease:
         replicate: Callable[[], Replication] | None,
         receipts: Receipts,
         refusals: Refusals,
+        restores: Sequence[Restore],
     ) -> None:
         self._steps, self._executor, self._broker, self._name = steps, executor, broker, name
         self._settings, self._wake_up, self._observe = settings, wake_up, observe
@@ -85,7 +87,7 @@ class RelayLease:
         self._receipts = receipts
         self._refusals = refusals
         self._run = self._pipeline.run
-        self._pipeline.restores = self._run(restores.recorded(store.admin))
+        self._pipeline.restores = restores
         self._retries = Retries(self._pipeline, observe)
         self._frozen = FrozenWorkers(store.sessions, store.admin, self._run, settings.lease_s)
         self._run(self._pipeline.keeper.declare(settings.keeps, starts=True))

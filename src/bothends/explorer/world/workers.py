@@ -39,7 +39,8 @@ from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.contract import SessionSteps
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.steps import Steps, run
+from bothends.stores.restores import Restore
+from bothends.stores.steps import Executor, Steps, run
 from bothends.testing.guard import OutsideGuard, Where
 
 __all__ = ["ExploredIntake", "Relaying", "defined_at", "is_outage"]
@@ -123,6 +124,10 @@ class Relaying(Relay):
 
     def _check_tables(self, connection: Connection) -> None:
         """Does nothing: the explorer has made the tables itself, and each statement would be one more place to crash."""
+
+    def _restores(self, executor: Executor) -> list[Restore]:
+        """Returns none: a state that the explorer puts back is no backup."""
+        return []
 
 
 class ExploredIntake:

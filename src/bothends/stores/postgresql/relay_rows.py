@@ -21,9 +21,10 @@ from bothends.core.relaying import (
 from bothends.stores.common.held import columns_of, delayed_rows, flag_of, held_rows, holding
 from bothends.stores.postgresql import rotation
 from bothends.stores.postgresql.dialect import PostgresqlAdmin
+from bothends.stores.postgresql.rotation import CHILD_ROWS
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["FENCE", "ME", "PostgresqlRows"]
+__all__ = ["CHILD_ROWS", "FENCE", "ME", "PostgresqlRows"]
 
 ME = "me as materialized (select id from {s}.relays where id = :me for key share)"
 """Begins a fenced statement: locks the relay's own registration. ``me`` is empty if that has ended."""
