@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from bothends import ForeignJson, Service, event
+from bothends import ForeignJson, Permanent, RetryAfter, Service, event
 from bothends.admin.audit import in_transaction
 from bothends.brokers import open_broker
 from bothends.codecs.manifests import Manifest
@@ -289,3 +289,21 @@ def test_a_removed_consumer_without_a_queue_is_to_be_forgotten(ends):
     with closing(open_broker(ends.broker)) as broker:
         broker.forget(f"{ends.prefix}stock.mail")
     assert f"`bothends consumers forget {ends.prefix}stock.mail`" in ends.findings()["topic_unavailable"]["fix"]
+
+
+@on_both_stores
+@pytest.mark.parametrize("effects", [False, True], ids=["plain", "effects"])
+def test_what_was_parked_or_dead_without_an_inbox_runs_once_with_one(ends, effects):
+    def fail(order):
+        raise RetryAfter(3_600) if order.key == "p" else Permanent("no")
+
+    ends.consume(inbox=False, before=fail)
+    ends.start()
+    ends.add("p1", "p2", "d1")
+    until(lambda: ends.dead() and ends.sql("select count(*) from {s}.parked") == [(2,)])
+    with ends.stopped("stock"):
+        ends.consume(effects=effects)
+    ends("dead", "redrive", "1", "--service", "stock", "--yes")
+    ends("keys", "retry", "p", "--consumer", ends.name, "--yes")
+    until(lambda: not ends.sql("select 1 from {s}.parked"))
+    assert sorted(ends.effects()) == sorted(id for (id,) in ends.sql("select id from {s}.inbox")) == ["d1", "p1", "p2"]

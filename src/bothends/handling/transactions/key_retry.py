@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import InboxState, KeyState, Outcome
@@ -142,18 +143,19 @@ class KeyRetry(HandlerTransaction):
 
     def _enter(self, part: Sequence[Delivery]) -> Commands[tuple[str, set[tuple[str, str]]]]:
         """Begins the transaction, and takes the messages that are still parked; any other one was settled meanwhile.
-        Returns the transaction's id and the names that it took. A message that had no id when it was stored gets an inbox
-        row now."""
+        Returns the transaction's id and the names that it took. A message gets an inbox row now if it had no id when it was
+        stored, or if its consumer had no inbox."""
         config = self.config
         running = [d for d in part if d.decoded in (DecodeResult.RUN, DecodeResult.IGNORE) and d.failure is None]
         nameless = [Entry(*d.name, d.hash) for d in running if config.consumer.inbox and not _is_known(d)]
-        admitted = yield from begin_with(
-            self.inbox.admit(config.number, nameless, lock_timeout_ms=self._lock_timeout(part), lease_s=config.silent_s),
-        )
+        admit = partial(self.inbox.admit, config.number, lock_timeout_ms=self._lock_timeout(part), lease_s=config.silent_s)
+        admitted = yield from begin_with(admit(nameless))
         taken = {d.name for d in part}.difference(d.name for d in running) | admitted.fresh
         names = [d.name for d in running if _is_known(d)]
         if names and config.consumer.inbox:
             taken |= yield from self.inbox.take(config.number, names)
+            if others := [Entry(*d.name, d.hash) for d in running if _is_known(d) and d.name not in taken]:
+                taken |= (yield from admit(others)).fresh
         elif not config.consumer.inbox:
             taken.update(d.name for d in running)
         return admitted.transaction, taken
@@ -273,7 +275,7 @@ class KeyRetry(HandlerTransaction):
             return False
         known = yield from self.inbox.known(self.config.number, [delivery.name])
         state = known[delivery.name].state if delivery.name in known else None
-        return bool(state != (InboxState.PARKED.value if _is_known(delivery) else None))
+        return state is not None and (state != InboxState.PARKED.value or not _is_known(delivery))
 
     def _enter_alone(self, delivery: Delivery) -> Commands[str | None]:
         transaction, taken = yield from self._enter([delivery])
@@ -304,6 +306,6 @@ def _letters(delivery: Delivery) -> list[int]:
 
 
 def _is_known(delivery: Delivery) -> bool:
-    """Returns whether the message had an id when it was stored, and so has an inbox row."""
+    """Returns whether the message had an id when it was stored, and so has an inbox row if its consumer had an inbox."""
     assert delivery.stored is not None
     return bool(delivery.stored.id)
