@@ -25,8 +25,8 @@ def back(ends, monkeypatch):
     ends.sql("update {s}.consumers set started_at = {earlier:started_at}", by=30 * DAY_S)
     ends.sql("update {s}.inbox set changed_at = {earlier:changed_at}", by=20 * DAY_S)
     ends.sql("update {s}.manifests set since = since - :by", by=15 * DAY_S)
-    plain = copies._time_of
-    monkeypatch.setattr(copies, "_time_of", lambda row: plain(row) - 15 * DAY_S)
+    plain = copies.added_at
+    monkeypatch.setattr(copies, "added_at", lambda row: plain(row) - 15 * DAY_S)
     ends.add("b1")
     ends.start("stock")
     until(lambda: "b1" in ends.effects())

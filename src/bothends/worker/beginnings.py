@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from bothends.admin.missing import cannot_verify
 from bothends.admin.records import pages
-from bothends.brokers.contract import Broker
+from bothends.brokers.contract import Broker, StartAt
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import ConfigError, PositionLost, PublishError, Undecodable
 from bothends.message import Record
@@ -60,7 +60,7 @@ class Beginnings:
         try:
             for topic in self._consumer.topics:
                 if topic not in was.topics and not self._has_read(topic):
-                    self._oldest[topic] = _oldest(broker, group, topic)
+                    self._oldest[topic] = _oldest(broker, topic)
                     continue
                 new = {type_ for type_ in self._types_of(topic) if not self._goes_on(was, topic, type_, had)}
                 if new and (tail := _tail(broker, group, topic, new)) is not None:
@@ -153,10 +153,11 @@ def _tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _Ta
     return _Tail(until, names) if until > 0 else None
 
 
-def _oldest(broker: Broker, group: str, topic: str) -> float | None:
+def _oldest(broker: Broker, topic: str) -> float | None:
     """Returns the time after which the log has removed no record, or None if a partition has none left to tell it."""
-    trimmed = [lag for lag in (broker.lag(group, [topic]) if broker.topic_ids([topic]) else ()) if lag.low]
-    firsts = [broker.read(topic, partition=one.partition, offset=one.low, max_records=1) for one in trimmed[:_PARTITIONS_MAX]]
+    lows = broker.starts([topic], StartAt()) if broker.topic_ids([topic]) else {}
+    trimmed = [(number, low) for (_, number), low in lows.items() if low]
+    firsts = [broker.read(topic, partition=number, offset=low, max_records=1) for number, low in trimmed[:_PARTITIONS_MAX]]
     if len(firsts) < len(trimmed) or not all(found and found[0].timestamp_ms > 0 for found in firsts):
         return None
     return max((found[0].timestamp_ms / 1000 for found in firsts), default=NEVER)

@@ -175,7 +175,8 @@ class Comparison:
             clocked = max(began, record.clocked(source.topic, type_))
             return max(record.since(source.topic, type_), clocked + _START_S if source.began < clocked else 0.0)
 
-        since = {type_: since_of(record, type_) for type_ in types & self._types}
+        live = {one for one in types & self._types if one in self._consumer.handlers or one not in ended}
+        since = {type_: since_of(record, type_) for type_ in live}
         former = {type_: (since_of(record.before_the_end(), type_), ended[type_]) for type_ in types & ended.keys()}
 
         def is_owed(at: float, type_: str, _: str) -> bool:
