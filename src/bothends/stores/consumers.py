@@ -19,6 +19,7 @@ __all__ = [
     "applications",
     "by_name",
     "functions_of",
+    "is_paused",
     "recorded",
     "seen",
     "seen_row",
@@ -94,6 +95,11 @@ def recorded(table: Callable[[str], str]) -> Steps[list[Recorded]]:
         )
         for id, name, group, service, former, topics, database, handled, loop in found.rows
     ]
+
+
+def is_paused(texts: SqlTexts, consumer: int) -> Steps[bool]:
+    """Returns whether an operator has paused the consumer."""
+    return bool((yield texts.sql("select 1 from {s}.consumers where id = :id and paused", id=consumer)).rows)
 
 
 def seen_row(kind: Seen, consumer: int, name: str) -> str:

@@ -13,7 +13,7 @@ from bothends.service import Consumer
 from bothends.stores import Store, verifying
 from bothends.stores.answered import NEVER, Answered, answered
 from bothends.stores.connection import Connection
-from bothends.stores.consumers import seen
+from bothends.stores.consumers import is_paused, seen
 from bothends.stores.steps import Steps, run
 from bothends.stores.verifying import Open, Source
 from bothends.telemetry import logs
@@ -104,14 +104,13 @@ class Comparison:
     def _learn(self) -> Steps[None]:
         admin, number = self._admin, self._number
         self._sources = {one.id: one for one in (yield from verifying.sources(admin, number))}
-        found = yield admin.sql("select {unix}, exists (select 1 from {s}.consumers where id = :id and paused)", id=number)
-        now_s, self._paused = found.rows[0]
+        record = yield from answered(admin, number)
+        self._paused = yield from is_paused(admin, number)
         self._of_others = [
             one.id
             for one in self._sources.values()
-            if one.topic not in self._consumer.topics and now_s - one.checked_at < _RELEASE_S
+            if one.topic not in self._consumer.topics and record.now_s - one.checked_at < _RELEASE_S
         ]
-        record = yield from answered(admin, number)
         self._ended = {topic: record.ended(topic) for topic in self._consumer.topics}
         received, handlers = (yield from seen(admin, "received", number)), (yield from seen(admin, "handler", number))
         lately = [*received.items(), *((name.rpartition(" ")[0], age_s) for name, age_s in handlers.items())]
