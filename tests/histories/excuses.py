@@ -6,6 +6,7 @@ A rule is applied at the moment of the step that gives something up, and covers 
 import time
 from enum import Enum
 
+from bothends.codecs import resent
 from tests.histories.application import INBOX_KEEP_S, OUTBOX_KEEP_S, TYPE_OF
 from tests.histories.ledger import effects_of
 
@@ -58,9 +59,9 @@ def no_handler(world, handlers):
     _give_up(world, Excuse.NO_HANDLER, effects_of(world.ledger.published(), handlers))
 
 
-def before_its_start(world, handler, *, reads_the_past):
+def before_its_start(world, handler, consumer):
     """A new handler is about to get a topic that its consumer has not read."""
-    within_reach = _in_the_log(world) if reads_the_past else set()
+    within_reach = _in_the_log(world, consumer) if consumer.start == "earliest" else set()
     earlier = [event for event in world.ledger.published() if event not in within_reach]
     excuse = Excuse.BEFORE_ITS_START if world.ground.has_positions else Excuse.BEFORE_ITS_QUEUE
     _give_up(world, excuse, effects_of(earlier, [handler]))
@@ -95,7 +96,9 @@ def used(ledger):
 
 
 def discarded(world, consumer, event):
-    _give_up(world, Excuse.DISCARDED, effects_of([event], consumer.handlers))
+    """The event has reached the consumer after all, so this replaces an earlier excuse."""
+    there = world.effects()
+    world.ledger.given_up |= {one: Excuse.DISCARDED for one in effects_of([event], consumer.handlers) if one not in there}
 
 
 def dismissed(world, consumer, named):
@@ -109,11 +112,10 @@ def restored_consumer(world, release_then):
     published = world.ledger.published()
     moved = [handler for handler in TYPE_OF if _place(release_then, handler) != _place(world.release, handler)]
     _give_up(world, Excuse.RESTORED_UNDER_OTHER_CODE, effects_of(published, moved))
-    if world.ground.has_positions:
-        within_reach = _in_the_log(world)
-    else:
-        within_reach = {event for event in published if event.is_kept and time.time() - event.published_s < OUTBOX_KEEP_S}
-    _give_up(world, Excuse.RESTORED, effects_of([event for event in published if event not in within_reach], TYPE_OF))
+    kept = {event for event in published if event.is_kept and time.time() - event.published_s < OUTBOX_KEEP_S}
+    for handler in TYPE_OF:
+        within_reach = _in_the_log(world, world.release.consumer_of(handler)) if world.ground.has_positions else kept
+        _give_up(world, Excuse.RESTORED, effects_of([event for event in published if event not in within_reach], [handler]))
 
 
 def _absent(world, consumers):
@@ -126,5 +128,8 @@ def _place(release, handler):
     return consumer and consumer.first_name
 
 
-def _in_the_log(world):
-    return set(map(world.ledger.event_of, world.ground.records()))
+def _in_the_log(world, consumer):
+    """Leaves out the copies that were resent for other consumers."""
+    names = (consumer.full_name, consumer.group) if consumer else ()
+    to = [(record, (copy := resent.find(record.headers)) and copy.to) for record in world.ground.records()]
+    return {world.ledger.event_of(record) for record, named in to if named is None or any(one in names for one in named)}

@@ -4,7 +4,7 @@ import time
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 
-from bothends.codecs import manifests
+from bothends.codecs import manifests, resent
 from tests.histories.application import TOPIC_OF, TYPE_OF
 
 
@@ -19,6 +19,8 @@ class Event:
     """Whether the producer had ``outbox_keep`` then."""
     is_lost: bool = False
     """Whether the broker has dropped it at some time, read or not."""
+    has_waited_in_a_backup: bool = False
+    """Whether a restored producer has published it again. Then "it is named as missing even if it has run before"."""
 
     @property
     def topic(self):
@@ -52,6 +54,8 @@ class Ledger:
         event = self.event_of(record)
         if event.published_s is None:
             event.published_s, event.is_kept = time.time(), self.keeps
+        copy = resent.find(record.headers)
+        event.has_waited_in_a_backup |= copy is not None and copy.resend == resent.RESTORE
         event.is_lost |= self.loses_events
         return self.loses_events
 

@@ -3,6 +3,8 @@
 import time
 from datetime import datetime
 
+from bothends.admin.missing import SILENT_S
+from bothends.codecs.manifests import HEARTBEAT_S
 from tests.histories.application import TYPE_OF
 from tests.histories.excuses import STILL_CLAIMED
 from tests.histories.faults import Fault
@@ -24,6 +26,7 @@ class Look:
         self.health = world.read("health")
         self.missing = missing
         self.dead = world.dead_letters() if not self.health["ok"] else []
+        self._parked = world.parked() if not self.health["ok"] else []
         self._effects = world.effects()
         committed = {label for (label,) in world.sql("shop", "select label from orders")}
         self._events = [event for event in self._ledger.events.values() if event.label in committed]
@@ -39,7 +42,7 @@ class Look:
         """Returns the events that the consumer misses: by their ids, or as perhaps lost with a manifest that never came."""
         events = self._listed(self.missing["events"], consumer, "id")
         for entry in self._verified(consumer):
-            if entry["manifests_missing"]:
+            if entry["manifests_missing"] or (entry["silent_s"] > SILENT_S and not entry["ended"]):
                 since_s = _seconds(entry["until"]) - self._world.ground.settle_s
                 events += [one for one in self._published(entry["topic"]) if one.is_lost and one.published_s > since_s]
         return events
@@ -52,12 +55,21 @@ class Look:
             found += effects_of(events, self._ledger.has_had[consumer.first_name])
         return found
 
+    def hidden(self):
+        shown = self.shown()
+        return [effect for effect in self.owed() if effect not in shown]
+
+    def has_silent_source(self):
+        """Returns whether manifests have stopped coming, of which the product tells only after ten minutes."""
+        return any(not entry["ended"] and entry["age_s"] > 2 * HEARTBEAT_S for entry in self.missing["verified"])
+
     def check_claims(self):
         """Holds whenever the product has had time to compare."""
         if self.health["ok"]:
             _refuse("green", self.owed())
         for consumer in self._world.release.consumers:
-            lost = effects_of(self._listed(self.missing["events"], consumer, "id"), consumer.handlers)
+            listed = self._listed(self.missing["events"], consumer, "id")
+            lost = effects_of([event for event in listed if not event.has_waited_in_a_backup], consumer.handlers)
             _refuse("falsely_lost", [effect for effect in lost if effect in self._effects])
             for entry in self._verified(consumer):
                 absent = self._absent(consumer, entry)
@@ -65,14 +77,13 @@ class Look:
 
     def check_nothing_is_hidden(self):
         """Holds once the operator has done all that the product asks for."""
-        shown = self.shown()
-        _refuse("hidden", [effect for effect in self.owed() if effect not in shown])
+        _refuse("hidden", self.hidden())
 
     def _absent(self, consumer, entry):
         """Returns the missing effects of the stretch that ``entry`` calls verified. A relay takes a while to note an event."""
         since_s, until_s = _seconds(entry["since"]), _seconds(entry["until"]) - self._world.ground.settle_s / 2
-        dead = self._listed(self.dead, consumer, "message_id")
-        events = [one for one in self._published(entry["topic"]) if since_s <= one.published_s < until_s and one not in dead]
+        come = self._listed(self.dead, consumer, "message_id") + self._listed(self._parked, consumer, "id")
+        events = [one for one in self._published(entry["topic"]) if since_s <= one.published_s < until_s and one not in come]
         return [
             effect
             for handler in consumer.handlers

@@ -4,6 +4,7 @@ import re
 import shlex
 from collections import Counter
 
+from bothends.admin.missing import SILENT_S
 from tests.histories import oracle
 from tests.histories.faults import Fault
 from tests.histories.ledger import effects_of
@@ -22,18 +23,20 @@ def repair(world):
         mend_causes(world)
     tries = Counter()
     for _ in range(_ROUNDS_MAX):
-        missing = world.let_compare()
+        look = oracle.Look(world, world.let_compare())
+        if not _printed(world, look, tries) and look.has_silent_source() and look.hidden():
+            world.settle(SILENT_S)
+            look = oracle.Look(world, world.missing())
         oracle.check_no_repeats(world)
-        look = oracle.Look(world, missing)
         look.check_claims()
-        printed = [command for command in _printed(world, look) if tries[command] >= 0]
+        printed = _printed(world, look, tries)
         has_redriven = redrive(world, look.dead)
         if not _follow(world, printed, tries) and not has_redriven:
             break
     return look
 
 
-def _printed(world, look):
+def _printed(world, look, tries):
     """A worker's error may name a better reset than `health` does, so that one counts."""
     named = {
         f"consumers reset {name.removeprefix('worker ')} ": found[1].replace("CONSUMER", name.removeprefix("worker "))
@@ -42,12 +45,15 @@ def _printed(world, look):
     }
     fixes = [command for finding in look.health["findings"] for command in _PRINTED.findall(finding["fix"])]
     fixes = [command for command in fixes if "--dry-run" not in command and not command.startswith(tuple(named))]
-    return sorted({*named.values(), *fixes})
+    asks_for_a_check = any("`bothends topics check`" in finding["fix"] for finding in look.health["findings"])
+    if asks_for_a_check and any(row["needed"] and row["state"] == "missing" for row in world.read("topics", "check")):
+        fixes.append("topics create")
+    return sorted(command for command in {*named.values(), *fixes} if tries[command] >= 0)
 
 
 def _follow(world, printed, tries):
     """Runs the commands, and starts again what has stopped. Returns whether there was anything to do. A command that the
-    product refuses gets a negative number of ``tries``."""
+    product refuses gets a negative number of ``tries``, and so does one that cannot end its finding."""
     errors = [str(error) for process in (world.relay, world.workers) for error in process.errors.values()]
     errors = [error for error in errors if tries[error] < _TRIES_MAX - 1]
     tries.update(errors)
@@ -57,7 +63,7 @@ def _follow(world, printed, tries):
         if tries[command] == _TRIES_MAX:
             raise Fault("no_cure", f"`bothends {command}`")
         answer = world.run(*shlex.split(command), *([] if command.startswith("topics create") else ["--yes"]))
-        tries[command] = -1 if answer is None or answer.get("not_kept") else tries[command] + 1
+        tries[command] = -1 if answer is None or answer.get("not_kept") or "--since" in command else tries[command] + 1
         if command.startswith("consumers resume"):
             world.paused.discard(command.rpartition(".")[2].removeprefix("new-"))
     world.start(adopt=any("--adopt" in error for error in errors))

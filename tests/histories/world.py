@@ -15,7 +15,7 @@ from tests.histories.faults import Fault
 from tests.histories.ledger import Event, Ledger
 from tests.histories.processes import Process
 
-_READING = {"status", "health", "list"}
+_READING = {"status", "health", "list", "show", "check"}
 _KEYS = ("key-1", "key-4")
 """They are in different partitions."""
 _ROUNDING_S = 0.001
@@ -74,6 +74,16 @@ class World:
 
     def dead_letters(self, *filters):
         return self.read("dead", "list", "--service", "stock", "--limit", "10000", *filters)
+
+    def parked(self):
+        """Returns the messages that wait in a consumer's database, each with its ``consumer`` and ``id``."""
+        return [
+            {"consumer": key["consumer"], "id": message["id"]}
+            for key in self.read("keys", "list")
+            for message in self.read("keys", "show", key["key"], "--consumer", key["consumer"], "--topic", key["topic"])[
+                "waiting"
+            ]
+        ]
 
     def refused(self, reason):
         self.note(f"refused: {reason}")

@@ -279,7 +279,7 @@ def of_consumer(status: Mapping[str, Any]) -> list[HealthFinding]:
             )
         )
     again = (
-        f"`bothends missing list --consumer {name}` names the lost events"
+        f"`bothends missing list --consumer {name}` names the lost events whose manifests have come"
         if status.get("verified")
         else "add what is missing again, from the business rows"
     )

@@ -107,7 +107,7 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
         )
         numbers += [(number, number) for number, _ in found.rows]
         ids = [id for _, pages in found.rows if few for _, _, id in _events(manifests.decode_pages(pages))]
-    repair = _command(latest, numbers, ids, group) if numbers else None
+    repair = _command(latest, ["--manifests", text_of(numbers), *_by_id(ids)], group) if numbers else None
     return {
         "topic": latest.topic,
         "source": latest.source,
@@ -119,6 +119,7 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
         "missing_since": missing_since and rfc3339(missing_since),
         "missing_age_s": missing_since and round(max(0.0, now_s - missing_since), 1),
         "repair": repair,
+        "resend": _command(latest, ["--since", rfc3339(until)], group),
         "manifests_missing": sum(gap.last - gap.first + 1 for gap in gaps),
         "unverified": sum(one.unverified for one in family),
         "silent_s": round(max(0.0, latest.checked_at - max(one.quiet_since for one in family)), 1),
@@ -126,25 +127,13 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
     }
 
 
-def _command(of: Source, numbers: Sequence[tuple[int, int]], ids: Sequence[str], group: str) -> str:
-    """Returns one command for missing events and manifests: after a second one, earlier events could be late."""
-    named = [word for id in dict.fromkeys(ids) for word in ("--id", id)] if all(map(_can_be_typed, ids)) else []
-    return shlex.join(
-        [
-            "bothends",
-            "outbox",
-            "resend",
-            "--source",
-            of.source,
-            "--topic",
-            of.topic,
-            "--manifests",
-            text_of(numbers),
-            *named,
-            "--for",
-            group,
-        ]
-    )
+def _command(of: Source, choice: Sequence[str], group: str) -> str:
+    """One command must choose all that is missing: after a second one, earlier events could be late."""
+    return shlex.join(["bothends", "outbox", "resend", "--source", of.source, "--topic", of.topic, *choice, "--for", group])
+
+
+def _by_id(ids: Sequence[str]) -> list[str]:
+    return [word for id in dict.fromkeys(ids) for word in ("--id", id)] if all(map(_can_be_typed, ids)) else []
 
 
 def _can_be_typed(id: str) -> bool:
@@ -214,7 +203,8 @@ def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | Non
             found.append(
                 (
                     f"no manifest {of} has come for {one['silent_s'] / 60:.0f} min, so its events may be lost too",
-                    f"see `bothends health` {there}; if it is gone for good: {give_up}",
+                    f"see `bothends health` {there}; if the broker has lost them, there: `{one['resend']}`; "
+                    f"if no more manifests will come: {give_up}",
                     "not_verified",
                     one["silent_s"],
                 )

@@ -62,7 +62,7 @@ def add_consumer_at_the_end(world):
 
 def _deploy_reader(world, handler, consumer):
     world.stop(relay=False)
-    excuses.before_its_start(world, handler, reads_the_past=consumer.start == "earliest")
+    excuses.before_its_start(world, handler, consumer)
     deploy(world, world.release.with_handler(handler, consumer), has_new_queues=True)
 
 
