@@ -3,7 +3,6 @@
 import time
 from datetime import datetime
 
-from bothends.admin.missing import SILENT_S
 from bothends.codecs.manifests import HEARTBEAT_S
 from tests.histories.application import TYPE_OF
 from tests.histories.excuses import STILL_CLAIMED
@@ -42,7 +41,7 @@ class Look:
         """Returns the events that the consumer misses: by their ids, or as perhaps lost with a manifest that never came."""
         events = self._listed(self.missing["events"], consumer, "id")
         for entry in self._verified(consumer):
-            if entry["manifests_missing"] or (entry["silent_s"] > SILENT_S and not entry["ended"]):
+            if entry["manifests_missing"] or self._is_reported_as_not_verified(entry):
                 since_s = _seconds(entry["until"]) - self._world.ground.settle_s
                 events += [one for one in self._published(entry["topic"]) if one.is_lost and one.published_s > since_s]
         return events
@@ -92,6 +91,9 @@ class Look:
             )
             if effect not in self._effects and self._ledger.given_up.get(effect) in (None, *STILL_CLAIMED)
         ]
+
+    def _is_reported_as_not_verified(self, entry):
+        return any(one["kind"] == "not_verified" and entry["resend"] in one["fix"] for one in self.health["findings"])
 
     def _published(self, topic):
         return [event for event in self._events if event.topic == topic and event.published_s is not None]

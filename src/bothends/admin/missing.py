@@ -173,7 +173,6 @@ def unheard(admin: AdminSteps, consumer: Mapping[str, Any], sent: Iterable[KeptT
 def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | None]]:
     """Returns what, fix, kind and age of each finding about one consumer's ``verified``."""
     name, found = status["consumer"], list[tuple[str, str, str, float | None]]()
-    give_up = f"`bothends missing dismiss {name}`"
     for one in status.get("verified", ()):
         of, there = f"of {one['source']} in topic {one['topic']}", f"where {one['source']} runs"
         if one["missing"]:
@@ -199,12 +198,15 @@ def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | Non
             )
         if one["ended"] or not status["worker_alive"]:
             continue
+        otherwise = (
+            f"if the broker has lost events since, {there}: `{one['resend']}`; "
+            f"if no more manifests will come: `bothends missing dismiss {name}`"
+        )
         if one["silent_s"] > SILENT_S:
             found.append(
                 (
                     f"no manifest {of} has come for {one['silent_s'] / 60:.0f} min, so its events may be lost too",
-                    f"see `bothends health` {there}; if the broker has lost them, there: `{one['resend']}`; "
-                    f"if no more manifests will come: {give_up}",
+                    f"see `bothends health` {there}; {otherwise}",
                     "not_verified",
                     one["silent_s"],
                 )
@@ -213,7 +215,7 @@ def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | Non
             found.append(
                 (
                     f"no worker has compared the events {of} for {one['checked_age_s'] / 60:.0f} min",
-                    f"see `not_verified` in a worker's log, and `bothends topics check`; to verify them no more: {give_up}",
+                    f"see `not_verified` in a worker's log, and `bothends topics check`; {otherwise}",
                     "not_verified",
                     one["checked_age_s"],
                 )
