@@ -1,5 +1,7 @@
 """What the broker loses is named, and the printed command brings it back."""
 
+import re
+import shlex
 from contextlib import closing
 from datetime import datetime
 
@@ -221,6 +223,20 @@ def test_a_consumer_to_which_no_manifest_has_ever_come_is_a_finding(ends, monkey
     ends.start()
     ends.add("a1")
     assert "none of the manifests of shop" in str(until(lambda: ends.findings().get("not_verified")))
+
+
+def test_events_that_are_lost_with_the_last_manifests_come_by_the_command_of_the_finding(ends, monkeypatch):
+    monkeypatch.setattr("bothends.worker.verifier._CHECKED_S", 0.05)
+    ends.start()
+    ends.add("a1")
+    ends.compared()
+    monkeypatch.setattr("bothends.admin.missing.SILENT_S", 1.0)
+    ends.lose_manifests.update(range(100_000))
+    ends.add("b1", lost=True)
+    ends.published()
+    fix = until(lambda: ends.findings().get("not_verified"))["fix"]
+    ends(*shlex.split(re.search("`bothends (outbox resend .*?)`", fix)[1]), "--yes")
+    until(lambda: ends.effects() == ["a1", "b1"])
 
 
 @pytest.mark.parametrize("command", [("missing", "list"), ("health",)])

@@ -19,6 +19,7 @@ __all__ = [
     "BODY_MAX",
     "DELAYED",
     "EVERY_LANE",
+    "MESSAGE_SEQ",
     "PAGE_BYTES",
     "TOO_LARGE",
     "UNREADABLE",
@@ -105,6 +106,9 @@ class HeldWork(NamedTuple):
 
 
 _FLAG = 2
+MESSAGE_SEQ = 1 << 62
+"""The seq of a message's first event is this plus the message's position in the log. No row has a number that high. A message
+has more bytes than events, so the numbers of two messages never overlap."""
 PAGE_BYTES = 8 * 1024 * 1024
 """Bytes of the bodies of one page. The row that exceeds this limit is the last one of its page."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from bothends.core.relaying import MESSAGE_SEQ
 from bothends.stores import dated_rows
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
@@ -15,8 +16,6 @@ RECENT_S = 300.0
 """Seconds within which a copy counts as a repeat after a crash, which every inbox knows. A failover takes less."""
 _ROW = "restored:"
 _RESTORES_MAX = 10
-_MESSAGES = 1 << 62
-"""Numbers from here on belong to events that were messages in the log, and no rows."""
 
 
 class Restore(NamedTuple):
@@ -30,7 +29,7 @@ class Restore(NamedTuple):
     """When a relay first worked on the restored database."""
 
     def has(self, seq: int) -> bool:
-        return seq <= self.last_seq or _MESSAGES <= seq <= self.last_message
+        return seq <= self.last_seq or MESSAGE_SEQ <= seq <= self.last_message
 
 
 def quiet_since(texts: SqlTexts) -> Steps[float | None]:
@@ -48,7 +47,7 @@ def note(texts: SqlTexts, since: float, last_seq: int | None = None) -> Steps[No
     if any(abs(one.since - since) < 1.0 for one in (yield from recorded(texts)) if since):
         return
     highest = " union all ".join(
-        f"select max(seq) as seq from {{s}}.{table} where seq {{side}} {_MESSAGES}" for table in ("outbox", "held", "delayed")
+        f"select max(seq) as seq from {{s}}.{table} where seq {{side}} {MESSAGE_SEQ}" for table in ("outbox", "held", "delayed")
     )
     rows, messages = (f"(select coalesce(max(seq), 0) from ({highest.replace('{side}', side)}) t)" for side in ("<", ">="))
     now_s, last_row, last_message = (yield texts.sql(f"select {{unix}}, {rows}, {messages}")).rows[0]

@@ -11,13 +11,12 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from bothends.core.relaying import EVERY_LANE, signed
+from bothends.core.relaying import EVERY_LANE, MESSAGE_SEQ, signed
 from bothends.errors import ConfigError
 from bothends.stores.common.held import FIELDS
 from bothends.stores.postgresql import sequences
 from bothends.stores.postgresql.dialect import PostgresqlAdmin
 from bothends.stores.postgresql.rotation import CHILD_ROWS, CURSORS
-from bothends.stores.postgresql.wal.pgoutput import MESSAGE_SEQ
 from bothends.stores.steps import Steps
 
 __all__ = ["last_copied", "repair"]

@@ -9,15 +9,12 @@ from collections.abc import Callable
 from struct import Struct
 from typing import NamedTuple
 
-from bothends.core.relaying import BODY_MAX, DELAYED, PAGE_BYTES, TOO_LARGE, UNREADABLE, Cursor
+from bothends.core.relaying import BODY_MAX, DELAYED, MESSAGE_SEQ, PAGE_BYTES, TOO_LARGE, UNREADABLE, Cursor
 from bothends.stores.postgresql.wal.inserts import COLUMNS, HEADER, LogUnreadable, Row, inserts
 from bothends.stores.postgresql.wal.messages import unpack
 
 __all__ = ["LogEnded", "LogPage", "PgOutput"]
 
-MESSAGE_SEQ = 1 << 62
-"""The seq of a message's first event is this plus the message's position in the log. No row has a number that high. A message
-has more bytes than events, so the numbers of two messages never overlap."""
 
 Covers = Callable[[int, int, bytes | None], bool]
 """Returns whether the cursor covers the row (seq, xid, key), which is then done."""

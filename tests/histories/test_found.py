@@ -1,0 +1,16 @@
+"""Short histories that have shown a fault of the product or of the oracle, and are not among the pairs or the triples."""
+
+import pytest
+
+from tests.histories.running import output_of
+
+FOUND = [
+    "log stop_workers switch_outbox_keep topics_are_deleted",
+    "log move_handler pause restore_producer ten_days",
+    "queues switch_inbox broker_is_gone switch_inbox lose_events_and_manifests",
+]
+
+
+@pytest.mark.parametrize("history", FOUND)
+def test_it_has_no_fault(history):
+    assert output_of("tests.histories", "replay", *history.split()).endswith("no fault\n")
