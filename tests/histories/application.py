@@ -49,6 +49,10 @@ class Consumer:
         return f"stock.{self.first_name}"
 
     @property
+    def verifies(self):
+        return self.inbox and not self.has_format
+
+    @property
     def topics(self):
         return sorted({TOPIC_OF[TYPE_OF[handler]] for handler in self.handlers})
 

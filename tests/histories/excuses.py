@@ -3,6 +3,7 @@
 A rule is applied at the moment of the step that gives something up, and covers only effects that are missing then.
 """
 
+import math
 import time
 from enum import Enum
 
@@ -19,6 +20,7 @@ class Excuse(Enum):
     BEFORE_ITS_START = 'A new consumer starts at the topic\'s oldest event, unless you set `start="latest"`.'
     BEFORE_ITS_QUEUE = "A queue gets only the events that are published after it was made"
     BEFORE_ITS_RECORD = "| a release that adds the handler | at its position, so the backlog is included | at that time |"
+    BEFORE_ITS_INBOX = "a release that turns the inbox on | at that time | at that time |"
     SKIPPED = "skipped, and never handled"
     DISCARDED = "Close dead letters: their messages will not be handled"
     DISMISSED = "Give up a consumer's missing events and manifests"
@@ -30,7 +32,14 @@ class Excuse(Enum):
     """The only one that allows a repeat."""
 
 
-STILL_CLAIMED = {Excuse.BEFORE_ITS_RECORD, Excuse.DISMISSED, Excuse.NOT_KEPT, Excuse.NOT_VERIFIED, Excuse.RESTORED}
+STILL_CLAIMED = {
+    Excuse.BEFORE_ITS_RECORD,
+    Excuse.BEFORE_ITS_INBOX,
+    Excuse.DISMISSED,
+    Excuse.NOT_KEPT,
+    Excuse.NOT_VERIFIED,
+    Excuse.RESTORED,
+}
 """These events have never reached their consumer, so it must not call them verified."""
 
 
@@ -50,8 +59,12 @@ def standing(world, *, has_worked=False):
     for handler, added_s in world.ledger.added_s.items() if not world.ground.has_positions else ():
         _give_up(world, Excuse.BEFORE_ITS_RECORD, effects_of([one for one in lost if one.published_s < added_s], [handler]))
     for consumer in release.consumers:
-        if not consumer.inbox or consumer.has_format:
-            _give_up(world, Excuse.NOT_VERIFIED, effects_of(lost, consumer.handlers))
+        earlier = [one for one in lost if one.published_s < world.ledger.inbox_on_s.get(consumer.first_name, 0)]
+        _give_up(world, Excuse.BEFORE_ITS_INBOX, effects_of(earlier, consumer.handlers))
+        if not consumer.verifies:
+            for handler in world.ledger.has_had[consumer.first_name]:
+                left_s = math.inf if handler in consumer.handlers else world.ledger.moved_s.get(handler, 0)
+                _give_up(world, Excuse.NOT_VERIFIED, effects_of([one for one in lost if one.published_s < left_s], [handler]))
 
 
 def no_handler(world, handlers):

@@ -40,6 +40,8 @@ class Ledger:
         self.added_s = {}
         self.moved_s = {}
         """By handler, when a release last added it, and when one last gave it to another consumer."""
+        self.inbox_on_s = {}
+        """By a consumer's first name, when a release last gave it an inbox with the producer's ids."""
         self.has_had = defaultdict(set)
         """The handlers that each consumer has or had, by its first name."""
         self.records = 0
@@ -55,7 +57,8 @@ class Ledger:
         if event.published_s is None:
             event.published_s, event.is_kept = time.time(), self.keeps
         copy = resent.find(record.headers)
-        event.has_waited_in_a_backup |= copy is not None and copy.resend == resent.RESTORE
+        if copy is not None and copy.resend == resent.RESTORE:  # the page that kept it is not in the backup
+            event.has_waited_in_a_backup, event.is_kept = True, self.keeps
         event.is_lost |= self.loses_events
         return self.loses_events
 

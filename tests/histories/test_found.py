@@ -1,4 +1,4 @@
-"""Short histories that have shown a fault of the product or of the oracle, and are not among the pairs or the triples."""
+"""Short histories that have shown a fault of the product or of the oracle."""
 
 import pytest
 
@@ -6,6 +6,8 @@ from tests.histories.running import output_of
 
 FOUND = [
     "log stop_workers switch_outbox_keep topics_are_deleted",
+    "log lose_events switch_outbox_keep topics_are_deleted",
+    "queues switch_outbox_keep restore_producer restore_consumer",
     "log move_handler pause restore_producer ten_days",
     "queues switch_inbox broker_is_gone switch_inbox lose_events_and_manifests",
 ]

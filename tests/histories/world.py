@@ -150,6 +150,8 @@ class World:
         for consumer in release.consumers:
             self.ledger.has_had[consumer.first_name].update(consumer.handlers)
             before = self.release.consumer(consumer.first_name)
+            if before and consumer.verifies and not before.verifies:
+                self.ledger.inbox_on_s[consumer.first_name] = time.time()
             for handler in set(consumer.handlers).difference(before.handlers if before else ()):
                 (self.ledger.moved_s if self.release.consumer_of(handler) else self.ledger.added_s)[handler] = time.time()
         self.release, self.ledger.keeps = release, release.keeps

@@ -299,7 +299,7 @@ def manifest_rows(
         last=last,
     )
     declared = (yield from keeps(texts)).get(topic.source)
-    kept_until = _NEVER if declared is None or declared.on else declared.declared_at
+    kept_until = _NEVER if declared is None or declared.on else min(declared.declared_at, (yield from _last_sign(texts, topic)))
     by_number: dict[int, list[tuple[Any, ...]]] = {}
     for row in found.rows:
         by_number.setdefault(row[0], []).append(row)
@@ -323,6 +323,20 @@ def manifest_rows(
         for number, rows in by_number.items()
         if len(rows) == rows[0][1]
     }
+
+
+def _last_sign(texts: SqlTexts, topic: KeptTopic) -> Steps[float]:
+    """Returns the time of the topic's last page, except for the empty one that ends it. After that time this database may
+    have been a backup, whose original went on publishing."""
+    found = yield texts.sql(
+        "select max(at) from {s}.kept where source = :source and topic = :topic and manifest > 0 "
+        "and manifest >= :listed - 1 and (count > 0 or manifest < :ending)",
+        source=topic.source,
+        topic=topic.topic,
+        listed=topic.listed,
+        ending=topic.listed + (not topic.ended),
+    )
+    return topic.began if found.rows[0][0] is None else float(found.rows[0][0])
 
 
 def _row_of(manifest: manifests.Manifest) -> OutboxRow:

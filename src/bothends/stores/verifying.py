@@ -20,6 +20,7 @@ __all__ = [
     "Source",
     "absent",
     "checked",
+    "has_open",
     "open_manifests",
     "pending",
     "probed",
@@ -272,6 +273,11 @@ def pending(texts: SqlTexts, consumer: int) -> Steps[tuple[int, int]]:
         consumer=consumer,
     )
     return found.rows[0][0], found.rows[0][1]
+
+
+def has_open(texts: SqlTexts, consumer: int) -> Steps[bool]:
+    """Returns whether any manifest waits for the consumer, or has missing events."""
+    return bool((yield texts.sql("select 1 from {s}.manifests where consumer = :consumer limit 1", consumer=consumer)).rows)
 
 
 def unsettled_s(texts: SqlTexts, consumer: int, most_s: float) -> Steps[float]:

@@ -29,6 +29,7 @@ from bothends.stores.common.sequences import after_absence
 from bothends.stores.consumers import recorded
 from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.steps import Steps, run
+from bothends.stores.verifying import has_open
 from bothends.telemetry import logs
 from bothends.worker.beginnings import Beginnings, former_types
 from bothends.worker.carrying_over import CarryOver
@@ -53,6 +54,7 @@ class Registration:
     recovered: dict[str, Recovery]
     """By topic. ``claim`` may add to it, before any record is read."""
     former_types: dict[str, float]
+    has_open_manifests: bool
 
 
 def check(consumer: Consumer, broker: Broker, registry: Registry | None, *, has_loop: bool) -> None:
@@ -144,7 +146,9 @@ def register(
         run(note_start(store, row.id, name, database), connection)
         recovered = run(recoveries(store.admin, row.id), connection)
         former = run(former_types(store.admin, consumer, row.id), connection)
-        return Registration(row, database, carried, run(inbox.consumed(row.id, 0), connection).now_s, recovered, former)
+        is_open = run(has_open(store.admin, row.id), connection)
+        now_s = run(inbox.consumed(row.id, 0), connection).now_s
+        return Registration(row, database, carried, now_s, recovered, former, is_open)
     finally:
         connection.rollback()
         connection.close()

@@ -1,7 +1,7 @@
 """Reads the manifests of a consumer's topics, beside its worker, and has them compared with the inbox.
 
-Until a producer sends manifests it only asks the broker now and then whether they exist, and keeps no connection. It never
-stops the worker: ``health`` tells if it gets nowhere.
+Until a producer sends manifests it only asks the broker now and then whether they exist, and keeps no connection. Those that
+have come are compared even if their topic is gone. It never stops the worker: ``health`` tells if it gets nowhere.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, nullcontext
 from functools import partial
 
 from bothends.admin.audit import in_transaction
@@ -48,6 +48,8 @@ class Verifier:
         self._consumer, self._store = worker.consumer, worker.store
         self._topics = {manifests.topic_for(topic): topic for topic in self._consumer.topics if manifests.has_manifests(topic)}
         self._subscribed = False
+        self._has_open: bool | None = None
+        """Whether manifests may wait in the database. None until the worker's start has told."""
         self._assigned: set[Partition] = set()
         self._idle_turns = 0
         self._told_at = -outages.AGAIN_S
@@ -63,12 +65,15 @@ class Verifier:
     def _run(self, stop: threading.Event) -> None:
         wait_s = LOOK_S
         while not stop.wait(wait_s):
-            if (row := self._worker.reads_as) is None:
+            if (registration := self._worker.reads_as) is None:
                 continue
+            row = registration.row
+            if self._has_open is None:
+                self._has_open = registration.has_open_manifests
             try:
                 with closing(self._open_broker()) as own:
                     broker = own.grouped(self._store)
-                    if topics := self._there(broker, row.group):
+                    if (topics := self._there(broker, row.group)) or self._has_open:
                         self._serve(broker, row.id, row.group, topics, stop)
             except Exception as error:
                 self._tell(error)
@@ -104,22 +109,26 @@ class Verifier:
         return found
 
     def _serve(self, broker: Broker, number: int, group: str, topics: list[str], stop: threading.Event) -> None:
-        """Compares until ``stop``, or until other topics have manifests."""
-        self._subscribed, self._assigned, began = True, set(), time.monotonic()
+        """Compares until ``stop``, or until other topics have manifests. Without ``topics``, until no manifest is open."""
+        self._subscribed, self._has_open, self._assigned, began = True, True, set(), time.monotonic()
         young_s = _YOUNG_LOG_S if broker.features.positions else _YOUNG_QUEUE_S
         with (
             closing(self._store.connect(name=f"bothends {self._consumer.name} manifests")) as connection,
-            closing(self._subscribe(broker, group, topics)) as subscription,
+            closing(self._subscribe(broker, group, topics)) if topics else nullcontext() as subscription,
         ):
             catching_up = self._catching_up(broker, group, partial(self._keeps_up, connection, number, group))
             comparison = Comparison(self._consumer, number, self._worker.group, self._store, catching_up)
             round_at, checked_at, look_at, full = 0.0, 0.0, began + LOOK_MAX_S, False
             while not stop.is_set():
-                if records := self._poll(subscription, full=full):
+                if subscription is None:
+                    self._has_open = run(verifying.has_open(self._store.admin, number), connection)
+                    if not self._has_open or stop.wait(ROUND_S):
+                        return
+                elif records := self._poll(subscription, full=full):
                     store = partial(self._store_all, number, records, young_s + time.monotonic() - began)
                     in_transaction(connection, store)
                     subscription.ack([record.origin for record in records])
-                if (now := time.monotonic()) >= round_at and self._assigned:
+                if (now := time.monotonic()) >= round_at and (self._assigned or not topics):
                     round_at = now if comparison.round(connection, now) else time.monotonic() + ROUND_S
                     full = run(verifying.pending(self._store.admin, number), connection)[0] >= PENDING_MAX
                 if now >= checked_at and self._assigned:

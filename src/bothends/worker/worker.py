@@ -34,7 +34,6 @@ from bothends.registry import Registry
 from bothends.service import Consumer
 from bothends.stores import Store, schema
 from bothends.stores.faults import fault_of
-from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.refusals import Refusals
 from bothends.stores.rows import queue_key
 from bothends.stores.troubles import note_stop
@@ -105,7 +104,7 @@ class Worker:
         """Grows as long as the poll thread is not stuck. Probes read it."""
         self.idle_turns = 0
         """Grows while this worker reads, and finds nothing to do. The verifier reads it, like the next one."""
-        self.reads_as: RegisteredConsumer | None = None
+        self.reads_as: Registration | None = None
         """Set once it has joined its group."""
         self.consumer, self.store, self.broker = consumer, store, broker
         self.group = prefix + consumer.name
@@ -254,7 +253,7 @@ class Worker:
         self._crew.watch()  # retries run while the broker is away
         self._broker_id, self._start_at = claim(self._registration, self.consumer, self.store, self.broker)
         self._join()
-        self.reads_as = self._registration.row
+        self.reads_as = self._registration
 
     def _join(self) -> None:
         consumer, group, database = self.consumer, self._shared.config.group, self._registration.database
