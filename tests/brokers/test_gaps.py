@@ -112,7 +112,7 @@ def test_a_reset_over_a_leap_records_which_events_it_skips(leapt: tuple[Shelf, A
     database, row = Database("inventory", shelf.store, shelf.connection), shelf.run(consumer_row(shelf.admin, GROUP))
     moves = resets.moves(broker, row, [TOPIC], StartAt("latest"), None)
     assert resets.effect(database, broker, row, None, moves).skipped == 7
-    resets.reset(database, broker, row, moves, Actor("anna", ""))
+    resets.reset(database, broker, row, moves, Actor("anna", ""), StartAt("latest"))
     assert shelf.sql("select id from {s}.dropped order by id") == [(f"m{number}",) for number in range(2, 9)]
 
 

@@ -8,6 +8,7 @@ FOUND = [
     "log stop_workers switch_outbox_keep topics_are_deleted",
     "log lose_events switch_outbox_keep topics_are_deleted",
     "queues switch_outbox_keep restore_producer restore_consumer",
+    "queues switch_inbox restore_consumer take_backup switch_inbox restore_broker",
     "log move_handler pause restore_producer ten_days",
     "queues switch_inbox broker_is_gone switch_inbox lose_events_and_manifests",
 ]

@@ -13,7 +13,7 @@ from bothends.core.relaying import EVERY_LANE, Segment, Stream
 from bothends.stores import open_store
 from bothends.stores.postgresql.rotation import CHILD_ROWS, _is_done
 from bothends.stores.schema import apply
-from bothends.stores.steps import run
+from bothends.stores.steps import Sql, run
 
 INSERT = (
     "insert into bothends.outbox (id, source, type, topic, key, body, time) "
@@ -187,6 +187,39 @@ def test_another_cluster_goes_on_above_everything_that_is_stored(outbox: Outbox)
     assert min(row[1] for row in page.rows if row[3].startswith(b"b")) > 500_000
     covered = outbox.sql.execute("select bool_and(pg_visible_in_snapshot(xid, pg_current_snapshot())) from bothends.outbox")
     assert covered.fetchone() == (True,), "no row looks unfinished for years"
+
+
+def test_a_repair_that_fails_again_and_again_does_not_use_up_the_sequence(outbox: Outbox) -> None:
+    """A copy without its sequence. First an open transaction lets the repair time out, then it fails after its lock."""
+    outbox.sql.execute("insert into bothends.relay_progress (relay, lanes, hwm, snapshot) values (1, -1, 500, '3:3:')")
+    outbox.sql.execute(INSERT, ["a"])
+    leases = outbox.steps.leases
+    run(leases.stamp("cluster", "other/00000001/1/other"), outbox.connection)
+
+    def repair(end):
+        outbox.connection.begin()
+        try:
+            outbox.connection.execute(Sql("set local lock_timeout = '10ms'"))
+            run(leases.rewind_all("cluster", "mine"), outbox.connection)
+        finally:
+            end()
+
+    def last_number():
+        return outbox.sql.execute("select last_value from bothends.outbox_seq").fetchone()[0]
+
+    with psycopg.connect(outbox.url) as importing:
+        importing.execute(INSERT, ["b"])
+        with pytest.raises(Exception, match="lock timeout"):
+            repair(outbox.connection.rollback)
+        assert last_number() == 20
+    for _ in range(10):
+        repair(outbox.connection.rollback)
+    repair(outbox.connection.commit)
+    outbox.sql.execute(INSERT, ["c"])
+    assert last_number() < 1_000
+    cursors = run(leases.cursors(EVERY_LANE), outbox.connection)
+    page = run(outbox.steps.rows.fetch([Stream(EVERY_LANE, *cursors[0])], limit=100), outbox.connection)
+    assert [row[3].decode() for row in page.rows] == [f"{letter}{number}" for letter in "abc" for number in range(1, 11)]
 
 
 def test_two_relays_that_find_another_cluster_start_over_once(outbox: Outbox) -> None:

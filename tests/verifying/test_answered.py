@@ -2,7 +2,7 @@
 
 import asyncio
 from dataclasses import make_dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -256,3 +256,24 @@ def test_a_reset_for_a_new_handler_takes_back_what_was_verified_without_it(ends)
         ends.consume(types=["Placed", "Noted"])
         ends("consumers", "reset", ends.name, "--to", "earliest", "--yes")
     assert datetime.fromisoformat(ends.verified()["since"]) > lost_at
+
+
+@pytest.mark.parametrize("to", ["earliest", "a time"])
+def test_a_reset_in_a_new_topic_gives_up_nothing_after_its_target(ends, to):
+    paid(ends)
+    ends("topics", "create")
+    ends.start()
+    ends.add("a1")
+    until(ends.effects)
+    ends.stop()
+    ends.consume(types=["Placed", "Paid"])
+    ends("topics", "create")
+    to = to.replace("a time", (datetime.now(UTC) - timedelta(minutes=1)).isoformat())
+    ends.start("shop")
+    ends.add("p1", "q1", type="Paid", lost={"p1"})
+    ends.add("a2")
+    ends.published()
+    ends("consumers", "reset", ends.name, "--topic", f"{ends.topic}-paid", "--to", to, "--yes")
+    ends.start("stock")
+    until(lambda: ends.sql("select 1 from {s}.sources where unverified > 0") or ends.missing())
+    assert ends.missing() == ["p1"]

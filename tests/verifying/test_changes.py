@@ -307,3 +307,25 @@ def test_what_was_parked_or_dead_without_an_inbox_runs_once_with_one(ends, effec
     ends("keys", "retry", "p", "--consumer", ends.name, "--yes")
     until(lambda: not ends.sql("select 1 from {s}.parked"))
     assert sorted(ends.effects()) == sorted(id for (id,) in ends.sql("select id from {s}.inbox")) == ["d1", "p1", "p2"]
+
+
+@on_both_stores
+def test_what_was_parked_twice_without_an_inbox_runs_once_with_one(ends):
+    def fail(order):
+        raise RetryAfter(3_600)
+
+    def parked():
+        return ends.sql("select count(*) from {s}.parked")[0][0]
+
+    ends.consume(inbox=False, before=fail)
+    ends.start()
+    ends.add("p1", "p2")
+    until(lambda: parked() == 2)
+    with ends.stopped("stock"):
+        ends("consumers", "reset", ends.name, "--to", "earliest", "--yes")
+    until(lambda: parked() >= 4)
+    with ends.stopped("stock"):
+        ends.consume()
+    ends("keys", "retry", "p", "--consumer", ends.name, "--yes")
+    until(lambda: not parked())
+    assert ends.effects() == ["p1", "p2"]

@@ -112,7 +112,8 @@ def test_a_move_is_taken_back_with_the_reset_that_the_refusal_names(desk, broker
         work(desk, broker, "all", before)
     row = desk.run(consumer_row(desk.store.admin, desk.consumer.name))
     database = SimpleNamespace(store=desk.store, transact=lambda steps: desk.run(steps()))
-    resets.reset(database, broker, row, resets.moves(broker, row, [topic], StartAt("latest"), None), Actor("anna", ""))
+    latest = StartAt("latest")
+    resets.reset(database, broker, row, resets.moves(broker, row, [topic], latest, None), Actor("anna", ""), latest)
     send(desk, broker, cls, "3")
     assert work(desk, broker, "all", before) == ["1", "2", "3"]
 

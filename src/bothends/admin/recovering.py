@@ -8,6 +8,7 @@ from bothends.admin import resets
 from bothends.admin.audit import Actor, Refused, audit
 from bothends.admin.console import Console, Database
 from bothends.brokers.contract import Broker, StartAt
+from bothends.events import queue_of
 from bothends.service import Service
 from bothends.stores.answered import note_recovery
 from bothends.stores.common.leases import BROKER, broker_stamp
@@ -45,20 +46,23 @@ def _adopt(database: Database, stamp: str, actor: Actor) -> Steps[bool]:
 
 def restart_consumers(console: Console, service: Service, actor: Actor) -> list[str]:
     """Lets consumers read from the first record wherever the broker lacks their position. Returns those that it has reset.
-    A position that a restored broker has may be an old one, so all earlier records count as old copies, unless the
+    A restored broker may have an old position, or old messages in a queue. So all earlier records count as old copies, unless the
     consumer has no inbox to tell them from its backlog."""
     found = []
-    for consumer in service.consumers.values() if console.has_positions(service) else ():
+    for consumer in service.consumers.values():
         row, broker = console.recorded(service, *console.names(consumer)), console.answering_broker(service)
         # A topic that is new in this release has lost no position, and a reset would pass for the move of its handler.
         if row is None or not (topics := [topic for topic in consumer.topics if topic in row.topics]):
             continue
-        database, lags = console.database(service), broker.lag(row.group, topics)
+        database = console.database(service)
         for topic in topics if consumer.inbox else ():
-            lost = [lag.partition for lag in lags if lag.topic == topic]
-            database.transact(partial(note_recovery, database.store.admin, row.id, topic, lost=lost))
+            if queue_of(topic) is None:  # nothing is recovered of another program's queue
+                lost = range(max(1, broker.topic(topic).partitions))
+                database.transact(partial(note_recovery, database.store.admin, row.id, topic, lost=lost))
+        if not broker.features.positions:
+            continue
         moves = [move for move in resets.moves(broker, row, topics, StartAt(), None) if not move.lag.has(move.lag.position)]
         if moves:
-            resets.reset(database, broker, row, moves, actor)
+            resets.reset(database, broker, row, moves, actor, StartAt())
             found.append(row.name)
     return found

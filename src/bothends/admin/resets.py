@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from datetime import datetime
@@ -143,9 +144,11 @@ def _name(declared: Consumer | None, record: Record) -> tuple[str, str] | None:
     return message.source, message.id
 
 
-def reset(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], actor: Actor) -> None:
+def reset(
+    database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], actor: Actor, to: StartAt | int
+) -> None:
     """Sets the positions, and writes the audit row. Events that it skips do not count as missing. Records that it reads
-    again after their position was lost are old copies."""
+    again after their position was lost are old copies. ``to`` is the target of the ``moves``."""
     admin, notes = database.store.admin, list[Note]()
     for topic in sorted({move.lag.topic for move in moves}):
         own = [move for move in moves if move.lag.topic == topic]
@@ -153,8 +156,8 @@ def reset(database: Database, broker: Broker, consumer: Recorded, moves: Sequenc
         back = [move for move in own if not move.recovers(consumer) and move.to < move.lag.position]
         chosen = [move.lag.partition for move in back]
         database.transact(partial(answered.note_recovery, admin, consumer.id, topic, lost=lost, chosen=chosen))
-        notes += _skipping(admin, broker, consumer, own)
-        if back and has_manifests(broker, topic):
+        notes += _skipping(admin, broker, consumer, own, to)
+        if back:
             notes += _going_back(database, broker, consumer, back)
     for move in moves:
         broker.set_position(consumer.group, RecordPosition(move.lag.topic, move.lag.partition, move.to))
@@ -164,12 +167,18 @@ def reset(database: Database, broker: Broker, consumer: Recorded, moves: Sequenc
     database.transact(lambda: audit(database.store.admin, actor, "consumers reset", consumer.name, detail))
 
 
-def _skipping(admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Note]:
+def _skipping(
+    admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequence[Move], target: StartAt | int
+) -> list[Note]:
     """Returns the steps that record which events of one topic are skipped: their ids, or the time if they are too many.
-    In a topic that is new to the consumer, the events that the broker has lost or removed are skipped too."""
+    In a topic that is new to the consumer, the events before ``target`` that the broker has lost or removed are skipped too."""
+    at = target.at if isinstance(target, StartAt) else "latest"
+    if at == "earliest":
+        return []
+    ago_s = max(0.0, time.time() - at.timestamp()) if isinstance(at, datetime) else 0.0
     topic = moves[0].lag.topic
     spans = [(lag.partition, begin, to) for lag, to in moves if to > (begin := max(lag.position, lag.low))]
-    by_time: list[Note] = [partial(answered.note_start, admin, consumer.id, topic, skipped=True)]
+    by_time: list[Note] = [partial(answered.note_start, admin, consumer.id, topic, skipped=True, ahead_s=-ago_s)]
     if topic not in consumer.topics or (spans and not has_manifests(broker, topic)):
         return by_time
     names, whole = _names_in(broker, topic, spans)

@@ -174,7 +174,7 @@ def reset_(
         effect = resets.effect(database, broker, row, declared, moves)
         if moves and not dry_run:
             ask(f"{name}: {_reset_effect(moves, effect)}. Set the position?", yes)
-            resets.reset(database, broker, row, moves, actor(by, reason))
+            resets.reset(database, broker, row, moves, actor(by, reason), start)
     if json:
         as_json({"consumer": name, "moves": [move.as_json() for move in moves], **effect._asdict(), "dry_run": dry_run})
         return

@@ -79,8 +79,8 @@ class Start(NamedTuple):
     """When a consumer began to read a topic, or was last moved forward in it."""
 
     at: float
-    skipped: bool
-    """Whether earlier events have no inbox row by an operator's choice, or because the consumer wrote none."""
+    skipped_until: float = NEVER
+    """Earlier events have no inbox row by an operator's choice, or because the consumer wrote none."""
 
 
 class Recovery(NamedTuple):
@@ -103,7 +103,7 @@ class Answered(NamedTuple):
     """By type, when a worker last passed over one."""
 
     def start(self, topic: str) -> Start:
-        return self.starts.get(topic, Start(self.first_start, skipped=False))
+        return self.starts.get(topic, Start(self.first_start))
 
     def stretch(self, topic: str, type_: str) -> Stretch | None:
         return self.topics[topic].stretches.get(type_) if topic in self.topics else None
@@ -129,9 +129,9 @@ class Answered(NamedTuple):
         """Returns the part of that which holds for all types."""
         start = self.start(topic)
         if topic in self.topics and not self.topics[topic].provable:  # its workers move ``start`` on all the time
-            start = Start(self.first_start, skipped=False)
+            start = Start(self.first_start)
         chosen = NEVER if self.declared in ("", "earliest", "latest") else datetime.fromisoformat(self.declared).timestamp()
-        return max(chosen, start.at if start.skipped or self.declared == "latest" else NEVER)
+        return max(chosen, start.skipped_until, start.at if self.declared == "latest" else NEVER)
 
     def ended(self, topic: str) -> dict[str, float]:
         """Returns by type when its handler has left."""
@@ -194,14 +194,20 @@ def note_reading(texts: SqlTexts, consumer: int, topic: str, reading: Reading) -
 
 def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = False, ahead_s: float = 0.0) -> Steps[None]:
     """Records the time ``ahead_s`` seconds from now, unless a later one is recorded."""
-    was = (yield from _starts(texts, consumer)).get(topic, Start(0.0, False))
-    now_s = (yield texts.sql("select {unix}")).rows[0][0]
-    yield from dated_rows.write(texts, f"{_STARTS}:{consumer}:{topic}", [skipped or was.skipped, max(was.at, now_s + ahead_s)])
+    was = (yield from _starts(texts, consumer)).get(topic, Start(0.0))
+    at = (yield texts.sql("select {unix}")).rows[0][0] + ahead_s
+    until = max(was.skipped_until, at if skipped else NEVER)
+    yield from dated_rows.write(texts, f"{_STARTS}:{consumer}:{topic}", [until > NEVER, max(was.at, at), until])
 
 
 def _starts(texts: SqlTexts, consumer: int) -> Steps[dict[str, Start]]:
     """Has no entry for a topic that the consumer has read since its first start, unless the broker has given it an id."""
-    return {topic: Start(row.fields[1], row.fields[0]) for topic, row in (yield from _read(texts, _STARTS, consumer)).items()}
+    return {topic: _start(*row.fields[:3]) for topic, row in (yield from _read(texts, _STARTS, consumer)).items()}
+
+
+def _start(skipped: bool, at: float, until: float | None = None) -> Start:
+    """0.2.0 writes no ``until``."""
+    return Start(at, (at if until is None else until) if skipped else NEVER)
 
 
 def note_no_inbox(texts: SqlTexts, consumer: int, topics: Sequence[str]) -> Steps[None]:

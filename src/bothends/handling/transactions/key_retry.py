@@ -131,7 +131,10 @@ class KeyRetry(HandlerTransaction):
         for delivery in part:
             if delivery.name not in taken:
                 yield from self._own_sql(self._drop(delivery, settled))
-            elif delivery.decoded is DecodeResult.RUN and delivery.failure is None:
+                continue
+            if self.config.consumer.inbox:  # one row admits one message, and it may have been parked twice without an inbox
+                taken.remove(delivery.name)
+            if delivery.decoded is DecodeResult.RUN and delivery.failure is None:
                 if delivery.sequence is None or (yield from self._own_sql(self._in_turn(delivery, settled))):
                     runs.append(delivery)
             elif not self._settled_without_a_run(delivery, settled):

@@ -16,7 +16,7 @@ from bothends.errors import ConfigError
 from bothends.stores.common.held import FIELDS
 from bothends.stores.postgresql import sequences
 from bothends.stores.postgresql.dialect import PostgresqlAdmin
-from bothends.stores.postgresql.rotation import CHILD_ROWS, CURSORS
+from bothends.stores.postgresql.rotation import CURSORS
 from bothends.stores.steps import Steps
 
 __all__ = ["last_copied", "repair"]
@@ -64,7 +64,7 @@ def repair(texts: PostgresqlAdmin) -> Steps[int]:
     yield from sequences.catch_up(texts)
     numbers = yield from _numbers(texts)
     if numbers.reused or numbers.given < max(numbers.copied, numbers.highest):
-        yield from _renumber(texts, numbers)
+        yield from _renumber(texts, numbers.copied)
     if (yield from _has_other_ids(texts)):
         yield from _start_over(texts)
     return numbers.copied
@@ -97,34 +97,38 @@ def _has_other_ids(texts: PostgresqlAdmin) -> Steps[bool]:
     return bool(found.rows[0][0])
 
 
-def _renumber(texts: PostgresqlAdmin, numbers: _Numbers) -> Steps[None]:
-    """Moves the native rows behind all copied ones, and the sequence behind those. The lock only waits for the transactions
-    that have taken a low number, and is given up at once."""
-    lowest_new = numbers.given + CHILD_ROWS  # applications go on taking numbers
-    shift = max(numbers.copied, numbers.highest, lowest_new)
-    yield texts.sql("select setval('{s}.outbox_seq', :value::bigint)", value=shift + lowest_new)
-    for text in (
-        "savepoint waiting",
-        "lock table {s}.outbox in share mode",
-        "rollback to savepoint waiting",
-        "release waiting",
-    ):
-        yield texts.change(text)
+def _renumber(texts: PostgresqlAdmin, copied: int) -> Steps[None]:
+    """Moves the native rows behind all copied ones, and the sequence behind those.
+
+    No rollback takes the sequence back. So it moves only under the lock, when every transaction that has taken a low number
+    has ended, and only as far as the rows need. The lock is given up at once."""
+    yield texts.change("savepoint waiting")
+    yield texts.change("lock table {s}.outbox in share mode")
     found = yield texts.sql(
-        f"with {_ROWS} select child::int8, array_agg(place::text) from native where seq <= :low::bigint group by child",
-        low=lowest_new,
+        f"select last, setval('{{s}}.outbox_seq', last + rows + 1) from "
+        f"(select greatest(:copied::bigint, {_LAST}, max(seq)) as last, count(*) as rows from {{s}}.outbox) numbers",
+        copied=copied,
+    )
+    yield texts.change("rollback to savepoint waiting")
+    yield texts.change("release waiting")
+    found = yield texts.sql(
+        f"""with {_ROWS} select child::int8, array_agg(place::text), array_agg(number) from (
+            select child, place, :last::bigint + row_number() over (order by seq) as number
+            from native where seq <= :last::bigint) numbered group by child""",
+        last=found.rows[0][0],
     )
     if found.rows:
         yield from _allow_changes(texts)
-    for child, places in found.rows:
+    for child, places, numbers in found.rows:
         yield texts.change(
             f"""with moved as (
-                delete from {{s}}.outbox where tableoid = :child::int8::oid and ctid = any(:places::text[]::tid[]) returning *)
-            insert into {{s}}.outbox (seq, {FIELDS}, deliver_at) select seq + :shift::bigint, {FIELDS}, deliver_at from moved
+                delete from {{s}}.outbox o using unnest(:places::text[]::tid[], :numbers::bigint[]) given (place, number)
+                where o.tableoid = :child::int8::oid and o.ctid = given.place returning o.*, given.number)
+            insert into {{s}}.outbox (seq, {FIELDS}, deliver_at) select number, {FIELDS}, deliver_at from moved
             on conflict do nothing""",
             child=child,
             places=places,
-            shift=shift,
+            numbers=numbers,
         )
 
 
