@@ -8,7 +8,8 @@ import time
 from enum import Enum
 
 from bothends.codecs import resent
-from tests.histories.application import INBOX_KEEP_S, OUTBOX_KEEP_S, TYPE_OF
+from tests.histories.application import INBOX_KEEP_S, TYPE_OF
+from tests.histories.clock import DAY_S
 from tests.histories.ledger import effects_of
 
 _HOMES = {"refund": "orders", "note": "orders"}
@@ -21,6 +22,7 @@ class Excuse(Enum):
     BEFORE_ITS_QUEUE = "A queue gets only the events that are published after it was made"
     BEFORE_ITS_RECORD = "| a release that adds the handler | at its position, so the backlog is included | at that time |"
     BEFORE_ITS_INBOX = "a release that turns the inbox on | at that time | at that time |"
+    PURGED = "Until then, and for at most 30 days, purges keep the consumer's inbox rows from the time of the loss on."
     SKIPPED = "skipped, and never handled"
     DISCARDED = "Close dead letters: their messages will not be handled"
     DISMISSED = "Give up a consumer's missing events and manifests"
@@ -35,6 +37,7 @@ class Excuse(Enum):
 STILL_CLAIMED = {
     Excuse.BEFORE_ITS_RECORD,
     Excuse.BEFORE_ITS_INBOX,
+    Excuse.PURGED,
     Excuse.DISMISSED,
     Excuse.NOT_KEPT,
     Excuse.NOT_VERIFIED,
@@ -108,6 +111,14 @@ def used(ledger):
     return {*ledger.given_up.values(), *([Excuse.RESET_BACKWARDS] if ledger.repeats else [])}
 
 
+def purged(world):
+    """Only a consumer that does not read can have losses so old that it has not named."""
+    old = [event for event in world.ledger.published() if event.is_lost and time.time() - event.published_s > 30 * DAY_S]
+    for consumer in world.release.consumers:
+        if world.workers is None or consumer.first_name in world.paused:
+            _give_up(world, Excuse.PURGED, effects_of(old, consumer.handlers))
+
+
 def discarded(world, consumer, event):
     """The event has reached the consumer after all, so this replaces an earlier excuse."""
     there = world.effects()
@@ -125,7 +136,7 @@ def restored_consumer(world, release_then):
     published = world.ledger.published()
     moved = [handler for handler in TYPE_OF if _place(release_then, handler) != _place(world.release, handler)]
     _give_up(world, Excuse.RESTORED_UNDER_OTHER_CODE, effects_of(published, moved))
-    kept = {event for event in published if event.is_kept and time.time() - event.published_s < OUTBOX_KEEP_S}
+    kept = {event for event in published if event.can_be_resent()}
     for handler in TYPE_OF:
         within_reach = _in_the_log(world, world.release.consumer_of(handler)) if world.ground.has_positions else kept
         _give_up(world, Excuse.RESTORED, effects_of([event for event in published if event not in within_reach], [handler]))

@@ -5,7 +5,7 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass
 
 from bothends.codecs import manifests, resent
-from tests.histories.application import TOPIC_OF, TYPE_OF
+from tests.histories.application import OUTBOX_KEEP_S, TOPIC_OF, TYPE_OF
 
 
 @dataclass(eq=False)
@@ -25,6 +25,9 @@ class Event:
     @property
     def topic(self):
         return TOPIC_OF[self.type]
+
+    def can_be_resent(self):
+        return self.is_kept and time.time() - self.published_s < OUTBOX_KEEP_S
 
 
 class Ledger:

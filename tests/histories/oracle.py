@@ -37,20 +37,24 @@ class Look:
         handlers = [handler for handler in TYPE_OF if self._world.release.consumer_of(handler)]
         return [one for one in effects_of(due, handlers) if one not in self._effects and one not in self._ledger.given_up]
 
-    def named(self, consumer):
-        """Returns the events that the consumer misses: by their ids, or as perhaps lost with a manifest that never came."""
+    def named(self, consumer, *, beyond_repair=False):
+        """Returns the events that the consumer misses: by their ids, or as perhaps lost with a manifest that never came.
+        A finding ``not_verified`` outlasts its repair, so with ``beyond_repair`` it stands only for what is not kept."""
         events = self._listed(self.missing["events"], consumer, "id")
         for entry in self._verified(consumer):
-            if entry["manifests_missing"] or self._is_reported_as_not_verified(entry):
-                since_s = _seconds(entry["until"]) - self._world.ground.settle_s
-                events += [one for one in self._published(entry["topic"]) if one.is_lost and one.published_s > since_s]
+            since_s = _seconds(entry["until"]) - self._world.ground.settle_s
+            lost = [one for one in self._published(entry["topic"]) if one.is_lost and one.published_s > since_s]
+            if entry["manifests_missing"]:
+                events += lost
+            elif self._is_reported_as_not_verified(entry):
+                events += [one for one in lost if not (beyond_repair and one.can_be_resent())]
         return events
 
     def shown(self):
         """Returns the effects whose events are dead letters, or are named as missing."""
         found = []
         for consumer in self._world.release.consumers:
-            events = self._listed(self.dead, consumer, "message_id") + self.named(consumer)
+            events = self._listed(self.dead, consumer, "message_id") + self.named(consumer, beyond_repair=True)
             found += effects_of(events, self._ledger.has_had[consumer.first_name])
         return found
 
@@ -68,7 +72,9 @@ class Look:
             _refuse("green", self.owed())
         for consumer in self._world.release.consumers:
             listed = self._listed(self.missing["events"], consumer, "id")
-            lost = effects_of([event for event in listed if not event.has_waited_in_a_backup], consumer.handlers)
+            lost = effects_of(
+                [event for event in listed if not (event.is_lost and event.has_waited_in_a_backup)], consumer.handlers
+            )
             _refuse("falsely_lost", [effect for effect in lost if effect in self._effects])
             for entry in self._verified(consumer):
                 absent = self._absent(consumer, entry)

@@ -116,3 +116,41 @@ def test_a_recovery_leaves_the_backlog_of_a_consumer_without_an_inbox_alone(ends
     ends("topics", "recover", "--yes")
     ends.start()
     assert until(lambda: ends.effects()[1:] or ends.dead()) == ["a2"]
+
+
+def leave_a_backlog(ends):
+    """The worker has read a later message, as one does that is stopped in the midst of its backlog."""
+    ends.start("shop")
+    ends.published()
+    ends.stop()
+    ends.sql("update {s}.meta set value = cast({unix} as text) where name like 'received:%'")
+    ends("topics", "recover", "--yes")
+
+
+@pytest.mark.parametrize("broker", ["memqueue"])
+def test_a_recovery_leaves_alone_what_waits_in_a_queue_from_before_its_handler(ends):
+    ends.start()
+    ends.add("a1")
+    ends.compared()
+    ends.stop()
+    ends.add("n1", type="Noted")
+    leave_a_backlog(ends)
+    ends.consume(types=["Placed", "Noted"])
+    ends.start()
+    until(lambda: "n1" in ends.effects() or ends.dead())
+    assert ends.dead() == []
+
+
+@pytest.mark.parametrize("broker", ["memqueue"])
+def test_after_a_recovery_a_backlog_whose_handler_has_left_is_not_missing(ends):
+    ends.consume(types=["Placed", "Noted"])
+    ends.start()
+    ends.add("a1")
+    ends.compared()
+    ends.stop()
+    ends.add("n1", type="Noted")
+    leave_a_backlog(ends)
+    ends.consume()
+    ends.start()
+    ends.compared()
+    assert ends.missing() == []

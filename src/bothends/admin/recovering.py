@@ -46,8 +46,8 @@ def _adopt(database: Database, stamp: str, actor: Actor) -> Steps[bool]:
 
 def restart_consumers(console: Console, service: Service, actor: Actor) -> list[str]:
     """Lets consumers read from the first record wherever the broker lacks their position. Returns those that it has reset.
-    A restored broker may have an old position, or old messages in a queue. So all earlier records count as old copies, unless the
-    consumer has no inbox to tell them from its backlog."""
+    A restored broker may have an old position, or old messages in a queue. So all earlier records count as old copies,
+    unless the consumer has no inbox to tell them from its backlog."""
     found = []
     for consumer in service.consumers.values():
         row, broker = console.recorded(service, *console.names(consumer)), console.answering_broker(service)

@@ -234,6 +234,7 @@ class Worker:
             pace=Pace(self._transaction_s, timed=self._timed),
             registry=self._registry,
             pipeline=self.store.dialect.pipelines,
+            on_queues=not self.broker.features.positions,
             recovered=registration.recovered,
             former_types=registration.former_types,
         )

@@ -2,6 +2,7 @@
 
 import time
 
+from tests.histories import excuses
 from tests.histories.application import RETENTION_S
 from tests.histories.clock import DAY_S, HOUR_S, MINUTE_S
 from tests.histories.steps.step import step
@@ -44,3 +45,4 @@ def _pass(world, seconds):
     world.clock.forward(6 * MINUTE_S)
     world.settle()
     world.change("purge")
+    excuses.purged(world)

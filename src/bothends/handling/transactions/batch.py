@@ -40,10 +40,10 @@ class Batch(HandlerTransaction):
     def __init__(self, config: ConsumerConfig, deliveries: Sequence[Delivery], duplicates: Container[Name] = ()) -> None:
         super().__init__(config)
         self.deliveries = deliveries
+        if config.former_types:  # first: a record that is marked as recovered may well be a first delivery
+            mark_former_types(config, deliveries)
         if config.recovered:
             mark_recovered(config, deliveries)
-        if config.former_types:
-            mark_former_types(config, deliveries)
         self._resent = any([delivery.resent is not None for delivery in deliveries])
         self._duplicates = duplicates
         """Messages that were in the inbox a moment ago."""

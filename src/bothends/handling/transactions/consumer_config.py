@@ -54,6 +54,8 @@ class ConsumerConfig:
     """Set if the consumer was carried over from the release ``deacb9c``."""
     prefix: str = ""
     """The setting ``group_prefix``."""
+    on_queues: bool = False
+    """Whether the broker has no positions."""
     recovered: Mapping[str, Recovery] = field(default_factory=dict)
     """By topic, the records that it reads again because the broker has lost its position."""
     former_types: Mapping[str, float] = field(default_factory=dict)

@@ -132,8 +132,10 @@ def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent, record
         return None if first > record.skipped_until(topic) else _NOT_ITS_TIME
     if record.purged_until and not first > record.purged_until:
         return "the inbox has been purged of its time"
-    # An event that waited in a backup may as well have waited through an upgrade. It is enough that nobody else has had it.
-    only_by_others = resent.resend == RESTORE or (resent.resend == RECOVERY and cannot_verify(config.consumer))
+    # What waited in a backup may as well have waited through an upgrade, and what a recovery finds in a queue may be its
+    # backlog. It is enough that nobody else has had it.
+    is_in_doubt = resent.resend == RECOVERY and (config.on_queues or cannot_verify(config.consumer))
+    only_by_others = resent.resend == RESTORE or is_in_doubt
     if not first > (record.given_until if only_by_others else record.since)(topic, type_):
         return _NOT_ITS_TIME
     if (yield from answered.is_dropped(config.store.admin, config.number, delivery.name)):
