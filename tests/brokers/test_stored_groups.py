@@ -144,6 +144,31 @@ def test_a_member_that_was_replaced_during_its_poll_stores_no_position(broker: A
         assert set(others.positions(topic, topic).values()) == {1}
 
 
+def test_a_position_from_before_a_failover_is_not_stored_after_it(broker: Any, store: Store, topic: str, monkeypatch) -> None:
+    """The standby has the member's epoch, but not the effects of what it has settled since."""
+    identity = ["primary"]
+
+    def ask():
+        yield from ()
+        return identity[0]
+
+    def store_at(claims, position):
+        groups._connection.close()
+        return groups.store(topic, {one: claim._replace(position=position) for one, claim in claims.items()})
+
+    monkeypatch.setattr(store.groups, "identity", ask)
+    member = Member(topic, "the name", (topic,), StartAt())
+    with closing(StoredGroups(broker.open_records(), store, goes_back=True)) as groups:
+        groups.join(member)
+        before = groups.beat(member, ()).held
+        assert len(store_at(before, 3)) == 2
+        identity[0] = "standby"
+        assert store_at(before, 8) == set()
+        after = groups.beat(member, ()).held
+        assert [(claim.epoch != before[one].epoch, claim.position) for one, claim in after.items()] == [(True, 3)] * 2
+        assert len(store_at(after, 4)) == 2
+
+
 def test_polls_do_not_wait_for_a_database_that_does_not_answer(
     broker: Broker, store: Store, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,6 +10,7 @@ import time
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, cast
 
 from bothends.brokers.contract import Broker, DatabaseId, Features, Lag, Partition, Publisher, StartAt, Subscription, TopicState
@@ -218,11 +219,12 @@ class RecordsBroker(LogBroker):
             )
         return self._store
 
-    def _open_groups(self) -> StoredGroups:
-        return StoredGroups(self.open_records(), self._keeps_in())
+    def _open_groups(self, *, goes_back: bool = False) -> StoredGroups:
+        return StoredGroups(self.open_records(), self._keeps_in(), goes_back=goes_back)
 
     def _open_member(self, *, at_most_once: bool) -> tuple[Records, Membership]:
-        groups = BackgroundGroups(self._open_groups, self._keeps_in().url, at_most_once=at_most_once)
+        open_groups = partial(self._open_groups, goes_back=not at_most_once)
+        groups = BackgroundGroups(open_groups, self._keeps_in().url, at_most_once=at_most_once)
         return self.open_records(), groups
 
     @property

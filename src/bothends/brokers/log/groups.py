@@ -38,6 +38,8 @@ the database."""
 _STORED_S = 1.0
 """Seconds that a poll waits at most until a position is stored, for consumers that must never handle a message twice."""
 _LEAVE_S, _CLOSE_S = 4.0, 0.5
+_EPOCHS = 1 << 40
+"""More than a partition ever has."""
 
 
 class GroupsInRows(ABC):
@@ -49,6 +51,8 @@ class GroupsInRows(ABC):
         self._records, self._rows = records, rows
         self._checked_at: dict[str, float] = {}
         self._logs: dict[str, str] = {}
+        self._shift = 0
+        """Is added to the stored epochs. Raising it voids all claims, and members begin again at the stored positions."""
 
     @abstractmethod
     def _run(self, steps: Steps[T]) -> T:
@@ -78,7 +82,7 @@ class GroupsInRows(ABC):
             share = self._share(member, logs)
         topics = {log: topic for topic, log, _ in logs}
         return Assignment(
-            {Partition(topics[log], number): Claim(log, epoch, position) for log, number, epoch, position in share.mine},
+            {Partition(topics[log], number): Claim(log, epoch + self._shift, at) for log, number, epoch, at in share.mine},
             [Partition(topics[log], number) for log, number in share.surplus],
             share.wanting,
         )
@@ -97,13 +101,13 @@ class GroupsInRows(ABC):
         self._run(self._rows.begin(member.group, log.topic, log.log, {p.number: offset for p, offset in offsets.items()}))
 
     def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
-        stored = self._run(
-            self._rows.store(
-                group,
-                [LogPosition(claim.log, partition.number, claim.epoch, claim.position) for partition, claim in claims.items()],
-            )
-        )
+        stored = self._run(self._storing(group, claims))
         return {partition for partition, claim in claims.items() if (claim.log, partition.number) in stored}
+
+    def _storing(self, group: str, claims: dict[Partition, Claim]) -> Steps[list[tuple[str, int]]]:
+        """Reads ``_shift`` only when the steps run, since connecting may raise it."""
+        rows = [LogPosition(log, one.number, epoch - self._shift, at) for one, (log, epoch, at) in claims.items()]
+        return (yield from self._rows.store(group, rows))
 
     def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
         self._run(
@@ -135,17 +139,24 @@ class GroupsInRows(ABC):
 
 class StoredGroups(GroupsInRows):
     """Keeps the groups of a broker that has none in the consumer's own database, for one thread at a time. Raises
-    StoreUnavailable if the database cannot be used, and PublishError if the broker cannot."""
+    StoreUnavailable if the database cannot be used, and PublishError if the broker cannot.
 
-    def __init__(self, records: Records, store: Store) -> None:
+    A failover takes positions and epochs back together with the effects. With ``goes_back`` a member follows: what it has
+    settled in memory would skip records whose effects are gone."""
+
+    def __init__(self, records: Records, store: Store, *, goes_back: bool = False) -> None:
         super().__init__(records, store.groups)
-        self._store = store
+        self._store, self._goes_back = store, goes_back
+        self._identity: str | None = None
         self._connection: Connection | None = None
 
     def _run(self, steps: Steps[T]) -> T:
         try:
             if self._connection is None or not self._connection.usable():
                 self._connection = self._store.connect_groups(name="bothends groups")
+                if self._goes_back:
+                    before, self._identity = self._identity, run(self._rows.identity(), self._connection)
+                    self._shift += _EPOCHS if before not in (None, self._identity) else 0
             return run(steps, self._connection)
         except Exception as error:
             self._drop()
