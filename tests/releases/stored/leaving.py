@@ -63,6 +63,12 @@ def lags():
     return {one["consumer"].rpartition(".")[2]: one["lag"] for one in json.loads(command("status", "--json"))["consumers"]}
 
 
+def has_stored_its_positions():
+    """A lag of None says that the broker has not answered in time."""
+    found = lags()
+    return found["receipts"] == 0 and not any(lag for name, lag in found.items() if name != "mails")
+
+
 def with_a_low_limit():
     """Makes the broker refuse the oversized events for a while. The embedded log has no setting for that."""
     if (url := os.environ["BOTHENDS_BROKER_URL"]).startswith("kafka"):
@@ -91,7 +97,8 @@ def handle_and_fail():
     wait_for("select count(*) from {s}parked", 12 if shop.FIRST_RELEASE else 14)
     wait_for("select state from {s}effects", *["completed"] * 6, "not_sent", "not_sent", "unknown")
     wait_for("select count(*) from handled where consumer in ('ledger', 'archive', 'receipts', 'mails')", 4 + 11 + 2 + 2)
-    until(lambda: not any(lag for name, lag in lags().items() if name != "mails"), said=lags)
+    until(has_stored_its_positions, said=lags)
+    until(lambda: not story.unread("shop.receipts", shop.PREFIX + "receipts"))
     until(lambda: not story.unread("shop.mails", shop.PREFIX + "mails"))
     if shop.FIRST_RELEASE:
         until(lambda: any(b"parked-3" in record.value for record in story.unread("shop.mails", shop.PREFIX + "mails.retry")))
