@@ -226,8 +226,8 @@ def test_a_recovery_does_not_pass_for_the_move_of_a_handler(ends):
         asyncio.run(start())
 
 
-def test_a_reset_into_an_empty_topic_leaves_its_past_to_another_service(ends):
-    """Its records are gone, and the consumer knows nothing of the one that had them."""
+def test_a_reset_into_an_empty_topic_leaves_its_past_to_another_service(ends, monkeypatch):
+    """Its records are gone, and the consumer knows nothing of the one that had them. The operator's clock is a month ahead."""
     paid(ends)
     ends("topics", "create")
     ends.start()
@@ -240,8 +240,12 @@ def test_a_reset_into_an_empty_topic_leaves_its_past_to_another_service(ends):
     ends.add("p1", type="Paid", lost=True)
     ends.add("a2")
     ends.published()
-    ends("consumers", "reset", ends.name, "--topic", f"{ends.topic}-paid", "--to", datetime.now(UTC).isoformat(), "--yes")
-    ends.start("stock")
+    ends.stop()
+    with monkeypatch.context() as operator:
+        now = datetime.now(UTC)
+        operator.setattr("time.time", lambda: (now + timedelta(days=30)).timestamp())
+        ends("consumers", "reset", ends.name, "--topic", f"{ends.topic}-paid", "--to", now.isoformat(), "--yes")
+    ends.start()
     ends.resend("--id", "p1")
     until(lambda: "p1" in ends.effects() or ends.dead())
     assert ends.dead() == [("p1", "maybe_handled")]

@@ -111,7 +111,7 @@ def test_a_move_is_taken_back_with_the_reset_that_the_refusal_names(desk, broker
     with pytest.raises(ConfigError, match=rf"`bothends consumers reset \S+\.all --topic {topic} --to TIME`"):
         work(desk, broker, "all", before)
     row = desk.run(consumer_row(desk.store.admin, desk.consumer.name))
-    database = SimpleNamespace(store=desk.store, transact=lambda steps: desk.run(steps()))
+    database = SimpleNamespace(store=desk.store, ask=desk.run, transact=lambda steps: desk.run(steps()))
     latest = StartAt("latest")
     resets.reset(database, broker, row, resets.moves(broker, row, [topic], latest, None), Actor("anna", ""), latest)
     send(desk, broker, cls, "3")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from datetime import datetime
@@ -23,7 +22,6 @@ from bothends.service import Consumer
 from bothends.stores import answered
 from bothends.stores.carried_over import carried
 from bothends.stores.consumers import Recorded
-from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.stores.verifying import verify_from_now
 
@@ -156,7 +154,7 @@ def reset(
         back = [move for move in own if not move.recovers(consumer) and move.to < move.lag.position]
         chosen = [move.lag.partition for move in back]
         database.transact(partial(answered.note_recovery, admin, consumer.id, topic, lost=lost, chosen=chosen))
-        notes += _skipping(admin, broker, consumer, own, to)
+        notes += _skipping(database, broker, consumer, own, to)
         if back:
             notes += _going_back(database, broker, consumer, back)
     for move in moves:
@@ -168,15 +166,16 @@ def reset(
 
 
 def _skipping(
-    admin: AdminSteps, broker: Broker, consumer: Recorded, moves: Sequence[Move], target: StartAt | int
+    database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], target: StartAt | int
 ) -> list[Note]:
     """Returns the steps that record which events of one topic are skipped: their ids, or the time if they are too many.
     In a topic that is new to the consumer, the events before ``target`` that the broker has lost or removed are skipped too."""
     at = target.at if isinstance(target, StartAt) else "latest"
     if at == "earliest":
         return []
-    ago_s = max(0.0, time.time() - at.timestamp()) if isinstance(at, datetime) else 0.0
-    topic = moves[0].lag.topic
+    admin, topic = database.store.admin, moves[0].lag.topic
+    now_s = database.ask(answered.answered(admin, consumer.id)).now_s
+    ago_s = max(0.0, now_s - at.timestamp()) if isinstance(at, datetime) else 0.0
     spans = [(lag.partition, begin, to) for lag, to in moves if to > (begin := max(lag.position, lag.low))]
     by_time: list[Note] = [partial(answered.note_start, admin, consumer.id, topic, skipped=True, ahead_s=-ago_s)]
     if topic not in consumer.topics or (spans and not has_manifests(broker, topic)):
