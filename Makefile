@@ -90,7 +90,7 @@ models: $(STAMP) ## let hypothesis look for histories of several relays and work
 	@$(SERVICES)
 	HYPOTHESIS_PROFILE=long $(BIN)/pytest -q -n 2 --timeout=3600 tests/models/test_models.py $(ARGS)
 
-histories: $(STAMP) ## search all pairs and the telling triples of steps (about 30 minutes); longer histories: MINUTES=60 [SEED=N]
+histories: $(STAMP) ## search all pairs and the telling triples of steps; longer histories: MINUTES=60 [SEED=N]
 	PYTHONHASHSEED=0 $(BIN)/python -m tests.histories \
 		$(if $(filter file,$(origin MINUTES)),triples,seeded --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))) $(ARGS)
 
