@@ -191,6 +191,7 @@ def test_missing_events_are_told_at_once_for_each_source_and_an_id_mentions_nobo
             "overdue": False,
             "missing_since": "2026-01-01T00:00:00Z",
             "missing_age_s": 5,
+            "forgotten": 0,
             "age_s": 5,
             "repair": "bothends outbox resend --id a1",
             "manifests_missing": 0,

@@ -145,6 +145,27 @@ def test_a_producer_whose_file_was_restored_is_compared_again(ends):
     ends.whole()
 
 
+@on_both_stores
+def test_events_that_a_restored_producer_has_forgotten_are_not_asked_for_again_and_again(ends):
+    """It has given their manifests' numbers to others, so the resend succeeds."""
+    ends.start()
+    ends.add(*(f"a{n}" for n in range(11)), lost=True)
+    number = ends.published()
+    until(lambda: len(ends.missing()) == 11)
+    with ends.stopped("shop"):
+        ends.sql("delete from {s}.kept", 0)
+        ends.sql("update {s}.kept_topics set listed = 0, added = 0", 0)
+    until(lambda: ends.published() > number)
+    ends.add("b1", lost=True)
+    until(lambda: len(ends.missing()) == 12)
+    ends.repair()
+    until(lambda: ends.verified()["repair"] is None, said=ends.verified)
+    finding = ends.findings()["events_missing"]
+    assert ("resend" in finding["fix"], f"missing dismiss {ends.name}" in finding["fix"]) == (False, True)
+    assert "11 of them cannot be resent" in ends("missing", "list") + ends.err
+    assert (ends.effects(), len(ends.missing()), ends.verified()["forgotten"]) == (["b1"], 11, 11)
+
+
 def test_a_manifest_that_is_lost_before_a_failover_of_the_producer_is_noticed(ends, monkeypatch):
     ends.start()
     ends.add("a1")

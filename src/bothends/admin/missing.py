@@ -19,7 +19,7 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.kept import KeptTopic
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
-from bothends.stores.verifying import Source
+from bothends.stores.verifying import FORGOTTEN, Source
 
 __all__ = [
     "SILENT_S",
@@ -89,18 +89,20 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
     rows = "from {s}.manifests where consumer = :consumer and origin {any:origins}"
     totals = yield admin.sql(
         "select {unix}, min(since), min(case when missing then since end), "
-        f"cast(coalesce(sum(case when missing then count end), 0) as bigint) {rows}",
+        "cast(coalesce(sum(case when missing then count end), 0) as bigint), "
+        f"cast(coalesce(sum(case when number = {FORGOTTEN} then count end), 0) as bigint) {rows}",
         consumer=consumer,
         origins=origins,
     )
-    [(now_s, open_since, missing_since, missing)] = totals.rows
+    [(now_s, open_since, missing_since, missing, forgotten)] = totals.rows
     gaps = [gap for one in family for gap in one.gaps]
     until = min(time for time in (latest.until, open_since, *(gap.since for gap in gaps)) if time is not None)
     numbers, ids = [gap[:2] for gap in gaps], list[str]()
-    if missing:
-        few = missing <= _IDS_SHOWN and not gaps
+    if missing > forgotten:
+        few = missing - forgotten <= _IDS_SHOWN and not gaps
         found = yield admin.sql(
-            f"select number, {'pages' if few else 'null'} {rows} and missing = true order by id limit :most",
+            f"select number, {'pages' if few else 'null'} {rows} and missing = true and number <> {FORGOTTEN} "
+            "order by id limit :most",
             consumer=consumer,
             origins=origins,
             most=_MANIFESTS_MAX,
@@ -118,6 +120,7 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
         "missing": missing,
         "missing_since": missing_since and rfc3339(missing_since),
         "missing_age_s": missing_since and round(max(0.0, now_s - missing_since), 1),
+        "forgotten": forgotten,
         "repair": repair,
         "resend": _command(latest, ["--since", rfc3339(until)], group),
         "manifests_missing": sum(gap.last - gap.first + 1 for gap in gaps),
@@ -178,11 +181,14 @@ def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | Non
         if one["missing"]:
             state = "overdue" if one["overdue"] else "lost"  # a queue cannot prove that a message will never come
             once = "; if this database was restored, its records of ctx.once are gone too" if status.get("has_effects") else ""
+            repair = f"{there}: `{one['repair']}`"
+            if one["forgotten"] == one["missing"]:
+                repair = f"{one['source']} was restored and has forgotten them, so `bothends missing dismiss {name}`"
             found.append(
                 (
                     f"{amount(one['missing'], 'event')} {of} {'is' if one['missing'] == 1 else 'are'} {state}, the first "
                     f"published at {one['missing_since']}{once}",
-                    f"{there}: `{one['repair']}`; `bothends missing list --consumer {name}` names them",
+                    f"{repair}; `bothends missing list --consumer {name}` names them",
                     "events_missing",
                     one["missing_age_s"],
                 )

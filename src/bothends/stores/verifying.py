@@ -16,6 +16,7 @@ from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
 __all__ = [
+    "FORGOTTEN",
     "Open",
     "Source",
     "absent",
@@ -33,7 +34,9 @@ __all__ = [
     "verify_from_now",
 ]
 
-_ROWS_MAX = 10_000
+FORGOTTEN = 0
+"""The number of a manifest whose own number its producer has given to another one, after a restore."""
+_ROWS_MAX, _CHECKED_MAX = 10_000, 1_000
 _AWAY_S = 60.0
 """Seconds without a worker that compares, after which a source's silence counts anew."""
 
@@ -124,6 +127,7 @@ def receive(
     a new source are expected only if it began at most ``young_s`` seconds ago."""
     known = yield from sources(texts, consumer)
     now_s = (yield texts.sql("select {unix}")).rows[0][0]
+    yield from _note_forgotten(texts, consumer, known, received)
     for manifest, pages in received:
         ahead_s = max(0.0, manifest.sent - now_s)
         pages = [(at - ahead_s, ids) for at, ids in pages]
@@ -163,6 +167,34 @@ def receive(
                 count=count,
                 pages=msgspec.json.encode(pages),
             )
+
+
+def _note_forgotten(
+    texts: SqlTexts, consumer: int, known: Sequence[Source], received: Sequence[tuple[Manifest, list[Page]]]
+) -> Steps[None]:
+    """A resent manifest shows what its number stands for now. If that is none of the events that are missing under it, no
+    resend of this number will bring them."""
+    resent = {
+        (one.id, manifest.number): pages
+        for manifest, pages in received
+        for one in (known if manifest.again else ())
+        if one[1:4] == (manifest.topic, manifest.source, manifest.outbox)
+    }
+    if not resent:
+        return
+    found = yield texts.sql(
+        "select id, origin, number from {s}.manifests where consumer = :consumer and missing = true and "
+        f"number <> {FORGOTTEN} order by id limit {_CHECKED_MAX}",
+        consumer=consumer,
+    )
+    for id, origin, number in (row for row in found.rows if (row[1], row[2]) in resent):
+        stored = yield texts.sql("select pages from {s}.manifests where id = :id", id=id)
+        if all(_ids(manifests.decode_pages(pages)).isdisjoint(_ids(resent[origin, number])) for (pages,) in stored.rows):
+            yield texts.change(f"update {{s}}.manifests set number = {FORGOTTEN} where id = :id", id=id)
+
+
+def _ids(pages: Sequence[Page]) -> set[str]:
+    return {id for _, by_type in pages for ids in by_type.values() for id in ids}
 
 
 def _new_source(
