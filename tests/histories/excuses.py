@@ -8,12 +8,13 @@ import time
 from enum import Enum
 
 from bothends.codecs import resent
-from tests.histories.application import INBOX_KEEP_S, TYPE_OF
+from tests.histories.application import INBOX_KEEP_S, TOPIC_OF, TYPE_OF
 from tests.histories.clock import DAY_S
 from tests.histories.ledger import effects_of
 
 _HOMES = {"refund": "orders", "note": "orders"}
 """The consumers that read the events of these handlers while no release has them."""
+_SAME_PAGE_S = 2
 
 
 class Excuse(Enum):
@@ -21,6 +22,7 @@ class Excuse(Enum):
     BEFORE_ITS_START = 'A new consumer starts at the topic\'s oldest event, unless you set `start="latest"`.'
     BEFORE_ITS_QUEUE = "A queue gets only the events that are published after it was made"
     BEFORE_ITS_RECORD = "| a release that adds the handler | at its position, so the backlog is included | at that time |"
+    AT_THE_LOGS_EDGE = "behind each partition's first record if the log has removed some"
     BEFORE_ITS_INBOX = "a release that turns the inbox on | at that time | at that time |"
     PURGED = "Until then, and for at most 30 days, purges keep the consumer's inbox rows from the time of the loss on."
     SKIPPED = "skipped, and never handled"
@@ -36,6 +38,7 @@ class Excuse(Enum):
 
 STILL_CLAIMED = {
     Excuse.BEFORE_ITS_RECORD,
+    Excuse.AT_THE_LOGS_EDGE,
     Excuse.BEFORE_ITS_INBOX,
     Excuse.PURGED,
     Excuse.DISMISSED,
@@ -61,6 +64,8 @@ def standing(world, *, has_worked=False):
     _give_up(world, Excuse.NOT_KEPT, effects_of([event for event in lost if not event.is_kept], TYPE_OF))
     for handler, added_s in world.ledger.added_s.items() if not world.ground.has_positions else ():
         _give_up(world, Excuse.BEFORE_ITS_RECORD, effects_of([one for one in lost if one.published_s < added_s], [handler]))
+    for handler, edge_s in world.ledger.edge_s.items():
+        _give_up(world, Excuse.AT_THE_LOGS_EDGE, effects_of([one for one in lost if one.published_s <= edge_s], [handler]))
     for consumer in release.consumers:
         earlier = [one for one in lost if one.published_s < world.ledger.inbox_on_s.get(consumer.first_name, 0)]
         _give_up(world, Excuse.BEFORE_ITS_INBOX, effects_of(earlier, consumer.handlers))
@@ -81,6 +86,10 @@ def before_its_start(world, handler, consumer):
     earlier = [event for event in world.ledger.published() if event not in within_reach]
     excuse = Excuse.BEFORE_ITS_START if world.ground.has_positions else Excuse.BEFORE_ITS_QUEUE
     _give_up(world, excuse, effects_of(earlier, [handler]))
+    records = world.ground.records([TOPIC_OF[TYPE_OF[handler]]])
+    firsts = {record.origin.partition: record for record in reversed(records)}.values()
+    if edges_ms := [record.timestamp_ms for record in firsts if record.origin.offset]:
+        world.ledger.edge_s[handler] = max(edges_ms) / 1000 + _SAME_PAGE_S
 
 
 def reset(world, consumer, answer):

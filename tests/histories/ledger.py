@@ -14,7 +14,7 @@ class Event:
     type: str
     due_s: float
     published_s: float | None = None
-    """When it was first handed to the broker."""
+    """When the broker first confirmed it."""
     is_kept: bool = False
     """Whether the producer had ``outbox_keep`` then."""
     is_lost: bool = False
@@ -43,6 +43,8 @@ class Ledger:
         self.added_s = {}
         self.moved_s = {}
         """By handler, when a release last added it, and when one last gave it to another consumer."""
+        self.edge_s = {}
+        """By handler, the newest of the partitions' first records when it got a topic from which some were removed."""
         self.inbox_on_s = {}
         """By a consumer's first name, when a release last gave it an inbox with the producer's ids."""
         self.has_had = defaultdict(set)
@@ -51,19 +53,21 @@ class Ledger:
         self.loses_events = self.loses_manifests = False
         self.keeps = True
 
-    def sees(self, record):
-        """Notes a record on its way to the broker, and returns whether the broker loses it."""
+    def loses(self, record):
+        """Returns whether the broker confirms this record without storing it."""
+        return self.loses_manifests if record.topic.endswith(manifests.SUFFIX) else self.loses_events
+
+    def confirmed(self, record, *, is_lost):
         self.records += 1
         if record.topic.endswith(manifests.SUFFIX):
-            return self.loses_manifests
+            return
         event = self.event_of(record)
         if event.published_s is None:
             event.published_s, event.is_kept = time.time(), self.keeps
         copy = resent.find(record.headers)
         if copy is not None and copy.resend == resent.RESTORE:  # the page that kept it is not in the backup
             event.has_waited_in_a_backup, event.is_kept = True, self.keeps
-        event.is_lost |= self.loses_events
-        return self.loses_events
+        event.is_lost |= is_lost
 
     def event_of(self, record):
         return self.events[dict(record.headers)["ce_id"].decode()]

@@ -11,6 +11,9 @@ FOUND = [
     "queues switch_inbox restore_consumer take_backup switch_inbox restore_broker",
     "log move_handler pause restore_producer ten_days",
     "queues switch_inbox broker_is_gone switch_inbox lose_events_and_manifests",
+    "log forty_days pause add_topic topics_are_deleted",
+    "queues topics_are_deleted pause restore_broker",
+    "queues pause retried_events add_handler_side_by_side restore_producer broker_is_gone",
 ]
 
 

@@ -20,8 +20,8 @@ _SETTINGS = {
 _LINE_MAX = 300
 
 
-def connect(*, loses, note, crashed):
-    """``loses`` sees each record on its way to a broker, and decides whether it arrives. ``note`` gets each warning of the log,
+def connect(*, ledger, note, crashed):
+    """``ledger`` decides which records a broker loses, and learns which it has confirmed. ``note`` gets each warning of the log,
     and ``crashed`` each error that the product takes for its own."""
     for name in [name for name in os.environ if name.startswith("BOTHENDS_")]:
         del os.environ[name]
@@ -30,22 +30,40 @@ def connect(*, loses, note, crashed):
     random.seed(0)
     commands.speed_up()
     for kind in (LogBroker, QueueBroker):
-        kind.publisher = _watched(kind.publisher, loses)
+        kind.publisher = _watched(kind.publisher, ledger)
     log = logging.getLogger("bothends")
     log.handlers = [_Listener(note, crashed)]
     log.propagate = False
     log.setLevel(logging.WARNING)
 
 
-def _watched(publisher, loses):
-    return lambda broker, name: _PromptPublisher(publisher(broker, name), loses)
+def _watched(publisher, ledger):
+    return lambda broker, name: _PromptPublisher(publisher(broker, name), ledger)
 
 
 class _PromptPublisher(LossyPublisher):
     """Always waits for the broker's answer. A relay that looked for it a tick later would take the broker for silent."""
 
+    def __init__(self, real, ledger):
+        super().__init__(real, ledger.loses)
+        self._ledger, self._unanswered = ledger, {}
+
+    def send(self, batch, records):
+        self._unanswered[batch] = [(record, self._ledger.loses(record)) for record in records]
+        super().send(batch, records)
+
     def poll(self, timeout_s):
-        return super().poll(max(timeout_s, 0.001))
+        return self._noted(super().poll(max(timeout_s, 0.001)))
+
+    def close(self, timeout_s):
+        return self._noted(super().close(timeout_s))
+
+    def _noted(self, reports):
+        for report in reports:
+            for index, (record, is_lost) in enumerate(self._unanswered.pop(report.batch)):
+                if index not in report.failures:
+                    self._ledger.confirmed(record, is_lost=is_lost)
+        return reports
 
 
 class _Listener(logging.Handler):

@@ -37,7 +37,7 @@ class World:
         self.transcript = []
         self.counts = Counter()
         self._crashes = []
-        wiring.connect(loses=self.ledger.sees, note=self.note, crashed=self._crashes.append)
+        wiring.connect(ledger=self.ledger, note=self.note, crashed=self._crashes.append)
         self.declare(self.release)
         self.run("schema", "apply")
         self.run("topics", "create")

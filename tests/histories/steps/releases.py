@@ -88,13 +88,17 @@ def rename_consumer(world):
 @step(in_triples=True)
 def switch_inbox(world):
     consumer = world.release.consumer("orders")
-    deploy(world, world.release.with_consumer(replace(consumer, inbox=not consumer.inbox)))
+    deploy(world, world.release.with_consumer(replace(consumer, inbox=not consumer.inbox)), has_new_queues=not consumer.inbox)
 
 
 @step
 def switch_format(world):
     consumer = world.release.consumer("orders")
-    deploy(world, world.release.with_consumer(replace(consumer, has_format=not consumer.has_format)))
+    deploy(
+        world,
+        world.release.with_consumer(replace(consumer, has_format=not consumer.has_format)),
+        has_new_queues=consumer.has_format,
+    )
 
 
 @step(in_triples=True)
