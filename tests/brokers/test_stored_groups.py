@@ -156,7 +156,7 @@ def test_a_position_from_before_a_failover_is_not_stored_after_it(broker: Any, s
         groups._connection.close()
         return groups.store(topic, {one: claim._replace(position=position) for one, claim in claims.items()})
 
-    monkeypatch.setattr(store.groups, "identity", ask)
+    monkeypatch.setattr(store.sessions, "server", ask)
     member = Member(topic, "the name", (topic,), StartAt())
     with closing(StoredGroups(broker.open_records(), store, goes_back=True)) as groups:
         groups.join(member)

@@ -77,11 +77,6 @@ class GroupRows:
         values = json.dumps([dict(zip(_COLUMNS, one, strict=True)) for one in sorted(rows)])
         return self._texts.sql(text, **parameters, v=values, **self._texts.lease_clock())
 
-    def identity(self) -> Steps[str]:
-        """Returns a text that changes if the rows may have gone back, as in a failover; a constant if that cannot be told."""
-        yield from ()
-        return ""
-
     def join(self, group: str, name: str, token: str, topics: Sequence[str]) -> Steps[None]:
         """Makes the process ``token`` the member of that name. If another process had the name, its partitions are free at
         once."""

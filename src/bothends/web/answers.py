@@ -189,6 +189,7 @@ class Verified(TypedDict):
     missing: int
     missing_since: str | None
     overdue: bool
+    forgotten: int
     manifests_missing: int
     unverified: int
     fix: Repair | None

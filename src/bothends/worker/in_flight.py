@@ -72,14 +72,25 @@ class _Thread:
 
 class InFlight:
     """With ``acknowledged_first`` (``at_most_once``) records are acknowledged before they run. No other member gets them
-    then, so they stay with this worker even if their partition is taken away. Times are seconds of one monotonic clock."""
+    then, so they stay with this worker even if their partition is taken away. With ``goes_back`` the positions are in the
+    handlers' database, and go back with it. Times are seconds of one monotonic clock."""
 
-    def __init__(self, threads: int, batch_max: int, *, acknowledged_first: bool = False, coroutines: bool = False) -> None:
+    def __init__(
+        self,
+        threads: int,
+        batch_max: int,
+        *,
+        acknowledged_first: bool = False,
+        coroutines: bool = False,
+        goes_back: bool = False,
+    ) -> None:
         self.phase = Phase.RUNNING
         self.news = False
         """Whether a waiting thread may have something to do. The monitor resets it."""
         self.counts = OutcomeCounts()
-        self._acknowledged_first = acknowledged_first
+        self._acknowledged_first, self._goes_back = acknowledged_first, goes_back
+        self._server: str | None = None
+        self._must_go_back = False
         self._dispatcher = Dispatcher()
         self._width = Width(coroutines=coroutines)
         self._behind = False
@@ -130,6 +141,11 @@ class InFlight:
             self._owned.pop(partition, None)
             self._paused.discard(partition)
         self._drop_foreign()
+
+    def must_go_back(self) -> bool:
+        """Returns, once, whether the worker must join its group anew, and read from the stored positions."""
+        must, self._must_go_back = self._must_go_back, False
+        return must
 
     def give_up(self, partitions: set[Partition] | None = None) -> None:
         """Drops records of these partitions (None: of all) that no thread has begun."""
@@ -226,7 +242,7 @@ class InFlight:
                     self._offer()
             if old is not None and old.culprits and old.deadline_s <= now_s:
                 old.taken = True
-                thread.work = Work(old.thread, old.items, old.lease, old.assignments, old.transaction)
+                thread.work = Work(old.thread, old.items, old.lease, old.assignments, old.transaction, void=old.void)
                 found.append(TimedOut(thread.work, old.culprits, thread.session))
                 self._abandoned += filter(None, [thread.session])
                 thread.session = None
@@ -293,8 +309,8 @@ class InFlight:
         return not work.taken
 
     def may_commit(self, work: Work) -> bool:
-        """The one fence. Returns False after a timeout, when the time to stop is over, and if a partition was taken away."""
-        return not work.taken and self.phase is not Phase.HALTED and self._owns(work)
+        """The one fence. Returns False after a timeout, when the time to stop is over, and if a partition or key is gone."""
+        return not work.taken and not work.void and self.phase is not Phase.HALTED and self._owns(work)
 
     def settle(self, work: Work, done: Sequence[Item], now_s: float, cpu_s: float = 0.0) -> None:
         """Ends the work, for which its thread has used the processor for ``cpu_s``. ``done`` is committed and may be
@@ -316,6 +332,18 @@ class InFlight:
     def connected(self, index: int, session: Session | None) -> None:
         """Notes the session of a thread's new connection, or None if it has none."""
         self._threads[index].session = session
+
+    def reached(self, server: str) -> None:
+        """Notes the server of a thread's new connection. Another one than before may lack the latest commits, so what was
+        read behind these must not run ahead of them: the messages of leased keys, and with ``goes_back`` all records."""
+        before, self._server = self._server, server
+        if before in (None, server):
+            return
+        for work in self.unsettled():
+            work.void = work.lease is not None
+        if self._goes_back:
+            self.expire()
+            self._must_go_back = True
 
     def calling(self, work: Work, effect: EffectKey, on: bool) -> None:
         """Notes that a call of ``ctx.once`` begins or ends."""

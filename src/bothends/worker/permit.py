@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 
+from bothends.errors import StoreUnavailable
 from bothends.handling.running.permit import Permit
 from bothends.handling.transactions.commands import Exclusive, Lapse, Released, Turn
 from bothends.handling.transactions.delivery import Delivery
@@ -39,8 +40,13 @@ class ThreadPermit(Permit):
     def connected(self, guard: Guard, driver: object) -> Steps[None]:
         guard.revoked, guard.may_wait, guard.meanwhile = self._is_taken, self._may_wait, self._meanwhile
         session = yield from self._config.store.sessions.open(driver, self._config.lease_s)
+        server = yield from self._config.store.sessions.server()
         with self._monitor as in_flight:
             in_flight.connected(self.work.thread, session)
+            could_commit = in_flight.may_commit(self.work)
+            in_flight.reached(server)
+            if could_commit and not in_flight.may_commit(self.work):
+                raise StoreUnavailable("the database has failed over or was restarted, so the messages are read again")
 
     def disconnected(self) -> None:
         with self._monitor as in_flight:

@@ -59,6 +59,8 @@ class Work:
     effects: set[EffectKey] = field(default_factory=set)
     """The calls of ``ctx.once`` that run now."""
     stall: Stall | None = None
+    void: bool = False
+    """Whether its lease is from a server that no longer answers."""
     taken: bool = False
     """Whether ``time_out`` has ended this claim. It never becomes False again, so its thread reads it without the lock."""
 

@@ -20,6 +20,7 @@ from typing import TypeVar
 
 from bothends.admin.consumers import as_carried
 from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, queues_for
+from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.core.capacity import Room
 from bothends.errors import Blame, PositionLost, PublishError, StoreUnavailable
@@ -118,9 +119,14 @@ class Worker:
         self._loop, self._resources, self._isolation, self._observe = loop, resources, isolation, observe or (lambda _: None)
         self._room = room
         self._thread_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
+        keeps_positions = isinstance(broker, RecordsBroker) and not any(map(queue_of, consumer.topics))
         self.monitor = Monitor(
             InFlight(
-                self._thread_count, consumer.batch_max, acknowledged_first=consumer.at_most_once, coroutines=consumer.is_async
+                self._thread_count,
+                consumer.batch_max,
+                acknowledged_first=consumer.at_most_once,
+                coroutines=consumer.is_async,
+                goes_back=keeps_positions and not consumer.at_most_once,
             )
         )
         self._registration: Registration  # set in ``_start``, like the next three
@@ -299,6 +305,11 @@ class Worker:
             room, wait_s = in_flight.room(), _BUSY_POLL_S if len(in_flight) else _IDLE_POLL_S
             if in_flight.computes_for_s() > _BACKLOG_S:
                 wait_s = _BACKLOG_POLL_S
+            must_go_back = in_flight.must_go_back()
+        if must_go_back:
+            _log.info("database_restarted", consumer=self.group, effect="the worker goes on from the stored positions")
+            self._join_anew()
+            return
         try:
             records = subscription.poll(room, wait_s)
         except PublishError as error:
@@ -371,6 +382,9 @@ class Worker:
         else:
             outages.lost(self.broker.url, self.group, error)
             self._denied_until = time.monotonic() + outages.SILENT_S if error.reason == "denied" else None
+        self._join_anew()
+
+    def _join_anew(self) -> None:
         with self.monitor as in_flight:
             in_flight.expire()
         assert self._subscription is not None

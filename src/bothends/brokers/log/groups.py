@@ -141,13 +141,13 @@ class StoredGroups(GroupsInRows):
     """Keeps the groups of a broker that has none in the consumer's own database, for one thread at a time. Raises
     StoreUnavailable if the database cannot be used, and PublishError if the broker cannot.
 
-    A failover takes positions and epochs back together with the effects. With ``goes_back`` a member follows: what it has
-    settled in memory would skip records whose effects are gone."""
+    A failover takes positions and epochs back together with the effects. With ``goes_back`` a member follows whenever the
+    server has changed: what it has settled in memory would skip records whose effects are gone."""
 
     def __init__(self, records: Records, store: Store, *, goes_back: bool = False) -> None:
         super().__init__(records, store.groups)
         self._store, self._goes_back = store, goes_back
-        self._identity: str | None = None
+        self._server: str | None = None
         self._connection: Connection | None = None
 
     def _run(self, steps: Steps[T]) -> T:
@@ -155,8 +155,8 @@ class StoredGroups(GroupsInRows):
             if self._connection is None or not self._connection.usable():
                 self._connection = self._store.connect_groups(name="bothends groups")
                 if self._goes_back:
-                    before, self._identity = self._identity, run(self._rows.identity(), self._connection)
-                    self._shift += _EPOCHS if before not in (None, self._identity) else 0
+                    before, self._server = self._server, run(self._store.sessions.server(), self._connection)
+                    self._shift += _EPOCHS if before not in (None, self._server) else 0
             return run(steps, self._connection)
         except Exception as error:
             self._drop()

@@ -28,6 +28,12 @@ class SessionSteps:
         yield from ()
         return None
 
+    def server(self) -> Steps[str]:
+        """Returns a text that changes when another server answers, or the same after a restart. Either may lack the latest
+        commits. Needs no rights."""
+        yield from ()
+        return ""
+
     def end(self, session: Session) -> Steps[None]:
         """Runs on another connection. Ends the session if it still exists, which rolls its transaction back, and deletes its
         heartbeat. Does not wait until it has ended. May be repeated."""

@@ -14,7 +14,6 @@ from bothends.errors import ConfigError
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.contract import OutboxSteps, RelaySteps, Store
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
-from bothends.stores.postgresql.groups import PostgresqlGroups
 from bothends.stores.postgresql.inbox import PostgresqlInbox
 from bothends.stores.postgresql.outbox import PostgresqlOutbox
 from bothends.stores.postgresql.risks import risks
@@ -47,7 +46,6 @@ class PostgresqlStore(Store):
         super().__init__(url, schema, admin)
         self.outbox = PostgresqlOutbox(schema)
         self.inbox = PostgresqlInbox(admin)
-        self.groups = PostgresqlGroups(admin)
         self.sessions = PostgresqlSessions(admin)
 
     @cached_property

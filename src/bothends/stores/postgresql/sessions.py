@@ -96,6 +96,9 @@ class PostgresqlSessions(SessionSteps):
         yield from self.renew([Session(name)], lease_s)
         return Session(name)
 
+    def server(self) -> Steps[str]:
+        return str((yield Sql("select extract(epoch from pg_postmaster_start_time())::text")).rows[0][0])
+
     def end(self, session: Session) -> Steps[None]:
         yield from self._terminating(_END, name=session)
 
