@@ -21,8 +21,8 @@ _LINE_MAX = 300
 
 
 def connect(*, ledger, note, crashed):
-    """``ledger`` decides which records a broker loses, and learns which it has confirmed. ``note`` gets each warning of the log,
-    and ``crashed`` each error that the product takes for its own."""
+    """``ledger`` decides which records a broker loses, and learns which it has confirmed. ``note`` gets each warning of
+    the log, and ``crashed`` each error that the product takes for its own."""
     for name in [name for name in os.environ if name.startswith("BOTHENDS_")]:
         del os.environ[name]
     os.environ.update(_SETTINGS)
