@@ -22,7 +22,7 @@ class Excuse(Enum):
     BEFORE_ITS_START = 'A new consumer starts at the topic\'s oldest event, unless you set `start="latest"`.'
     BEFORE_ITS_QUEUE = "A queue gets only the events that are published after it was made"
     BEFORE_ITS_RECORD = "| a release that adds the handler | at its position, so the backlog is included | at that time |"
-    AT_THE_LOGS_EDGE = "behind each partition's first record if the log has removed some"
+    AT_THE_LOGS_EDGE = "if the log has removed records, behind the newest of the partitions' first ones"
     BEFORE_ITS_INBOX = "a release that turns the inbox on | at that time | at that time |"
     PURGED = "Until then, and for at most 30 days, purges keep the consumer's inbox rows from the time of the loss on."
     SKIPPED = "skipped, and never handled"
@@ -86,6 +86,7 @@ def before_its_start(world, handler, consumer):
     earlier = [event for event in world.ledger.published() if event not in within_reach]
     excuse = Excuse.BEFORE_ITS_START if world.ground.has_positions else Excuse.BEFORE_ITS_QUEUE
     _give_up(world, excuse, effects_of(earlier, [handler]))
+    world.ledger.edge_s.pop(handler, None)
     records = world.ground.records([TOPIC_OF[TYPE_OF[handler]]])
     firsts = {record.origin.partition: record for record in reversed(records)}.values()
     if edges_ms := [record.timestamp_ms for record in firsts if record.origin.offset]:

@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 from contextlib import ExitStack, closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -81,16 +82,40 @@ def test_the_lost_effects_come_again_before_later_ones_of_their_key(postgresql_u
         assert (effects(), worker.poll()) == ([*range(5 + waiting)], None)
 
 
-@pytest.mark.parametrize("goes_back", [False, True])
-def test_a_retry_that_has_read_its_key_on_another_server_commits_nothing(goes_back):
+def _retrying(*, goes_back=False):
     in_flight = InFlight(1, 10, goes_back=goes_back)
     in_flight.assign([Partition("t", 0)])
     in_flight.checked(in_flight.unchecked())
     in_flight.take_in_key(Lease(OrderingKey("t", True, b"key"), "retrying", 1))
     work = in_flight.hand_out(0, 10, 0.0)
-    for server in ("primary", "primary"):
-        in_flight.reached(server)
-        assert (in_flight.may_commit(work), in_flight.must_go_back()) == (True, False)
-    in_flight.reached("standby")
+    work.transaction = SimpleNamespace(deliveries=[])
+    in_flight.reached(work, "primary")
+    return in_flight, work
+
+
+@pytest.mark.parametrize("goes_back", [False, True])
+def test_a_retry_that_has_read_its_key_on_another_server_commits_nothing(goes_back):
+    in_flight, work = _retrying(goes_back=goes_back)
+    work.transaction.deliveries.append("parked")
+    in_flight.reached(work, "primary")
+    assert (in_flight.may_commit(work), in_flight.must_go_back()) == (True, False)
+    in_flight.reached(work, "standby")
     assert (in_flight.may_commit(work), in_flight.must_go_back(), in_flight.must_go_back()) == (False, goes_back, False)
     assert bool(in_flight.partitions) != goes_back
+
+
+def test_a_retry_that_has_read_nothing_keeps_its_lease():
+    in_flight, work = _retrying()
+    in_flight.reached(work, "standby")
+    assert in_flight.may_commit(work)
+
+
+def test_an_outside_call_is_not_torn_off_until_the_time_to_stop_is_over():
+    in_flight, work = _retrying()
+    work.transaction.deliveries.append("parked")
+    in_flight.reached(work, "standby")
+    assert in_flight.must_cancel(work)
+    in_flight.calling(work, "charge", True)
+    assert not in_flight.must_cancel(work)
+    in_flight.halt()
+    assert in_flight.must_cancel(work)

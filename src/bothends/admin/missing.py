@@ -183,7 +183,10 @@ def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | Non
             once = "; if this database was restored, its records of ctx.once are gone too" if status.get("has_effects") else ""
             repair = f"{there}: `{one['repair']}`"
             if one["forgotten"] == one["missing"]:
-                repair = f"{one['source']} was restored and has forgotten them, so `bothends missing dismiss {name}`"
+                repair = (
+                    f"{one['source']} was restored, and has forgotten their manifests. Try {there}: `{one['resend']}`; "
+                    f"when all else is repaired, `bothends missing dismiss {name}` gives them up"
+                )
             found.append(
                 (
                     f"{amount(one['missing'], 'event')} {of} {'is' if one['missing'] == 1 else 'are'} {state}, the first "

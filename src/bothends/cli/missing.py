@@ -41,7 +41,7 @@ def list_(
     if report["manifests_missing"]:
         say(f"{amount(report['manifests_missing'], 'manifest')} never came, so more events may be missing")
     if forgotten := sum(one["forgotten"] for one in report["verified"]):
-        say(hint(f"{forgotten} of them cannot be resent, since their producer was restored; see `bothends missing dismiss`"))
+        say(f"a restored producer has forgotten the manifests of {forgotten} of them; repair all others, then dismiss")
     if report["repairs"]:
         say("to send them again, run in the application that publishes them:")
     for command in report["repairs"]:

@@ -60,7 +60,8 @@ def find(console: Console, wanted: Wanted, searched: Callable[[int], object] = l
                 + (
                     "none is kept: outbox_keep= holds for events that are published after it was set"
                     if oldest is None
-                    else f"the oldest was published at {rfc3339(oldest)}: check the topic, times, keys and ids"
+                    else f"the oldest was published at {rfc3339(oldest)}: check the topic, times, keys and ids. "
+                    "A restored database has forgotten what it published after its backup"
                 )
             )
     except BaseException:

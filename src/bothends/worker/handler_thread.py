@@ -241,7 +241,7 @@ class HandlerThread:
         assert loop is not None
         future = asyncio.run_coroutine_threadsafe(runner.drive(commands), loop)
         while not concurrent.futures.wait([future], timeout=_LOOK_S).done:
-            if not self.permit.may_commit():
+            if self.permit.must_cancel():
                 loop.call_soon_threadsafe(runner.cancel)
         if future.cancelled():
             raise Released("the process is stopping, or the partition was given up")

@@ -57,12 +57,14 @@ class Phase(enum.IntEnum):
 class _Thread:
     """The place of one handler thread. After a timeout a new thread has it."""
 
-    __slots__ = ("began_s", "seen", "session", "slow", "work")
+    __slots__ = ("began_s", "seen", "server", "session", "slow", "work")
 
     def __init__(self) -> None:
         self.work: Work | None = None
         self.session: Session | None = None
         """Names the thread's connection."""
+        self.server: str | None = None
+        """That of its latest connection."""
         self.began_s = 0.0
         self.seen = (math.inf, 0.0)
         """The deadline of its work, which changes with each message, and when that value was first seen."""
@@ -312,6 +314,11 @@ class InFlight:
         """The one fence. Returns False after a timeout, when the time to stop is over, and if a partition or key is gone."""
         return not work.taken and not work.void and self.phase is not Phase.HALTED and self._owns(work)
 
+    def must_cancel(self, work: Work) -> bool:
+        """Returns whether a coroutine should end now. An outside call that is torn off has an unknown outcome, so it may run
+        on while only its partition or key is gone."""
+        return not self.may_commit(work) and (not work.effects or self.phase is Phase.HALTED)
+
     def settle(self, work: Work, done: Sequence[Item], now_s: float, cpu_s: float = 0.0) -> None:
         """Ends the work, for which its thread has used the processor for ``cpu_s``. ``done`` is committed and may be
         acknowledged; the other records run again."""
@@ -333,17 +340,16 @@ class InFlight:
         """Notes the session of a thread's new connection, or None if it has none."""
         self._threads[index].session = session
 
-    def reached(self, server: str) -> None:
-        """Notes the server of a thread's new connection. Another one than before may lack the latest commits, so what was
-        read behind these must not run ahead of them: the messages of leased keys, and with ``goes_back`` all records."""
-        before, self._server = self._server, server
-        if before in (None, server):
-            return
-        for work in self.unsettled():
-            work.void = work.lease is not None
-        if self._goes_back:
+    def reached(self, work: Work, server: str) -> None:
+        """Notes the server of the new connection for ``work``. Another one than before may lack the latest commits, so what was
+        read behind these must not run ahead of them: the messages of a leased key, and with ``goes_back`` all records."""
+        thread = self._threads[work.thread]
+        if thread.server not in (None, server) and work.lease is not None and work.transaction is not None:
+            work.void |= bool(work.transaction.deliveries)
+        if self._server not in (None, server) and self._goes_back:
             self.expire()
             self._must_go_back = True
+        self._server = thread.server = server
 
     def calling(self, work: Work, effect: EffectKey, on: bool) -> None:
         """Notes that a call of ``ctx.once`` begins or ends."""

@@ -44,7 +44,7 @@ class ThreadPermit(Permit):
         with self._monitor as in_flight:
             in_flight.connected(self.work.thread, session)
             could_commit = in_flight.may_commit(self.work)
-            in_flight.reached(server)
+            in_flight.reached(self.work, server)
             if could_commit and not in_flight.may_commit(self.work):
                 raise StoreUnavailable("the database has failed over or was restarted, so the messages are read again")
 
@@ -73,6 +73,10 @@ class ThreadPermit(Permit):
     def may_commit(self) -> bool:
         with self._monitor as in_flight:
             return in_flight.may_commit(self.work)
+
+    def must_cancel(self) -> bool:
+        with self._monitor as in_flight:
+            return in_flight.must_cancel(self.work)
 
     def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
         self._note_call(self.work, effect, True)

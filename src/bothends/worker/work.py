@@ -60,7 +60,7 @@ class Work:
     """The calls of ``ctx.once`` that run now."""
     stall: Stall | None = None
     void: bool = False
-    """Whether its lease is from a server that no longer answers."""
+    """Whether it has read its key's messages from a server that no longer answers."""
     taken: bool = False
     """Whether ``time_out`` has ended this claim. It never becomes False again, so its thread reads it without the lock."""
 
