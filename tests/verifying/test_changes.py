@@ -310,6 +310,26 @@ def test_what_was_parked_or_dead_without_an_inbox_runs_once_with_one(ends, effec
 
 
 @on_both_stores
+def test_a_repeat_that_is_parked_or_dead_without_an_inbox_stays_handled(ends):
+    def fail(order):
+        raise RetryAfter(3_600) if order.key == "p" else Permanent("no")
+
+    ends.start()
+    ends.add("p1", "d1")
+    until(lambda: len(ends.effects()) == 2)
+    with ends.stopped("stock"):
+        ends("consumers", "reset", ends.name, "--to", "earliest", "--yes")
+        ends.consume(inbox=False, before=fail)
+    until(lambda: ends.dead() and ends.sql("select 1 from {s}.parked"))
+    assert ends.sql("select state from {s}.inbox") == [("p",), ("p",)]
+    with ends.stopped("stock"):
+        ends.consume()
+    ends("keys", "retry", "p", "--consumer", ends.name, "--yes")
+    until(lambda: not ends.sql("select 1 from {s}.parked"))
+    assert sorted(ends.effects()) == ["d1", "p1"]
+
+
+@on_both_stores
 def test_what_was_parked_twice_without_an_inbox_runs_once_with_one(ends):
     def fail(order):
         raise RetryAfter(3_600)

@@ -11,7 +11,7 @@ from operator import itemgetter
 import msgspec
 
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.core.states import KeyState, Outcome
+from bothends.core.states import InboxState, KeyState, Outcome
 from bothends.errors import DuplicateEventId
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.dead_topics import copy_of
@@ -51,6 +51,7 @@ class PendingWrites:
     def write(self, config: ConsumerConfig) -> Steps[None]:
         inbox, consumer = config.store.inbox, config.consumer
         yield from inbox.park(config.number, (), [block for _, block in self.blocks])
+        handled = [] if consumer.inbox else (yield from _handled(config, [stored for _, _, stored in self.stored]))
         for dead, some in groupby(self.stored, key=itemgetter(1)):
             messages = [stored for _, _, stored in some]
             if dead:
@@ -59,6 +60,8 @@ class PendingWrites:
                     yield from config.outbox.add([copy_of(config, stored) for stored in messages])
             else:
                 yield from inbox.park(config.number, messages, ())
+        if handled:
+            yield from _keep_handled(config, handled)
         if consumer.inbox and (dropped := [one.name for one, _ in self.outcomes if one.dropped]):
             yield from note_dropped(config.store.admin, config.number, dropped)
         if consumer.sequenced:
@@ -67,6 +70,19 @@ class PendingWrites:
             yield from add_emitted(config, self.rows_added)
         if consumer.commands:
             yield from send_replies(config, self.outcomes, {one: stored for one, dead, stored in self.stored if dead})
+
+
+def _handled(config: ConsumerConfig, messages: Sequence[StoredMessage]) -> Steps[list[tuple[str, str]]]:
+    """Returns those that an earlier release has handled with an inbox. Without one, their repeats can be parked or die."""
+    names = [(one.source, one.id) for one in messages if one.id]
+    known = (yield from config.store.inbox.known(config.number, names)) if names else {}
+    return [name for name, row in known.items() if row.state == InboxState.PROCESSED.value]
+
+
+def _keep_handled(config: ConsumerConfig, names: Sequence[tuple[str, str]]) -> Steps[None]:
+    """Storing a repeat has opened their rows, and a later release with an inbox would run them again."""
+    yield from config.store.inbox.put_back(config.number, names)
+    yield from config.store.inbox.take(config.number, names)
 
 
 def add_emitted(config: ConsumerConfig, rows_added: Sequence[OutboxRow]) -> Steps[None]:

@@ -222,6 +222,11 @@ class InboxConformance(Bench):
         assert fresh.result() == {("shop", "m1")}
 
     @concerns(has_server=True)
+    def test_all_connections_name_the_same_server(self, work: Work, workers: Workers) -> None:
+        """Fails: workers take each new connection for a failover, and read their messages again."""
+        assert work.do(work.store.sessions.server()) == workers().do(work.store.sessions.server())
+
+    @concerns(has_server=True)
     def test_a_session_is_ended_from_another_connection(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a handler that has run out of time keeps its locks, and its message cannot be tried again."""
         sessions, stuck = work.store.sessions, workers()
