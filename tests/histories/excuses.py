@@ -33,7 +33,8 @@ class Excuse(Enum):
     RESTORED = "| A consumer's database is restored | Recent effects are lost."
     RESTORED_UNDER_OTHER_CODE = "Later effects are gone."
     RESET_BACKWARDS = "will be handled (not in the inbox)"
-    """The only one that allows a repeat."""
+    WAITING_REPEAT = "A repeat that is parked when a release turns the inbox on still runs, if its first run had no inbox."
+    """Only these two allow a repeat."""
 
 
 STILL_CLAIMED = {
@@ -114,11 +115,24 @@ def _allow_repeats(world, consumer, events):
     own = f"select label, handler from effects where consumer = '{consumer.first_name}' and has_inbox = 1"
     recent = [event for event in events if time.time() - event.published_s < INBOX_KEEP_S]
     in_inbox = set(map(tuple, world.sql("stock", own))).intersection(effects_of(recent, consumer.handlers))
-    world.ledger.repeats.update(set(effects_of(events, consumer.handlers)).intersection(world.effects()) - in_inbox)
+    _repeat(world, Excuse.RESET_BACKWARDS, set(effects_of(events, consumer.handlers)).intersection(world.effects()) - in_inbox)
+
+
+def gets_an_inbox(world, consumer):
+    parked = [
+        world.ledger.events[one["id"]] for one in world.parked() if one["consumer"] in (consumer.full_name, consumer.group)
+    ]
+    unrecorded = map(tuple, world.sql("stock", "select label, handler from effects where has_inbox = 0"))
+    _repeat(world, Excuse.WAITING_REPEAT, set(effects_of(parked, consumer.handlers)).intersection(unrecorded))
+
+
+def _repeat(world, excuse, effects):
+    world.ledger.repeats.update(effects)
+    world.ledger.repeated_by.update([excuse] if effects else [])
 
 
 def used(ledger):
-    return {*ledger.given_up.values(), *([Excuse.RESET_BACKWARDS] if ledger.repeats else [])}
+    return {*ledger.given_up.values(), *ledger.repeated_by}
 
 
 def purged(world):

@@ -40,6 +40,10 @@ class Ledger:
         """The excuse of each effect that need not happen."""
         self.repeats = Counter()
         """How often more than once an effect may happen."""
+        self.repeated_by = set()
+        """The excuses for that."""
+        self.decided = {}
+        """By effect, the consumer in which the operator has redriven it as ``maybe_handled``. No other one can know of that."""
         self.added_s = {}
         self.moved_s = {}
         """By handler, when a release last added it, and when one last gave it to another consumer."""

@@ -75,6 +75,7 @@ class Look:
             lost = effects_of(
                 [event for event in listed if not (event.is_lost and event.has_waited_in_a_backup)], consumer.handlers
             )
+            lost = [one for one in lost if self._ledger.decided.get(one, consumer.first_name) == consumer.first_name]
             _refuse("falsely_lost", [effect for effect in lost if effect in self._effects])
             for entry in self._verified(consumer):
                 absent = self._absent(consumer, entry)

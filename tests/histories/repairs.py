@@ -89,12 +89,16 @@ def redrive(world, letters):
 
 
 def _verb_for(world, letter, there):
-    """For ``maybe_handled``: "Redrive it only if its effect is missing". A letter stays if its handler has left."""
+    """For ``maybe_handled``: "Redrive it only if its effect is missing", and "in one consumer only". A letter stays if its
+    handler has left."""
     consumer = next((one for one in world.release.consumers if letter["consumer"] in (one.full_name, one.group)), None)
     if consumer is None:
         return None
     event = world.ledger.events[letter["message_id"]]
     effects = effects_of([event], world.ledger.has_had[consumer.first_name])
-    if letter["reason"] == "maybe_handled" and all(effect in there for effect in effects):
+    is_done_elsewhere = any(world.ledger.decided.get(one, consumer.first_name) != consumer.first_name for one in effects)
+    if (letter["reason"] == "maybe_handled" or is_done_elsewhere) and all(effect in there for effect in effects):
         return "discard"
+    if letter["reason"] == "maybe_handled":
+        world.ledger.decided |= dict.fromkeys(effects_of([event], consumer.handlers), consumer.first_name)
     return "redrive" if effects_of([event], consumer.handlers) else None

@@ -14,6 +14,9 @@ FOUND = [
     "log forty_days pause add_topic topics_are_deleted",
     "queues topics_are_deleted pause restore_broker",
     "queues pause retried_events add_handler_side_by_side restore_producer broker_is_gone",
+    "log switch_inbox resend retried_events restore_producer switch_inbox",
+    "queues retried_events take_backup move_handler_to_new_consumer restore_consumer skip move_handler",
+    "queues move_handler_to_new_consumer restore_consumer restore_producer move_handler",
 ]
 
 

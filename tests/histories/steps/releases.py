@@ -88,6 +88,8 @@ def rename_consumer(world):
 @step(in_triples=True)
 def switch_inbox(world):
     consumer = world.release.consumer("orders")
+    if not consumer.inbox:
+        excuses.gets_an_inbox(world, consumer)
     deploy(world, world.release.with_consumer(replace(consumer, inbox=not consumer.inbox)), has_new_queues=not consumer.inbox)
 
 
