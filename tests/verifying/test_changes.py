@@ -310,7 +310,7 @@ def test_what_was_parked_or_dead_without_an_inbox_runs_once_with_one(ends, effec
 
 
 @on_both_stores
-def test_a_repeat_that_is_parked_or_dead_without_an_inbox_stays_handled(ends):
+def test_without_an_inbox_a_parked_repeat_stays_handled_and_a_dead_one_can_be_redriven(ends):
     def fail(order):
         raise RetryAfter(3_600) if order.key == "p" else Permanent("no")
 
@@ -321,12 +321,15 @@ def test_a_repeat_that_is_parked_or_dead_without_an_inbox_stays_handled(ends):
         ends("consumers", "reset", ends.name, "--to", "earliest", "--yes")
         ends.consume(inbox=False, before=fail)
     until(lambda: ends.dead() and ends.sql("select 1 from {s}.parked"))
-    assert ends.sql("select state from {s}.inbox") == [("p",), ("p",)]
+    with ends.stopped("stock"):
+        ends.consume(inbox=False)
+    ends("dead", "redrive", "1", "--service", "stock", "--yes")
+    until(lambda: len(ends.effects()) == 3)
     with ends.stopped("stock"):
         ends.consume()
     ends("keys", "retry", "p", "--consumer", ends.name, "--yes")
     until(lambda: not ends.sql("select 1 from {s}.parked"))
-    assert sorted(ends.effects()) == ["d1", "p1"]
+    assert sorted(ends.effects()) == ["d1", "d1", "p1"]
 
 
 @on_both_stores

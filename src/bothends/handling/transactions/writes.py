@@ -51,17 +51,17 @@ class PendingWrites:
     def write(self, config: ConsumerConfig) -> Steps[None]:
         inbox, consumer = config.store.inbox, config.consumer
         yield from inbox.park(config.number, (), [block for _, block in self.blocks])
-        handled = [] if consumer.inbox else (yield from _handled(config, [stored for _, _, stored in self.stored]))
         for dead, some in groupby(self.stored, key=itemgetter(1)):
-            messages = [stored for _, _, stored in some]
+            pairs = [(delivery, stored) for delivery, _, stored in some]
+            messages = [stored for _, stored in pairs]
             if dead:
                 yield from inbox.dead_letter(config.number, consumer.owner or "", messages)
                 if consumer.dead_letter_topic is not None:
                     yield from config.outbox.add([copy_of(config, stored) for stored in messages])
-            else:
+            elif consumer.inbox:
                 yield from inbox.park(config.number, messages, ())
-        if handled:
-            yield from _keep_handled(config, handled)
+            else:
+                yield from _park_without_an_inbox(config, pairs)
         if consumer.inbox and (dropped := [one.name for one, _ in self.outcomes if one.dropped]):
             yield from note_dropped(config.store.admin, config.number, dropped)
         if consumer.sequenced:
@@ -72,17 +72,21 @@ class PendingWrites:
             yield from send_replies(config, self.outcomes, {one: stored for one, dead, stored in self.stored if dead})
 
 
-def _handled(config: ConsumerConfig, messages: Sequence[StoredMessage]) -> Steps[list[tuple[str, str]]]:
-    """Returns those that an earlier release has handled with an inbox. Without one, their repeats can be parked or die."""
-    names = [(one.source, one.id) for one in messages if one.id]
-    known = (yield from config.store.inbox.known(config.number, names)) if names else {}
-    return [name for name, row in known.items() if row.state == InboxState.PROCESSED.value]
-
-
-def _keep_handled(config: ConsumerConfig, names: Sequence[tuple[str, str]]) -> Steps[None]:
-    """Storing a repeat has opened their rows, and a later release with an inbox would run them again."""
-    yield from config.store.inbox.put_back(config.number, names)
-    yield from config.store.inbox.take(config.number, names)
+def _park_without_an_inbox(config: ConsumerConfig, pairs: Sequence[tuple[Delivery, StoredMessage]]) -> Steps[None]:
+    """These may be repeats. The inbox rows that an earlier release has left of them stay as they are, so that a later release
+    with an inbox drops them."""
+    inbox, admin = config.store.inbox, config.store.admin
+    hashes = {delivery.name: delivery.hash for delivery, stored in pairs if stored.id}
+    known = (yield from inbox.known(config.number, list(hashes))) if hashes else {}
+    yield from inbox.park(config.number, [stored for _, stored in pairs], ())
+    for state in sorted({row.state for row in known.values()} - {InboxState.PARKED.value}):
+        if names := [name for name, row in known.items() if (row.state, row.hash) == (state, hashes[name])]:
+            yield admin.change(
+                "update {s}.inbox set state = :state where consumer = :consumer and (id, source) in {names}",
+                consumer=config.number,
+                state=state,
+                **admin.names(names),
+            )
 
 
 def add_emitted(config: ConsumerConfig, rows_added: Sequence[OutboxRow]) -> Steps[None]:
