@@ -11,13 +11,14 @@ from operator import itemgetter
 import msgspec
 
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.core.states import InboxState, KeyState, Outcome
+from bothends.core.states import KeyState, Outcome
 from bothends.errors import DuplicateEventId
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.dead_topics import copy_of
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.replies import send_replies, store_replies
 from bothends.handling.transactions.sequences import OutOfTurn, record_versions
+from bothends.stores import repeats
 from bothends.stores.answered import note_dropped
 from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.stores.steps import Steps
@@ -61,7 +62,8 @@ class PendingWrites:
             elif consumer.inbox:
                 yield from inbox.park(config.number, messages, ())
             else:
-                yield from _park_without_an_inbox(config, pairs)
+                hashes = {delivery.name: delivery.hash for delivery, stored in pairs if stored.id}
+                yield from repeats.park(config.store, config.number, messages, hashes)
         if consumer.inbox and (dropped := [one.name for one, _ in self.outcomes if one.dropped]):
             yield from note_dropped(config.store.admin, config.number, dropped)
         if consumer.sequenced:
@@ -70,23 +72,6 @@ class PendingWrites:
             yield from add_emitted(config, self.rows_added)
         if consumer.commands:
             yield from send_replies(config, self.outcomes, {one: stored for one, dead, stored in self.stored if dead})
-
-
-def _park_without_an_inbox(config: ConsumerConfig, pairs: Sequence[tuple[Delivery, StoredMessage]]) -> Steps[None]:
-    """These may be repeats. The inbox rows that an earlier release has left of them stay as they are, so that a later release
-    with an inbox drops them."""
-    inbox, admin = config.store.inbox, config.store.admin
-    hashes = {delivery.name: delivery.hash for delivery, stored in pairs if stored.id}
-    known = (yield from inbox.known(config.number, list(hashes))) if hashes else {}
-    yield from inbox.park(config.number, [stored for _, stored in pairs], ())
-    for state in sorted({row.state for row in known.values()} - {InboxState.PARKED.value}):
-        if names := [name for name, row in known.items() if (row.state, row.hash) == (state, hashes[name])]:
-            yield admin.change(
-                "update {s}.inbox set state = :state where consumer = :consumer and (id, source) in {names}",
-                consumer=config.number,
-                state=state,
-                **admin.names(names),
-            )
 
 
 def add_emitted(config: ConsumerConfig, rows_added: Sequence[OutboxRow]) -> Steps[None]:
