@@ -16,24 +16,10 @@ from bothends.testing.conformance.members import publish
 from bothends.worker.in_flight import InFlight
 from tests.acceptance.servers import Server, servers
 from tests.brokers.test_postgresql_conformance import sql
+from tests.brokers.test_postgresql_trouble import SHOP
 from tests.conftest import fresh_database
 from tests.stores.conftest import prepared
 from tests.waiting import until
-
-SHOP = """
-from dataclasses import dataclass
-from bothends import Service, event
-shop = Service("shop")
-
-@event("placed", topic="t")
-@dataclass
-class Placed:
-    pass
-
-@shop.consumer("notes").handle(Placed)
-def note(placed, ctx):
-    ctx.connection.execute("insert into effects (n) values (%s)", [ctx.message.id])
-"""
 
 
 def _events(first, end):
@@ -59,7 +45,7 @@ def test_the_lost_effects_come_again_before_later_ones_of_their_key(postgresql_u
             "revoke execute on function pg_walfile_name, pg_control_checkpoint from public",
         ):
             sql(primary.url, text)
-        sql(prepared(primary.url.replace("//postgres@", "//app@")), "create table effects (place serial, n int)")
+        sql(prepared(primary.url.replace("//postgres@", "//app@")), "create table effects (n int, place serial)")
         publish(broker, _events(0, 5))
         standby = primary.copy("standby")
         hosts = ",".join(f"{server.address.host}:{server.address.port}" for server in (primary, standby))
