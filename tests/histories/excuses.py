@@ -33,7 +33,7 @@ class Excuse(Enum):
     RESTORED = "| A consumer's database is restored | Recent effects are lost."
     RESTORED_UNDER_OTHER_CODE = "Later effects are gone."
     RESET_BACKWARDS = "will be handled (not in the inbox)"
-    WAITING_REPEAT = "A repeat that is parked when a release turns the inbox on still runs, if its first run had no inbox."
+    WAITING_REPEAT = "A repeat that a release without an inbox has parked still runs when a later one turns the inbox on."
     """Only these two allow a repeat."""
 
 
@@ -122,8 +122,7 @@ def gets_an_inbox(world, consumer):
     parked = [
         world.ledger.events[one["id"]] for one in world.parked() if one["consumer"] in (consumer.full_name, consumer.group)
     ]
-    unrecorded = map(tuple, world.sql("stock", "select label, handler from effects where has_inbox = 0"))
-    _repeat(world, Excuse.WAITING_REPEAT, set(effects_of(parked, consumer.handlers)).intersection(unrecorded))
+    _repeat(world, Excuse.WAITING_REPEAT, set(effects_of(parked, consumer.handlers)).intersection(world.effects()))
 
 
 def _repeat(world, excuse, effects):

@@ -310,26 +310,30 @@ def test_what_was_parked_or_dead_without_an_inbox_runs_once_with_one(ends, effec
 
 
 @on_both_stores
-def test_without_an_inbox_a_parked_repeat_stays_handled_and_a_dead_one_can_be_redriven(ends):
+@pytest.mark.parametrize("fate", ["parked", "skipped", "dead"])
+@pytest.mark.parametrize("inbox", [False, True])
+def test_a_repeat_that_a_release_without_an_inbox_has_taken_runs_and_its_inbox_row_follows(ends, fate, inbox):
     def fail(order):
-        raise RetryAfter(3_600) if order.key == "p" else Permanent("no")
+        raise Permanent("no") if fate == "dead" else RetryAfter(3_600)
 
     ends.start()
-    ends.add("p1", "d1")
-    until(lambda: len(ends.effects()) == 2)
+    ends.add("a1")
+    until(ends.effects)
     with ends.stopped("stock"):
         ends("consumers", "reset", ends.name, "--to", "earliest", "--yes")
         ends.consume(inbox=False, before=fail)
-    until(lambda: ends.dead() and ends.sql("select 1 from {s}.parked"))
+    until(lambda: ends.dead() or ends.sql("select 1 from {s}.parked"))
+    if fate == "skipped":
+        ends("keys", "skip", "a", "--consumer", ends.name, "--yes")
     with ends.stopped("stock"):
-        ends.consume(inbox=False)
-    ends("dead", "redrive", "1", "--service", "stock", "--yes")
-    until(lambda: len(ends.effects()) == 3)
-    with ends.stopped("stock"):
-        ends.consume()
-    ends("keys", "retry", "p", "--consumer", ends.name, "--yes")
+        ends.consume(inbox=inbox)
+    if fate == "parked":
+        ends("keys", "retry", "a", "--consumer", ends.name, "--yes")
+    else:
+        ends("dead", "redrive", "1", "--service", "stock", "--yes")
     until(lambda: not ends.sql("select 1 from {s}.parked"))
-    assert sorted(ends.effects()) == ["d1", "d1", "p1"]
+    assert ends.effects() == ["a1", "a1"]
+    assert ends.sql("select id from {s}.inbox where state = 'p'") == [("a1",)], "else no purge removes it"
 
 
 @on_both_stores

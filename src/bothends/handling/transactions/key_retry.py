@@ -265,6 +265,10 @@ class KeyRetry(HandlerTransaction):
             raise Released("another worker has the key")
         if settled.removed:
             yield from self.inbox.remove(number, key, settled.removed, redriven=settled.redriven)
+        if not self.config.consumer.inbox:  # an earlier release may have left inbox rows, which parking has opened
+            done = [d.name for d, outcome in settled.outcomes if outcome not in (Outcome.PARKED, Outcome.DEAD) and _is_known(d)]
+            if done:
+                yield from self.inbox.take(number, done)
         if settled.postponed is not None:
             yield from self.inbox.postpone(number, settled.postponed)
         if settled.state is not None:

@@ -18,7 +18,6 @@ from bothends.handling.transactions.dead_topics import copy_of
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.replies import send_replies, store_replies
 from bothends.handling.transactions.sequences import OutOfTurn, record_versions
-from bothends.stores import repeats
 from bothends.stores.answered import note_dropped
 from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.stores.steps import Steps
@@ -53,17 +52,13 @@ class PendingWrites:
         inbox, consumer = config.store.inbox, config.consumer
         yield from inbox.park(config.number, (), [block for _, block in self.blocks])
         for dead, some in groupby(self.stored, key=itemgetter(1)):
-            pairs = [(delivery, stored) for delivery, _, stored in some]
-            messages = [stored for _, stored in pairs]
+            messages = [stored for _, _, stored in some]
             if dead:
                 yield from inbox.dead_letter(config.number, consumer.owner or "", messages)
                 if consumer.dead_letter_topic is not None:
                     yield from config.outbox.add([copy_of(config, stored) for stored in messages])
-            elif consumer.inbox:
-                yield from inbox.park(config.number, messages, ())
             else:
-                hashes = {delivery.name: delivery.hash for delivery, stored in pairs if stored.id}
-                yield from repeats.park(config.store, config.number, messages, hashes)
+                yield from inbox.park(config.number, messages, ())
         if consumer.inbox and (dropped := [one.name for one, _ in self.outcomes if one.dropped]):
             yield from note_dropped(config.store.admin, config.number, dropped)
         if consumer.sequenced:
