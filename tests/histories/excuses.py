@@ -33,7 +33,9 @@ class Excuse(Enum):
     RESTORED = "| A consumer's database is restored | Recent effects are lost."
     RESTORED_UNDER_OTHER_CODE = "Later effects are gone."
     RESET_BACKWARDS = "will be handled (not in the inbox)"
-    WAITING_REPEAT = "A repeat that a release without an inbox has parked still runs when a later one turns the inbox on."
+    WAITING_REPEAT = (
+        "A repeat that a release without an inbox has parked still runs, once, when a later one turns the inbox on."
+    )
     """Only these two allow a repeat."""
 
 

@@ -292,3 +292,14 @@ def test_large_messages_are_read_a_few_at_a_time(desk: Desk) -> None:
     assert [stored.id for stored in read] == ["0", "1", "2"]
     desk.declare(lambda event, ctx: desk.note(ctx))
     assert desk.retry_keys() == [(str(n), "processed") for n in range(5)]
+
+
+def test_an_id_that_was_parked_with_two_contents_without_an_inbox_is_a_conflict_with_one(desk: Desk) -> None:
+    def fail(event: Any, ctx: Any) -> None:
+        raise OSError
+
+    desk.declare(fail, inbox=False)
+    assert desk.deliver(desk.record("1"), desk.record("1"), desk.record("1", body=b'{"order":"o1","n":2}')) == ["parked"] * 3
+    desk.declare(lambda event, ctx: desk.note(ctx))
+    assert sorted(outcome for _, outcome in desk.retry_keys()) == ["conflict", "duplicate", "processed"]
+    assert (desk.effects(), desk.rows("reason", "dead_letters"), desk.rows("id", "parked")) == (["1"], [("conflict",)], [])

@@ -39,7 +39,7 @@ class Life(Runner):
 def live(desk: Desk, records: list[Any], worker: str) -> list[str] | None:
     """One process that reads the marks of dead ones and works; None where it died."""
     config = desk.new_config(desk.config.number, worker)
-    config.suspects.load(desk.run(desk.store.inbox.open_runs(config.number, worker)))
+    config.suspects.load(desk.run(config.open_runs()))
     runner = Life(config)
     deliveries = desk.read(*records)
     commands = Batch(config, deliveries).commands()
@@ -84,6 +84,14 @@ def test_a_killer_in_a_batch_is_found_alone_and_is_dead_after_three_deaths(desk:
     assert sorted(desk.effects(), key=int) == [str(n) for n in range(10) if n != 5]
     assert all(attempt == 1 for _, attempt in desk.attempts())
     assert desk.rows("id", "runs") == []
+
+
+def test_without_an_inbox_a_killer_is_found_although_an_earlier_release_has_handled_it(desk: Desk) -> None:
+    desk.declare(lambda event, ctx: desk.note(ctx))
+    record = desk.record("1")
+    desk.deliver(record)
+    desk.declare(lambda event, ctx: _die(ctx), inbox=False)
+    assert lives(desk, [record]) == (3, ["dead"])
 
 
 def test_crashes_none_never_gives_up(desk: Desk) -> None:

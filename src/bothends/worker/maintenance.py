@@ -179,7 +179,7 @@ class Maintenance:
         with self._monitor as in_flight:
             assignment = in_flight.unchecked()
         if assignment is not None:
-            self._config.suspects.load(self._ask(self._inbox.open_runs(self._number, self._config.worker)))
+            self._config.suspects.load(self._ask(self._config.open_runs()))
             with self._monitor as in_flight:
                 in_flight.checked(assignment)
             self._newer_at = 0.0

@@ -175,7 +175,7 @@ class ExploredIntake:
             random=lambda: 0.0,
         )
         self.ask(store.inbox.wake_schema(self.plan.number))
-        self.plan.suspects.load(self.ask(store.inbox.open_runs(self.plan.number, self.plan.worker)))
+        self.plan.suspects.load(self.ask(self.plan.open_runs()))
         self.runner: Runner | AsyncRunner = (AsyncRunner if consumer.is_async else Runner)(self.plan, resources=resources)
         self._most = min(TOGETHER_MAX, consumer.batch_max) if consumer.has_batch_handlers else 1
         self.waiting: deque[Record] = deque()

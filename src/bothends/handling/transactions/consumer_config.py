@@ -18,6 +18,8 @@ from bothends.stores.carried_over import Carried, id_name
 if TYPE_CHECKING:
     from bothends.service import Consumer
     from bothends.stores.contract import OutboxSteps
+    from bothends.stores.inbox_types import OpenRun
+    from bothends.stores.steps import Steps
 
 __all__ = ["ConsumerConfig"]
 
@@ -81,3 +83,8 @@ class ConsumerConfig:
     def retry(self) -> Retry:
         """The consumer's policy. With ``at_most_once`` no message runs a second time."""
         return _NO_RETRY if self.consumer.at_most_once else self.consumer.retry
+
+    def open_runs(self) -> Steps[list[OpenRun]]:
+        """Reads the start markers of other workers, for ``suspects``."""
+        inbox = self.store.inbox
+        return (inbox.open_runs if self.consumer.inbox else inbox.open_runs_without_inbox)(self.number, self.worker)

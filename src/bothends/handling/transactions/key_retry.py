@@ -182,19 +182,22 @@ class KeyRetry(HandlerTransaction):
         return False
 
     def _drop(self, delivery: Delivery, settled: _Settled) -> Commands[None]:
+        """Settles a message whose id the inbox has. Only one with the same content is a duplicate."""
         settled.removed.append(_position(delivery))
-        if not _is_known(delivery):  # it had no id when it was stored, and the inbox knows the one that it has now
-            known = yield from self.inbox.known(self.config.number, [delivery.name])
-            if any(row.hash != delivery.hash for row in known.values()):
-                self._store(
-                    delivery,
-                    Outcome.DEAD,
-                    settled,
-                    reason="no_id",
-                    fingerprint=fingerprint_of_reason("no_id"),
-                    error=f"the inbox has the id {delivery.name[1]!r} with another content: give this message another id",
-                )
-                return
+        known = yield from self.inbox.known(self.config.number, [delivery.name])
+        hashes = {row.hash for row in known.values() if row.hash or not _is_known(delivery)}  # ``inbox.add`` may store none
+        if delivery.hash and hashes - {delivery.hash}:
+            error = f"the inbox has the id {delivery.name[1]!r} with another content"
+            if _is_known(delivery):  # it was parked without an inbox
+                assert delivery.stored is not None
+                outcome, reason = Outcome.CONFLICT, "conflict"
+                fingerprint = fingerprint_of_reason(reason, delivery.stored.type)
+            else:
+                outcome, reason, fingerprint = Outcome.DEAD, "no_id", fingerprint_of_reason("no_id")
+                error += ": give this message another id"
+            self._store(delivery, outcome, settled, reason=reason, fingerprint=fingerprint, error=error)
+            return
+        if not _is_known(delivery):
             settled.redriven += _letters(delivery)
         settled.outcomes.append((delivery, Outcome.DUPLICATE))
 

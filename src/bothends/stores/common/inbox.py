@@ -232,12 +232,23 @@ class InboxSteps(ParkingSteps):
         """Alone. Returns up to 10,000 markers of other workers that are neither closed nor voided. Deletes markers that say
         nothing any more: those whose messages are all in the inbox and not parked, except markers with ``alone``, and those
         older than seven days."""
+        return self._open_runs(
+            consumer,
+            worker,
+            "(not r.alone or r.voided) and not exists (select 1 from {pairs:r.messages} m where not exists ("
+            "select 1 from {s}.inbox i where i.consumer = r.consumer and i.source = m.source and i.id = m.id "
+            "and i.state <> 'k'))",
+        )
+
+    def open_runs_without_inbox(self, consumer: int, worker: str) -> Steps[list[OpenRun]]:
+        """Like ``open_runs``, for a consumer without an inbox. The rows that an earlier release has left say nothing about
+        its runs."""
+        return self._open_runs(consumer, worker, "false")
+
+    def _open_runs(self, consumer: int, worker: str, is_done: str) -> Steps[list[OpenRun]]:
         yield self._texts.change(
             "delete from {s}.runs where id in (select id from {s}.runs r "
-            "where r.consumer = :consumer and r.worker <> :worker and (r.opened < {ago:week_s} "
-            "or (not r.alone or r.voided) and not exists (select 1 from {pairs:r.messages} m where not exists ("
-            "select 1 from {s}.inbox i where i.consumer = r.consumer and i.source = m.source and i.id = m.id "
-            "and i.state <> 'k'))) {skip})",
+            f"where r.consumer = :consumer and r.worker <> :worker and (r.opened < {{ago:week_s}} or {is_done}) {{skip}})",
             consumer=consumer,
             worker=worker,
             week_s=7 * 86_400.0,

@@ -141,8 +141,8 @@ class ParkingSteps(ABC):
         return [StoredMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]
 
     def take(self, consumer: int, names: Sequence[Name]) -> Steps[set[Name]]:
-        """Inside, before their handlers run. Sets inbox rows from ``k`` (parked) to ``p`` (processed), and returns those that
-        it changed: the others were handled meanwhile."""
+        """Inside, with their handlers. Sets inbox rows from ``k`` (parked) to ``p`` (processed), and returns those that it
+        changed: the others were handled meanwhile, or have no row."""
         result = yield self._texts.sql(
             "update {s}.inbox set state = 'p', changed_at = {now} where consumer = :consumer and state = 'k' and "
             "(id, source) in {names} returning source, id",

@@ -120,6 +120,7 @@ class InboxConformance(Bench):
         (found,) = work.do(inbox.open_runs(consumer, "w2"))
         assert (found.id, found.worker, found.alone, found.crashes) == (marker, "w1", True, 1)
         assert work.do(inbox.open_runs(consumer, "w1")) == []
+        assert [run.id for run in work.do(inbox.open_runs_without_inbox(consumer, "w2"))] == [marker]
         work.do(inbox.void("w1", [marker]))
         assert work.do(inbox.open_runs(consumer, "w2")) == []
         work.do(inbox.unmark_start([marker]))
