@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 
-from bothends import Retry
+from bothends import Retry, RetryAfter
 from bothends.admin import health, status
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.capacity import Room
+from bothends.testing.clock import earlier
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.looking import assigned, paused, unacknowledged
@@ -38,7 +39,7 @@ def test_a_consumer_pauses_while_too_much_is_parked_and_goes_on_by_itself(
 
     def handler(event: Any, ctx: Any) -> None:
         if broken[0]:
-            raise ValueError("not yet")
+            raise RetryAfter(3_600)
         desk.note(ctx)
 
     def findings() -> list[str]:
@@ -46,8 +47,13 @@ def test_a_consumer_pauses_while_too_much_is_parked_and_goes_on_by_itself(
         [mine] = [row for row in rows if row["consumer"] == desk.consumer.name]
         return [finding.what for finding in health.of_consumer(mine) if "takes in nothing new" in finding.what]
 
+    def make_retries_due() -> None:
+        desk.connection.begin()
+        desk.run(earlier(desk.store, "blocked_keys", ["next_at"], 7_200))
+        desk.connection.commit()
+
     caplog.set_level(logging.INFO)
-    desk.declare(handler, retry=Retry(attempts=None, first_s=0.05, cap_s=0.2), concurrency=1)
+    desk.declare(handler, retry=Retry(attempts=None), concurrency=1)
     publish(broker, desk, [(str(n), f"k{n}") for n in range(25)])
     with working(desk, broker, room=room) as worker:
         until(lambda: assigned(worker) == paused(worker) != set())
@@ -56,11 +62,13 @@ def test_a_consumer_pauses_while_too_much_is_parked_and_goes_on_by_itself(
         taken = len(desk.rows("id", "parked"))
         until(lambda: lag(desk, broker) == 25 - taken)
         publish(broker, desk, [(str(n), f"k{n}") for n in range(25, 60)])
-        tried = max(attempts for (attempts,) in desk.rows("attempts", "parked"))
-        until(lambda: min(attempts for (attempts,) in desk.rows("attempts", "parked")) > tried + 1)
+        for tried in (2, 3):
+            make_retries_due()
+            until(lambda tried=tried: set(desk.rows("attempts", "parked")) == {(tried,)})
         assert (lag(desk, broker), len(desk.rows("id", "parked"))) == (60 - taken, taken), "nothing comes in"
 
         broken[0] = False
+        make_retries_due()
         until(lambda: lag(desk, broker) == 0 and not desk.rows("id", "parked"))
         assert not paused(worker)
         assert not findings()
