@@ -77,6 +77,21 @@ def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.Monkey
     broker.close()
 
 
+def test_retries_that_are_always_due_leave_records_a_turn_each_second() -> None:
+    flight = InFlight(1, 1)
+    flight.assign([A])
+    flight.checked(flight.unchecked())
+    records = [Record(RecordPosition("t", 0, offset), None, b"{}", (), 0) for offset in range(2)]
+    flight.take_in(records, [None, None])
+    turns = ""
+    for turn in range(8):
+        flight.take_in_key(Lease(OrderingKey("t", True, b"%d" % turn), "retrying", 1))
+        work = flight.hand_out(0, 1, turn * 0.4)
+        turns += "k" if work.lease else "r"
+        flight.settle(work, work.items, (turn + 1) * 0.4)
+    assert turns == "kkkrkkkr"
+
+
 def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed() -> None:
     """Otherwise the lease of a job's next run would end while it runs, and a second worker would start it too."""
     flight = InFlight(1, 1)

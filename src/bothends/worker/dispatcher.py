@@ -14,6 +14,8 @@ __all__ = ["Dispatcher"]
 
 _TURN_S = 0.1
 """Seconds for which one partition's records run while those of other partitions wait."""
+_RETRIES_S = 1.0
+"""Seconds for which retries begin while records wait. Keys that fail for ever may always be due."""
 
 
 class Dispatcher:
@@ -24,7 +26,9 @@ class Dispatcher:
 
     def __init__(self) -> None:
         self.leases: deque[Lease] = deque()
-        """The keys whose retry is due. They go before all records."""
+        """The keys whose retry is due. They go before the records, unless those have waited too long for a turn."""
+        self._passed_over_s: float | None = None
+        """Since when retries have gone before records that could have run."""
         self._queue: OrderedDict[Item, DispatchKey | Item] = OrderedDict()
         """Each record with its key. One without a key is its own."""
         self._running: set[Item] = set()
@@ -51,17 +55,25 @@ class Dispatcher:
         for item in [item for item in self._queue if gone(item) and item not in self._running]:
             del self._queue[item]
 
-    def next_lease(self) -> Lease | None:
-        """Takes the first lease of whose key nothing runs. Call ``hold`` for it."""
+    def next_lease(self, now_s: float) -> Lease | None:
+        """Takes the first lease of whose key nothing runs, unless it is the records' turn. Call ``hold`` for it."""
         lease = next((lease for lease in self.leases if _key_of(lease) not in self._held), None)
-        if lease is not None:
-            self.leases.remove(lease)
+        if lease is None:
+            return None
+        if next(self._ready(), None) is None:
+            self._passed_over_s = None
+        elif self._passed_over_s is None:
+            self._passed_over_s = now_s
+        elif now_s - self._passed_over_s > _RETRIES_S:
+            return None
+        self.leases.remove(lease)
         return lease
 
     def next_records(self, most: int, now_s: float, free: int, soon_done: Callable[[int], bool]) -> list[Item]:
         """Returns at most ``most`` records for one of ``free`` threads. Call ``hold`` for them.
 
         The thread gets its share of the keys, and leaves the others to the other threads, unless all is ``soon_done``."""
+        self._passed_over_s = None
         self._take_turns(now_s)
         found = list(islice(self._ready(), most * free))
         if free > 1 and not soon_done(len(found)):

@@ -275,7 +275,7 @@ class InFlight:
         free = self._free()
         if free[:1] != [index]:
             return None
-        if lease := self._dispatcher.next_lease():
+        if lease := self._dispatcher.next_lease(now_s):
             thread.work = Work(index, lease=lease)
         elif items := self._dispatcher.next_records(most, now_s, len(free), self._width.soon_done):
             thread.work = Work(index, items, assignments=frozenset(map(_ASSIGNMENT, items)))
