@@ -28,6 +28,7 @@ class Excuse(Enum):
     SKIPPED = "skipped, and never handled"
     DISCARDED = "Close dead letters: their messages will not be handled"
     DISMISSED = "Give up a consumer's missing events and manifests"
+    BEFORE_A_DISMISSAL = "*Verified from* moves behind a dismissed manifest"
     NOT_KEPT = "Without that option, bothends is only as durable as your broker."
     NOT_VERIFIED = "A consumer with `inbox=False`, `at_most_once=True` or `format=` answers for nothing"
     RESTORED = "| A consumer's database is restored | Recent effects are lost."
@@ -45,6 +46,7 @@ STILL_CLAIMED = {
     Excuse.BEFORE_ITS_INBOX,
     Excuse.PURGED,
     Excuse.DISMISSED,
+    Excuse.BEFORE_A_DISMISSAL,
     Excuse.NOT_KEPT,
     Excuse.NOT_VERIFIED,
     Excuse.RESTORED,
@@ -72,6 +74,9 @@ def standing(world, *, has_worked=False):
     for consumer in release.consumers:
         earlier = [one for one in lost if one.published_s < world.ledger.inbox_on_s.get(consumer.first_name, 0)]
         _give_up(world, Excuse.BEFORE_ITS_INBOX, effects_of(earlier, consumer.handlers))
+        for topic, until_s in world.ledger.dismissed_s[consumer.first_name].items():
+            earlier = [one for one in lost if one.topic == topic and one.published_s <= until_s]
+            _give_up(world, Excuse.BEFORE_A_DISMISSAL, effects_of(earlier, consumer.handlers))
         if not consumer.verifies:
             for handler in world.ledger.has_had[consumer.first_name]:
                 left_s = math.inf if handler in consumer.handlers else world.ledger.moved_s.get(handler, 0)
@@ -150,8 +155,10 @@ def discarded(world, consumer, event):
     world.ledger.given_up |= {one: Excuse.DISCARDED for one in effects_of([event], consumer.handlers) if one not in there}
 
 
-def dismissed(world, consumer, named):
-    """``named`` are the events that `missing list` showed, by their ids or by their missing manifests."""
+def dismissed(world, consumer, named, topics):
+    """``named`` are the events that `missing list` showed, by their ids or by their missing manifests. Those were in
+    ``topics``."""
+    world.ledger.dismissed_s[consumer.first_name] |= dict.fromkeys(topics, time.time())
     _give_up(world, Excuse.DISMISSED, effects_of(named, consumer.handlers))
 
 

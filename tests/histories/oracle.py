@@ -50,6 +50,10 @@ class Look:
                 events += [one for one in lost if not (beyond_repair and one.can_be_resent())]
         return events
 
+    def lack_manifests(self, consumer):
+        """Returns the topics of which the consumer misses manifests."""
+        return [entry["topic"] for entry in self._verified(consumer) if entry["manifests_missing"]]
+
     def shown(self):
         """Returns the effects whose events are dead letters, or are named as missing."""
         found = []

@@ -17,6 +17,8 @@ FOUND = [
     "log switch_inbox resend retried_events restore_producer switch_inbox",
     "queues retried_events take_backup move_handler_to_new_consumer restore_consumer skip move_handler",
     "queues move_handler_to_new_consumer restore_consumer restore_producer move_handler",
+    "log restore_producer restore_consumer restore_producer lose_events_and_manifests lose_events_and_manifests",
+    "log move_handler_to_new_consumer pause lose_events_and_manifests dismiss retention_strikes",
 ]
 
 

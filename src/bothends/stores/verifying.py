@@ -249,11 +249,12 @@ def _new_source(
 
 def _advanced(was: Source, manifest: Manifest, until: float) -> Source | None:
     """Returns the row after this manifest, or None for a copy."""
-    if (gaps := filled(was.gaps, manifest.number)) != was.gaps:
-        return was._replace(gaps=gaps)
-    if manifest.number <= was.number and (manifest.again or manifest.until <= was.stated):
+    gaps, is_old = was.gaps, manifest.again or manifest.until <= was.stated
+    if is_old and (left := filled(gaps, manifest.number)) != gaps:
+        return was._replace(gaps=left)
+    if is_old and manifest.number <= was.number:
         return None
-    # An old number with a later time: the producer's file was restored, and counts on from there.
+    # An old number with a later time fills no gap: the producer's file was restored, and counts on from there.
     if manifest.number > was.number + 1:
         gaps = opened(gaps, Gap(was.number + 1, manifest.number - 1, was.until))
     return was._replace(number=manifest.number, gaps=gaps, until=until, stated=manifest.until, ended=manifest.last)

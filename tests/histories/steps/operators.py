@@ -88,9 +88,10 @@ def skip(world):
 @step
 def dismiss(world):
     consumer = _chosen(world)
-    named = oracle.Look(world, world.missing()).named(consumer)
+    look = oracle.Look(world, world.missing())
+    named, topics = look.named(consumer), look.lack_manifests(consumer)
     if world.change("missing", "dismiss", consumer.full_name):
-        excuses.dismissed(world, consumer, named)
+        excuses.dismissed(world, consumer, named, topics)
 
 
 @step(in_triples=True)
