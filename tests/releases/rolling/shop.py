@@ -21,6 +21,8 @@ CODE = "old" if Path(bothends.__file__).is_relative_to(os.environ["SHOP_OLD_TREE
 NAME, DATABASE = os.environ["SHOP_NAME"], os.environ["BOTHENDS_DATABASE_URL"]
 ON_SQLITE = DATABASE.startswith("sqlite")
 PAUSE_S = 0.05
+AHEAD_MAX = 30
+"""Unbooked orders of the accounts that never jam, at which producers wait. Else a slow machine falls ever further behind."""
 
 
 @event("order.placed", key="account", topic=f"{NAME}.charge")
@@ -108,6 +110,15 @@ def connect():
     return psycopg.connect(DATABASE)
 
 
+def ahead(db):
+    [(count,)] = db.execute(
+        "select (select count(*) from orders where account % 3 = 2 and value = '') "
+        "- (select count(*) from ledger where account % 3 = 2)"
+    ).fetchall()
+    db.commit()
+    return count
+
+
 def produce():
     """Old and new producers order for the same accounts. An account's row lock gives its orders their sequence."""
     with closing(connect()) as db:
@@ -130,6 +141,8 @@ def produce():
             shop.outbox.add(db, Ordered(account, number, declined, {"tax": 0.19, "façon": 1.0}))
             db.commit()
             time.sleep(PAUSE_S)
+            while ahead(db) >= AHEAD_MAX:
+                time.sleep(PAUSE_S)
 
 
 if __name__ == "__main__":
