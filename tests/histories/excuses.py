@@ -155,10 +155,10 @@ def discarded(world, consumer, event):
     world.ledger.given_up |= {one: Excuse.DISCARDED for one in effects_of([event], consumer.handlers) if one not in there}
 
 
-def dismissed(world, consumer, named, topics):
-    """``named`` are the events that `missing list` showed, by their ids or by their missing manifests. Those were in
-    ``topics``."""
-    world.ledger.dismissed_s[consumer.first_name] |= dict.fromkeys(topics, time.time())
+def dismissed(world, consumer, named, verified_from):
+    """``named`` are the events that `missing list` showed, by their ids or by their missing manifests. ``verified_from`` is
+    what it shows now for the topics of those."""
+    world.ledger.dismissed_s[consumer.first_name] |= verified_from
     _give_up(world, Excuse.DISMISSED, effects_of(named, consumer.handlers))
 
 

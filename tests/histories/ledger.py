@@ -45,7 +45,7 @@ class Ledger:
         self.decided = {}
         """By effect, the consumer in which the operator has redriven it as ``maybe_handled``. No other one can know of that."""
         self.dismissed_s = defaultdict(dict)
-        """By consumer and topic, when a manifest was last dismissed."""
+        """By consumer and topic, up to when the dismissal of a manifest has given up lost events."""
         self.added_s = {}
         self.moved_s = {}
         """By handler, when a release last added it, and when one last gave it to another consumer."""

@@ -54,6 +54,11 @@ class Look:
         """Returns the topics of which the consumer misses manifests."""
         return [entry["topic"] for entry in self._verified(consumer) if entry["manifests_missing"]]
 
+    def verified_from(self, consumer, topics):
+        """Returns by topic the time from which the consumer verifies it. A relay takes a while to note an event."""
+        entries = [entry for entry in self._verified(consumer) if entry["topic"] in topics]
+        return {entry["topic"]: _seconds(entry["since"]) + self._world.ground.settle_s / 2 for entry in entries}
+
     def shown(self):
         """Returns the effects whose events are dead letters, or are named as missing."""
         found = []

@@ -91,7 +91,7 @@ def dismiss(world):
     look = oracle.Look(world, world.missing())
     named, topics = look.named(consumer), look.lack_manifests(consumer)
     if world.change("missing", "dismiss", consumer.full_name):
-        excuses.dismissed(world, consumer, named, topics)
+        excuses.dismissed(world, consumer, named, oracle.Look(world, world.missing()).verified_from(consumer, topics))
 
 
 @step(in_triples=True)
