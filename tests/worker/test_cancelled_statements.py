@@ -364,6 +364,47 @@ async def test_a_handler_that_loses_its_connection_by_cancelling_a_statement_spe
 
 
 @POSTGRESQL
+@pytest.mark.parametrize("then", ["returns", "goes on"])
+async def test_a_statement_that_never_survives_its_one_cancellation_spends_an_attempt(desk, then, monkeypatch):
+    """psycopg also gives the connection up if the statement is still running 5 s after a request to cancel it."""
+
+    async def handler(event, ctx):
+        async def end_the_session(**_):
+            desk.sql("select pg_terminate_backend(:pid::int)", pid=ctx.connection.info.backend_pid)
+
+        monkeypatch.setattr(ctx.connection, "cancel_safe", end_the_session)
+        with suppress(Exception):
+            async with asyncio.timeout(0):
+                await ctx.connection.execute(f"select pg_sleep({HANG_S})")
+        if then == "goes on":
+            await ctx.connection.execute("select 1")
+
+    desk.declare(handler)
+    assert (await until_done(desk, is_async=True))[0] == "parked"
+    assert desk.rows("attempts, reason", "parked") == [(1, "swallowed_error")]
+
+
+@POSTGRESQL
+@pytest.mark.parametrize("then", ["returns", "begins", "reads"])
+async def test_effects_that_outlast_the_servers_idle_session_timeout_spend_an_attempt(desk, then):
+    def handler(event, ctx):
+        with ctx.reading() as connection:
+            pid = connection.info.backend_pid
+            connection.execute("rollback")  # or the setting, which stands for one of the role, would be undone
+            connection.execute("set idle_session_timeout = 50")
+        until(lambda: session_is_over(desk, pid))
+        if then == "begins":
+            ctx.begin()
+        elif then == "reads":
+            with ctx.reading():
+                pass
+
+    desk.declare(handler, effects=True)
+    assert (await until_done(desk, is_async=False))[0] == "parked"
+    assert desk.rows("attempts, reason", "parked") == [(1, "handler_timeout")]
+
+
+@POSTGRESQL
 @pytest.mark.parametrize("by", ["timeout_s", "asyncio", "anyio", "anyio, and goes on"])
 async def test_a_statement_that_is_cancelled_while_the_database_is_away_costs_no_attempt(desk, by):
     parts, loop, attempts = urlsplit(desk.store.url), asyncio.get_running_loop(), []

@@ -46,6 +46,7 @@ from bothends.handling.transactions.verdict import (
     is_cut_off,
     may_be_excused,
     verdict,
+    verdict_after_effects,
     verdict_at_commit,
     verdict_at_end,
 )
@@ -345,7 +346,12 @@ class HandlerTransaction(ABC):
         try:
             called = yield from self._call([delivery], enter)
             if not called.begun:
-                yield from enter(delivery)
+                try:
+                    yield from enter(delivery)
+                except StoreUnavailable as error:
+                    if (found := verdict_after_effects(error, self._silence())) is error:
+                        raise
+                    raise found from error
         except Superseded:
             yield Control.ROLLBACK
             yield from self._settle_only(delivery)

@@ -41,6 +41,7 @@ __all__ = [
     "is_cut_off",
     "may_be_excused",
     "verdict",
+    "verdict_after_effects",
     "verdict_at_commit",
     "verdict_at_end",
 ]
@@ -53,8 +54,8 @@ not the worker's."""
 _SESSION_ENDED = (None, "57P01")
 """SQLSTATEs of a session that was ended from outside. The driver does not always get to read the reason."""
 _ENDINGS = (StoreFault.UNAVAILABLE, StoreFault.TIMED_OUT)
-_TOO_SLOW = ("25P03", "25P04")
-"""SQLSTATEs of a session that the server has ended because its transaction was silent, or ran too long."""
+_TOO_SLOW = ("25P03", "25P04", "57P05")
+"""SQLSTATEs of a session that the server has ended because it was silent, or its transaction ran too long."""
 
 
 class Silence(enum.Enum):
@@ -156,10 +157,15 @@ def _own_loss(run: HandlerResult) -> BaseException | None:
         return None
     if not (error is None or isinstance(error, StoreUnavailable) or _says_over(error) or fault_within(error) in _ENDINGS):
         return None
-    if is_cancelled_twice(raised):  # after a single cancellation, only a silent database loses the connection
+    if is_cancelled_twice(raised):
         return SwallowedError(
             "the handler went on after it had cancelled a statement, which had closed its connection; let the error out, or "
             "use asyncio.timeout and a savepoint (anyio's cancel scopes close the connection)"
+        )
+    if isinstance(raised, CancelledError):
+        return SwallowedError(
+            "the handler went on after it had cancelled a statement, which did not end as it should, so its connection was "
+            "closed; find out why the statement goes on, or why requests to cancel it do not reach the database"
         )
     return raised if sqlstate_of(raised) in _TOO_SLOW else None
 
@@ -195,6 +201,13 @@ def verdict_at_end(error: BaseException, silence: Silence) -> BaseException:
     if fault is StoreFault.TIMED_OUT:
         return _timed_out(error, silence, Unattributed)
     return Unattributed(error)
+
+
+def verdict_after_effects(error: StoreUnavailable, silence: Silence) -> BaseException:
+    """Returns what it means that no transaction can begin after a handler has returned without ``ctx.begin()``. If the server
+    has ended the session for being idle meanwhile, it would do so in every run."""
+    cause = error.__cause__
+    return _timed_out(cause, silence, Unattributed) if cause is not None and sqlstate_of(cause) in _TOO_SLOW else error
 
 
 def verdict_at_commit(error: BaseException, silence: Silence) -> BaseException:
