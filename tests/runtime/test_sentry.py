@@ -253,6 +253,7 @@ def test_a_task_of_django_has_its_own_name_and_user(tmp_path):
 
             @task
             def refund():
+                Effect.objects.count()  # Sentry 3 names a scope after each span that has no parent
                 raise Permanent("no such card")
             """,
         )

@@ -50,6 +50,7 @@ class Scopes(NamedTuple):
 
     isolation: Any
     current: Any
+    name: str
 
 
 class Sentry(NamedTuple):
@@ -67,7 +68,7 @@ class Sentry(NamedTuple):
         for tag in known.keys() & _TAGS:
             isolation.set_tag(f"bothends.{tag}", known[tag])
         isolation.add_event_processor(_Run(hiding))
-        return Scopes(isolation, current)
+        return Scopes(isolation, current, name)
 
     def enter(self, scopes: Scopes) -> None:
         """Makes these the scopes of the current ``contextvars`` context, for good."""
@@ -76,8 +77,10 @@ class Sentry(NamedTuple):
 
     def dead(self, scopes: Scopes, reason: str, error: BaseException | str, group: str) -> None:
         """Reports a dead letter. Those without a traceback are one issue if they have the same ``group``."""
-        context = copy_context()
-        context.run(self.enter, scopes)
+        context, current = copy_context(), scopes.current.fork()
+        named = {"transaction": scopes.name, "transaction_info": {"source": "task"}}
+        current.add_event_processor(lambda event, _: event | named)  # each span without a parent has renamed the scope
+        context.run(self.enter, scopes._replace(current=current))
         more: dict[str, object] = {"tags": {"bothends.dead": reason}}
         if isinstance(error, str) or error.__traceback__ is None:
             more["fingerprint"] = ["bothends", group]
