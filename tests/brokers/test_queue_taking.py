@@ -229,3 +229,17 @@ def test_retries_that_are_always_due_leave_room_for_more_and_more_new_messages()
         in_flight.acknowledge()
         batches += [len(work.items)] if work.items else []
     assert batches == [1, 2, 3]
+
+
+def test_gap_patience_does_not_run_out_while_a_retry_keeps_the_worker_from_asking():
+    """The missing version may be in the queue, and a key whose patience is over would run before it."""
+    in_flight = worker_with(1)
+    for key in (b"a", b"b"):
+        in_flight.take_in_key(Lease(OrderingKey("t", True, key), "retrying", 1))
+    first = in_flight.hand_out(0, 1, 0.0)
+    assert (in_flight.room(0.0), in_flight.stays_behind()) == (1, False)  # retries that are always due are no backlog
+    in_flight.settle(first, [], 0.0)
+    last = in_flight.hand_out(0, 1, 0.0)
+    assert (in_flight.room(0.0), in_flight.stays_behind()) == (0, True)
+    in_flight.settle(last, [], 600.0)
+    assert (in_flight.room(600.0), in_flight.stays_behind()) == (1, False)

@@ -427,9 +427,10 @@ class InFlight:
 
     def stays_behind(self) -> bool:
         """Returns whether records have waited for a thread all the time since the last call. The backlog of slow handlers
-        waits in its queue, so there it counts that no thread is free."""
+        waits in its queue, so there it counts that no thread is free, unless ``room`` asks between retries and gets nothing."""
         was, self._behind = self._behind, self._dispatcher.waiting > 0
-        return (was and self._behind) or (self._demand is not None and len(self) > 0 and not self._idle())
+        is_busy = not self._idle() and (len(self) > 0 or not self._dispatcher.leases)
+        return (was and self._behind) or (self._demand is not None and is_busy)
 
     def room_for_keys(self) -> int:
         """Returns how many more keys may be leased now."""
