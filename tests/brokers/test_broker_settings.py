@@ -3,6 +3,7 @@
 from contextlib import closing, suppress
 
 import pytest
+from confluent_kafka import Consumer, KafkaError, Message
 from confluent_kafka.cimpl import NewTopic
 from pika.exceptions import ChannelClosedByBroker
 
@@ -56,6 +57,19 @@ def test_a_note_above_offset_metadata_max_bytes_stops_the_worker(kafka, topic, m
     reader = Reader(kafka, f"{topic}-g", topic, database=DatabaseId("1", "x" * 5_000))
     with closing(reader), pytest.raises(ConfigError, match=r"offset.metadata.max.bytes"):
         reader.read(1)
+
+
+def test_a_group_that_has_group_max_size_members_is_an_outage_that_names_the_setting(kafka, topic, monkeypatch):
+    """The setting needs a restart of the server, so the client is made to tell what it tells of any refused join."""
+
+    class Refused(Consumer):
+        def poll(self, _):
+            return Message(error=KafkaError(KafkaError.GROUP_MAX_SIZE_REACHED))
+
+    monkeypatch.setattr("bothends.brokers.kafka.subscription.Consumer", Refused)
+    with closing(Reader(kafka, f"{topic}-g", topic)) as reader, pytest.raises(PublishError) as raised:
+        reader.subscription.poll(1, 0.0)
+    assert (raised.value.blame, "raise the server's group.max.size" in str(raised.value)) == (Blame.BROKER, True)
 
 
 # RabbitMQ
