@@ -51,14 +51,16 @@ class Shelf:
             )
         return int(found[0][0])
 
-    def inbox(self, id_: str, state: str, *, consumer: str = "inventory.stock", age_s: float = 0.0) -> None:
+    def inbox(
+        self, id_: str, state: str, *, consumer: str = "inventory.stock", age_s: float = 0.0, body: bytes | None = b"{}"
+    ) -> None:
         self.sql(
             "insert into {s}.inbox (consumer, source, id, state, hash, changed_at) "
             "values (:consumer, 'orders', :id, :state, :hash, {ago:age_s})",
             consumer=self.consumer(consumer),
             id=id_,
             state=state,
-            hash=content_hash(b"{}"),
+            hash=content_hash(body),
             age_s=age_s,
         )
 
@@ -85,7 +87,7 @@ class Shelf:
     ) -> int:
         """An open dead letter with its inbox row; its number."""
         if inbox is not None:
-            self.inbox(id_, inbox, consumer=consumer)
+            self.inbox(id_, inbox, consumer=consumer, body=body)
         found = self.sql(
             """insert into {s}.dead_letters (consumer, owner, reason, fingerprint, error, source, message_id, type, hash,
                    topic, record_log, record_partition, record_offset, keyed, key, record_key, position, body, headers,

@@ -145,3 +145,11 @@ def test_a_redrive_of_all_dead_events_leaves_one_that_a_relay_has_yet_to_discard
     assert shelf.sql("select owner_request from {s}.held order by seq") == [("discard",), ("retry",)]
     assert (done["total"], done["more"]) == (1, False)
     assert bothends.json("dead", "redrive", "1", "--outbox", "--yes")["requested"] == 1
+
+
+def test_the_dry_run_refuses_the_copy_of_a_dead_letter_that_ran_without_its_inbox_row(bothends, shelf):
+    shelf.inbox("m1", "d")
+    first, copy = (shelf.letter("m1", None, inbox=None) for _ in range(2))
+    shelf.sql("update {s}.dead_letters set state = 'done', redrives = 1 where id = :id", id=first)
+    preview = bothends.json("dead", "redrive", str(copy), "--dry-run")
+    assert (preview["ready"], preview["refused_ids"]) == (0, [copy])

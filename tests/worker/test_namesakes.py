@@ -116,3 +116,23 @@ def test_a_copy_of_a_dead_letter_stays_a_duplicate(desk, release):
     assert desk.deliver(copy, desk.record("1", "other")) == ["dead", "dead"]
     ran = release(inbox=True)
     assert (retry_the_original(desk), ran) == ([("1", "duplicate")], [])
+
+
+@pytest.mark.parametrize("inbox", [True, False])
+def test_of_two_dead_contents_neither_is_closed_as_done_without_a_run(desk, release, inbox):
+    def redriving(position):
+        [letter] = desk.rows("id", "dead_letters")[position]
+        return in_transaction(desk.connection, partial(redrive, desk.store.admin, letter, Actor("ann")))
+
+    release(inbox=True, original=Permanent("no"))
+    assert desk.deliver(desk.record("1", "original")) == ["dead"]
+    release(inbox=False, other=Permanent("no"))
+    assert desk.deliver(desk.record("1", "other")) == ["dead"]
+    ran = release(inbox=inbox)
+    with pytest.raises(Refused, match="redrive or discard that one first"):
+        redriving(1)
+    redriving(0)
+    desk.retry_keys()
+    with pytest.raises(Refused, match="was processed with other content"):
+        redriving(1)
+    assert ran == ["original"]

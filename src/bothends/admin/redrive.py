@@ -40,10 +40,25 @@ REFUSABLE = ("conflict", "outcome_unknown")
 """Reasons for which a redrive without decisions may be refused."""
 _UNKNOWN = ("unknown", "in_progress")
 _EFFECTS = "consumer = :consumer and message_id = :id and source = :source"
-_COPIES = f"""select d.id from {{s}}.dead_letters d where {_EFFECTS} and state in ('redriven', 'done') and redrives > 0
-    and hash = (select hash from {{s}}.dead_letters where id = :letter)
-    and hash <> (select hash from {{s}}.inbox where {INBOX} and state in ('d', 'x'))"""
-"""Redriven copies of a dead letter whose inbox row belongs to another content, and so does not tell that they have run."""
+_HASH = "(select hash from {s}.dead_letters where id = :letter)"
+_NAMESAKES = f"""select 'copy', d.id from {{s}}.dead_letters d where {_EFFECTS} and state in ('redriven', 'done')
+        and redrives > 0 and hash = {_HASH} and hash <> (select hash from {{s}}.inbox where {INBOX} and state in ('d', 'x'))
+    union all select 'dead', d.id from {{s}}.dead_letters d where {_EFFECTS} and state = 'open' and reason <> 'conflict'
+        and hash <> {_HASH} and hash = (select hash from {{s}}.inbox where {INBOX} and state = 'd')
+    union all select 'processed', null from {{s}}.inbox where {INBOX} and state = 'p' and hash <> {_HASH}
+        and length(hash) > 0 and length({_HASH}) > 0
+    union all select 'waiting', null from {{s}}.parked where {INBOX}
+        and body <> (select body from {{s}}.dead_letters where id = :letter)
+        and exists (select 1 from {{s}}.inbox where {INBOX} and state = 'k')
+    order by 1 limit 1"""
+"""What stands against a redrive if the dead letter's inbox row belongs to another content, and so tells nothing of its runs."""
+_AGAINST = {
+    "copy": "dead letter {letter} is a copy of dead letter {other}, which was redriven already; discard this one",
+    "dead": "dead letter {letter}: {id} is dead letter {other} too, with other content; redrive or discard that one first",
+    "processed": "dead letter {letter} is a conflict: {id} was processed with other content. Discard it, or have its producer "
+    "send the second fact under an id of its own",
+    "waiting": "dead letter {letter}: {id} waits for its run already, with another body; redrive this one if that fails",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,10 +135,7 @@ def redrive(admin: AdminSteps, letter_id: int, actor: Actor, decisions: Mapping[
 def refusal(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decision], lock: str = "") -> Steps[str | None]:
     """Returns why the dead letter cannot be redriven with these decisions, or None. It only reads, so previews call it too."""
     if letter.reason == "conflict":
-        return (
-            f"dead letter {letter.id} is a conflict: {letter.message_id} was processed with other content. Discard it, "
-            f"or have its producer send the second fact under an id of its own"
-        )
+        return _AGAINST["processed"].format(letter=letter.id, id=letter.message_id)
     if decisions or letter.reason == "outcome_unknown":
         found = yield admin.sql(f"select name, state, decided_by from {{s}}.effects where {_EFFECTS} {lock}", **letter.inbox)
         undecided = sorted({name for name, state, _ in found.rows if state in _UNKNOWN} - set(decisions))
@@ -138,19 +150,8 @@ def refusal(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decis
                 state in (*_UNKNOWN, "not_sent") or by == made.verdict == "done" for one, state, by in found.rows if one == name
             ):
                 return f"dead letter {letter.id} has no open effect {name!r}; `bothends dead show {letter.id}` lists them"
-    other = yield admin.sql(
-        f"select null from {{s}}.parked where {INBOX} and body <> (select body from {{s}}.dead_letters where id = :letter) "
-        f"and exists (select 1 from {{s}}.inbox where {INBOX} and state = 'k') union all {_COPIES} limit 1",
-        **letter.inbox,
-        letter=letter.id,
-    )
-    if other.rows and (copy := other.rows[0][0]) is not None:
-        return f"dead letter {letter.id} is a copy of dead letter {copy}, which was redriven already; discard this one"
-    if other.rows:
-        return (
-            f"dead letter {letter.id}: {letter.message_id} waits for its run already, with another body; redrive this one if "
-            "that fails"
-        )
+    for what, other in (yield admin.sql(_NAMESAKES, **letter.inbox, letter=letter.id)).rows:
+        return _AGAINST[what].format(letter=letter.id, id=letter.message_id, other=other)
     return None
 
 

@@ -40,17 +40,18 @@ def preview(
 ) -> Steps[Preview]:
     """Sorts ``letters`` by what a redrive with these ``decisions`` would do now."""
     found = yield admin.sql(
-        """select id from {s}.dead_letters d where id {any:ids} and (select state from {s}.inbox i
-               where i.consumer = d.consumer and i.id = d.message_id and i.source = d.source) in ('p', 'k')""",
+        """select id, (select case when i.state in ('p', 'k') then 'known' when i.hash <> d.hash then 'other' end
+               from {s}.inbox i where i.consumer = d.consumer and i.id = d.message_id and i.source = d.source)
+           from {s}.dead_letters d where id {any:ids}""",
         ids=admin.values(letter.id for letter in letters),
     )
-    known, over = {id_ for (id_,) in found.rows}, set((yield from expired_requests(console, admin, letters)))
+    inbox, over = {id_: row for id_, row in found.rows if row}, set((yield from expired_requests(console, admin, letters)))
     refused, needless, expired, runs = dict[int, str](), list[int](), list[int](), list[DeadLetter]()
     for letter in letters:
-        is_doubtful = decisions or letter.reason in REFUSABLE or letter.id in known
+        is_doubtful = decisions or letter.reason in REFUSABLE or letter.id in inbox
         if is_doubtful and (why := (yield from refusal(admin, letter, decisions))):
             refused[letter.id] = why
-        elif letter.id in known:
+        elif inbox.get(letter.id) == "known":
             needless.append(letter.id)
         elif letter.id in over:
             expired.append(letter.id)
