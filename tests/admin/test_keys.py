@@ -8,6 +8,7 @@ from bothends.admin import keys, outbox
 from bothends.admin.audit import Actor, NotThere, Refused
 from bothends.admin.dead import discard
 from bothends.core.hashing import content_hash
+from bothends.stores.steps import run
 from tests.admin.shelf import Shelf
 
 ANNA = Actor("anna", "test order")
@@ -203,3 +204,20 @@ def test_a_handlers_own_reason_late_holds_its_key_like_any_other(shelf: Shelf) -
     assert shelf.key_state() == ("held", False)
     shelf.run(discard(shelf.admin, holder, ANNA))
     assert shelf.key_state() is None
+
+
+def test_a_first_message_that_kills_its_process_again_and_again_is_skipped(shelf: Shelf) -> None:
+    """Only start markers tell of its crashes. The one behind it was in the first of these transactions, and has not failed."""
+    fail_head(shelf)
+    shelf.parked("m1")
+    shelf.parked("m2")
+    shelf.sql("update {s}.parked set attempts = 0")
+    inbox, consumer = shelf.store.inbox, shelf.consumer()
+    run(inbox.mark_start(consumer, "killed", json.dumps([["orders", "m1"], ["orders", "m2"]])), shelf.connection)
+    assert "nothing was skipped" in shelf.run(keys.skip(shelf.admin, STOCK, b"k1", ANNA))
+    run(inbox.mark_start(consumer, "killed again", json.dumps([["orders", "m1"]]), alone=True, crashes=1), shelf.connection)
+    assert "is dead letter 1 now" in shelf.run(keys.skip(shelf.admin, STOCK, b"k1", ANNA))
+    assert "nothing was skipped" in shelf.run(keys.skip(shelf.admin, STOCK, b"k1", ANNA))
+    assert shelf.waiting() == ["m2"]
+    charged = [one for one in run(inbox.open_runs(consumer, "next"), shelf.connection) if one.crashes]
+    assert not charged, "after a redrive it would be dead again without a run"

@@ -10,6 +10,7 @@ from bothends.admin.counts import at_least, with_capped
 from bothends.admin.dead import INBOX, edit, go_on, holding, record_from, record_of
 from bothends.admin.redrive import redrive
 from bothends.admin.text import shown
+from bothends.admin.troubles import crashes_of
 from bothends.asking.reply_rows import reply_row
 from bothends.codecs.requests import REPLY_TO, failure
 from bothends.config.resolving import need_source
@@ -200,10 +201,12 @@ def skip(
         )
     else:
         head = yield from _head(admin, found.queue)
-        if found.state == "retrying" and (head is None or not head.failures):
+        crashed = [] if head is None else (yield from crashes_of(admin, found.queue["consumer"], head.source, head.id))
+        if found.state == "retrying" and (head is None or not (head.failures or crashed)):
             return "its first message has not failed, so nothing was skipped"  # usually another operator has just skipped it
         if head is not None:
             yield from _end_lease(admin, found.queue)
+            yield from _void(admin, crashed)
             moved = yield from _give_up(admin, found.queue, head)
             said = [f"its first message is dead letter {moved} now", (yield from _answer(admin, moved, receiver)), *said]
     yield from go_on(admin, found.queue)
@@ -237,6 +240,14 @@ def _answer(admin: AdminSteps, letter: int, receiver: Receiver | None) -> Steps[
 def _end_lease(admin: AdminSteps, queue: dict[str, Any]) -> Steps[None]:
     """Keeps a worker that is running the key's first message from committing, since that would undo the repair."""
     yield admin.sql(f"update {{s}}.blocked_keys set epoch = epoch + 1 where {KEY} and epoch > 0", **queue)
+
+
+def _void(admin: AdminSteps, runs: list[int]) -> Steps[None]:
+    """Voids start markers, or a redrive would be charged with their crashes. Skips those that a worker has locked."""
+    yield admin.sql(
+        "update {s}.runs set voided = true where id in (select id from {s}.runs where id {any:runs} {skip})",
+        runs=admin.values(runs),
+    )
 
 
 def _give_up(admin: AdminSteps, queue: dict[str, Any], head: _Head) -> Steps[int]:
