@@ -226,3 +226,44 @@ def test_forget_refuses_the_old_name_of_a_service_that_an_alias_keeps(bothends, 
     leave_work(shelf, "store.stock")
     bothends("consumers", "forget", "store.stock", "--unhandled", "--yes", status=2)
     assert "is declared in shop" in bothends.err
+
+
+@pytest.mark.parametrize(("old", "is_copy"), [("inventory.gone", False), ("inventory.gone", True), ("store.stock", True)])
+def test_forget_in_a_copy_leaves_the_group_of_the_original(bothends, shelf, old, is_copy):
+    bothends("topics", "create")
+    for name in (old, "inventory.stock"):
+        start(shelf, name, topics=["orders.events"])
+    shelf.sql(
+        "update {s}.consumers set database = :database, seen_at = {ago:age_s} where name = :name",
+        database="original" if is_copy else shelf.run(shelf.store.inbox.database()),
+        age_s=3600.0,
+        name=old,
+    )
+    with closing(open_broker("embedded:///events.db")) as broker:
+        broker.set_position(old, RecordPosition("orders.events", 0, 0))
+        said = bothends("consumers", "forget", old, "--yes")
+        assert broker.lag(old, ["orders.events"])[0].position == (0 if is_copy else -1)
+    assert ("stays at the broker" in said) == is_copy
+    assert shelf.sql("select name from {s}.consumers") == [("inventory.stock",)]
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_a_reset_in_a_copy_says_whose_position_it_moves(bothends, shelf, is_copy):
+    """It is not refused, since a restored dump needs it."""
+    bothends("topics", "create")
+    start(shelf, "inventory.stock", topics=["orders.events"])
+    own = shelf.run(shelf.store.inbox.database())
+    shelf.sql("update {s}.consumers set database = :database", database="original" if is_copy else own)
+    assert ("the original's position" in bothends("consumers", "reset", "stock", "--to", "latest", "--dry-run")) == is_copy
+
+
+def test_forget_in_a_copy_removes_positions_that_were_copied_with_it(bothends, shelf, monkeypatch, pg_database):
+    """A later consumer of that name would else begin where this one has stopped."""
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", pg_database)
+    bothends("topics", "create")
+    start(shelf, "inventory.gone", topics=["orders.events"])
+    shelf.sql("update {s}.consumers set database = 'original'")
+    with closing(open_broker(pg_database)) as broker:
+        broker.grouped(shelf.store).set_position("inventory.gone", RecordPosition("orders.events", 0, 0))
+        assert bothends("consumers", "forget", "inventory.gone", "--yes") == "inventory.gone is forgotten\n"
+        assert broker.grouped(shelf.store).lag("inventory.gone", ["orders.events"])[0].position == -1

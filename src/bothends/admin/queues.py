@@ -10,6 +10,7 @@ from bothends.admin.console import Console
 from bothends.admin.missing import manifest_topics
 from bothends.admin.topics import declared, has_manifests, in_use
 from bothends.brokers.contract import Broker, Queues, QueueState, Resource, queues_for
+from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.brokers.queue.refusing import check_consumer, check_order
 from bothends.codecs.manifests import group_for, topic_for
@@ -28,6 +29,7 @@ __all__ = [
     "backlog",
     "check_no_relay",
     "consumer_queues",
+    "has_foreign_positions",
     "left_behind",
     "manifest_queues",
     "resources",
@@ -106,11 +108,19 @@ def _relay_lives(admin: AdminSteps) -> Steps[bool]:
     return bool((yield admin.sql("select 1 from {s}.relays where lease_until > {now} limit 1")).rows)
 
 
+def has_foreign_positions(console: Console, service: Service, row: Recorded) -> bool:
+    """Returns whether a log keeps the consumer's positions for another database. Positions in this one were copied with it."""
+    database = console.database(service)
+    return row.is_copy(database.ask(database.store.inbox.database())) and not isinstance(console.broker(service), RecordsBroker)
+
+
 def left_behind(console: Console, service: Service, row: Recorded) -> dict[str, int | None] | None:
     """Counts as ``queued`` the messages that ``forget`` would delete at the broker; the count is None if the broker does not
-    tell. Returns None if the queues belong to another database, of which this one is a copy."""
-    if not row.topics or console.has_positions(service):
+    tell. Returns None if the group or the queues belong to another database, of which this one may be a copy."""
+    if not row.topics:
         return {}
+    if console.has_positions(service):
+        return None if has_foreign_positions(console, service, row) else {}
     broker, database = console.answering_broker(service), console.database(service)
     own = database.ask(database.store.inbox.database())
     states = [

@@ -13,7 +13,7 @@ from bothends.admin.audit import Refused, consumer_row
 from bothends.admin.console import actor, console
 from bothends.admin.counts import with_capped
 from bothends.admin.purge import Purged, purge_forgotten
-from bothends.admin.queues import left_behind
+from bothends.admin.queues import has_foreign_positions, left_behind
 from bothends.admin.text import amount
 from bothends.admin.topics import forget_manifests
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
@@ -129,14 +129,15 @@ def forget_(
         loop = row is not None and row.loop
         warning = "If code still calls inbox.add with this name, copies will take effect again. " if loop else ""
         ask(f"{warning}Forget {name}" + "".join(f", {count} {kind}" for kind, count in counts.items() if count) + "?", yes)
-        # A job reads no topic, a loop's group would be the application's own, and a copy's queues are the original's.
+        # A job reads no topic, a loop's group would be the application's own, and a copy's group is the original's.
         if row is None or (row.topics and queued is not None):
             found.broker(service).forget(group)
             forget_manifests(found.broker(service), group, () if row is None else row.topics)
         if row is not None:
             database.transact(lambda: operations.forget(database.store.admin, name, actor(by, reason), unhandled=unhandled))
             purge_forgotten(database.connection, database.store.admin, purged=Purged())
-    as_json(with_capped(report)) if json else say(f"{name} is forgotten")
+    left = "" if queued is not None else f"; the group {group} stays at the broker, since it belongs to another database"
+    as_json(with_capped(report)) if json else say(f"{name} is forgotten{left}")
 
 
 def _set(consumer: str, paused: bool, app_: str | None, by: str | None, reason: str, yes: bool, json: bool) -> None:
@@ -176,8 +177,11 @@ def reset_(
         topics = [topic] if topic else list(declared.topics if declared is not None else row.topics)
         moves = resets.moves(broker, row, topics, start, partition)
         effect = resets.effect(database, broker, row, declared, moves)
+        said = _reset_effect(moves, effect)
+        if has_foreign_positions(found, service, row):
+            said += f"; the group {row.group} belongs to another database: in a copy, this moves the original's position"
         if moves and not dry_run:
-            ask(f"{name}: {_reset_effect(moves, effect)}. Set the position?", yes)
+            ask(f"{name}: {said}. Set the position?", yes)
             resets.reset(database, broker, row, moves, actor(by, reason), start)
     if json:
         as_json({"consumer": name, "moves": [move.as_json() for move in moves], **effect._asdict(), "dry_run": dry_run})
@@ -188,7 +192,7 @@ def reset_(
         empty=f"{name} stands there already",
     )
     if moves:
-        say(f"{_reset_effect(moves, effect)}" + ("; nothing was changed" if dry_run else ""))
+        say(said + ("; nothing was changed" if dry_run else ""))
 
 
 def _reset_effect(moves: Sequence[resets.Move], effect: resets.Effect) -> str:
