@@ -11,7 +11,9 @@ import pytest
 from azure.functions.eventhub import EventHubTriggerConverter
 from azure.functions.meta import Datum
 from azure.functions.servicebus import ServiceBusMessageInConverter
+from sqlalchemy import event
 from sqlalchemy.exc import OperationalError
+from sqlalchemy.exc import TimeoutError as PoolTimeout
 
 from bothends import PayloadConflict
 from bothends.brokers.contract import Outgoing
@@ -96,3 +98,15 @@ def test_event_hubs_retries_without_end_so_what_cannot_succeed_is_stored(functio
     for sent in (record("a"), record("a", cents=9900), record("b")._replace(value=b"{"), record("c")._replace(headers=[])):
         function.get_user_function()(event_hubs(sent))
     assert counts(db) == [1, 1, 3]
+
+
+def test_an_event_that_finds_the_pool_empty_is_left_to_the_host(functions, db):
+    def no_connection(*_):
+        raise PoolTimeout
+
+    call = functions["from_event_hubs"].get_user_function()
+    event.listen(sys.modules["billing"].engine, "do_connect", no_connection, once=True)
+    with pytest.raises(PoolTimeout):
+        call(event_hubs(record("a")))
+    call(event_hubs(record("a")))
+    assert counts(db) == [1, 1, 0]
