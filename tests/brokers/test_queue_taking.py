@@ -19,6 +19,7 @@ from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.testing.conformance.queue_brokers import Taker
 from bothends.worker import Worker
+from bothends.worker.demand import SOON_S, Demand
 from bothends.worker.in_flight import InFlight
 from tests.brokers import test_pubsub_conformance, test_servicebus_conformance
 from tests.brokers.plain_sqs import plain_queue, sdk
@@ -229,6 +230,14 @@ def test_retries_that_are_always_due_leave_room_for_more_and_more_new_messages()
         in_flight.acknowledge()
         batches += [len(work.items)] if work.items else []
     assert batches == [1, 2, 3]
+
+
+@pytest.mark.parametrize(("age_s", "idle_s", "expected"), [(60.0, 4.9, True), (60.0, 5.0, False), (2.0, 0.0, False)])
+def test_only_after_a_backlog_does_a_queue_get_time_to_answer(age_s, idle_s, expected):
+    demand = Demand(SOON_S)
+    demand.took(age_s)
+    demand.ran(1, 100.0, 700.0)
+    assert demand.expects_more(700.0 + idle_s) is expected
 
 
 def test_gap_patience_does_not_run_out_while_a_retry_keeps_the_worker_from_asking():

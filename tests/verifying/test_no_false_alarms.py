@@ -5,9 +5,11 @@ from dataclasses import dataclass
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from bothends import Permanent, Retry, RetryAfter, event, upcast
 from bothends.admin import missing
+from bothends.brokers.queue.memory import MemoryQueue, MemoryServer
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import HANG_S, until
 
@@ -34,6 +36,36 @@ def test_a_slow_handler(ends):
     assert ends.missing() == []
     assert ends.verified()["age_s"] > 3
     goes_on.set()
+    only_the_lost_one_is_named(ends)
+
+
+@pytest.mark.parametrize("broker", ["memqueue"])
+def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
+    """A worker asks when its thread is free, and has nothing to do until the answer comes. Most queues tell no backlog's age."""
+    given, answers = threading.Event(), threading.Event()
+    take, state = MemoryQueue.take, MemoryServer.state
+
+    def take_slowly(queue, most, wait_s):
+        if queue._place.topic != ends.topic or answers.is_set():
+            return take(queue, most, wait_s)
+        if given.is_set():
+            answers.wait(wait_s)
+            return []
+        if taken := take(queue, 1, wait_s):
+            given.set()
+        return [one._replace(record=replace(one.record, timestamp_ms=one.record.timestamp_ms - 60_000)) for one in taken]
+
+    monkeypatch.setattr(MemoryQueue, "take", take_slowly)
+    monkeypatch.setattr(MemoryServer, "state", lambda *where: (one := state(*where)) and one._replace(oldest_s=None))
+    monkeypatch.setattr("bothends.worker.demand.ANSWER_S", HANG_S)
+    ends.start()
+    ends.add("a1", "b1")
+    until(ends.effects)
+    rounds_pass(ends)
+    assert ends.missing() == []
+    answers.set()
+    until(lambda: len(ends.effects()) == 2)
+    monkeypatch.setattr("bothends.worker.demand.ANSWER_S", 0.1)
     only_the_lost_one_is_named(ends)
 
 

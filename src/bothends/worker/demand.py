@@ -6,12 +6,17 @@ also kept from all others. So a worker takes one message for each free thread, a
 
 from __future__ import annotations
 
+import math
 from collections import deque
 
-__all__ = ["SOON_S", "Demand"]
+__all__ = ["ANSWER_S", "SOON_S", "Demand"]
 
 SOON_S = 1.0
 """Seconds of work that a worker takes ahead."""
+ANSWER_S = 5.0
+"""Seconds that a queue may need to hand over a message that waits, with connecting."""
+_FRESH_S = 2.0
+"""Age in seconds above which a message comes from a backlog."""
 
 
 class Demand:
@@ -25,8 +30,19 @@ class Demand:
         self._batches: deque[tuple[float, int]] = deque()
         """End and size of the quick batches within the last ``soon_s``."""
         self._messages = 0
+        self._had_backlog = False
+        self._ran_s = -math.inf
+
+    def took(self, age_s: float) -> None:
+        """Notes for how long the latest message has waited in its queue."""
+        self._had_backlog = age_s > _FRESH_S
+
+    def expects_more(self, now_s: float) -> bool:
+        """Returns whether an empty poll may only mean that the next message of a backlog is on its way."""
+        return self._had_backlog and now_s < self._ran_s + ANSWER_S
 
     def ran(self, messages: int, began_s: float, now_s: float) -> None:
+        self._ran_s = now_s
         self.is_quick = now_s - began_s <= self.soon_s
         if self.is_quick:
             self._batches.append((now_s, messages))

@@ -209,6 +209,14 @@ class InFlight:
         wanted = idle + ahead - waiting if waiting <= ahead // 2 else 0  # fewer and fuller requests, which are billed
         return min(most, wanted if wanted >= idle else idle - self._dispatcher.ready_keys(idle))
 
+    def took_from_queue(self, age_s: float) -> None:
+        if self._demand is not None:
+            self._demand.took(age_s)
+
+    def expects_more(self, now_s: float) -> bool:
+        """Returns whether a queue has a backlog, whose next message has not come yet."""
+        return self._demand is not None and self._demand.expects_more(now_s)
+
     def finishes_in_s(self) -> float:
         """Returns the time within which the messages that were taken from queues should have begun. 0 if handlers are slow."""
         return 2 * self._demand.soon_s if self._demand is not None and self._demand.is_quick else 0.0

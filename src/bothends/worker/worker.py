@@ -332,6 +332,9 @@ class Worker:
             self._take_in(records)
             if isinstance(subscription, QueueSubscription):
                 self._maintenance.troubles.took(records[0], subscription.state(records[0].origin.topic))
+                sent_ms = records[-1].timestamp_ms
+                with self.monitor as in_flight:
+                    in_flight.took_from_queue(time.time() - sent_ms / 1000 if sent_ms > 0 else 0.0)
         else:
             self._note_idle()
 
@@ -340,9 +343,10 @@ class Worker:
         with self.monitor as in_flight:
             if len(in_flight) or in_flight.unsettled():
                 return
-            self.idle_turns += in_flight.reads()
+            is_between = in_flight.expects_more(time.monotonic())
+            self.idle_turns += in_flight.reads() and not is_between
             reads = bool(in_flight.partitions) or self.consumer.schedule is not None
-        if reads:
+        if reads and not is_between:
             self._maintenance.troubles.idle()
         else:
             self._maintenance.troubles.excuse()
