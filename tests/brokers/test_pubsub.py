@@ -328,6 +328,10 @@ def test_settings_that_lose_events_are_risks(broker, front, topic):
     assert (state.deliveries_max, broker.risks(topic)) == (5, [])
 
 
+_TO_BIGTABLE, _NO_BIGTABLE = b"\xda\x01\x03\n\x01x", b"\xda\x01\x00"
+"""``bigtable_config`` on the wire: with the table x, and empty. The lowest SDK does not know that field."""
+
+
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
@@ -335,7 +339,7 @@ def test_settings_that_lose_events_are_risks(broker, front, topic):
         ({"push_config": {"push_endpoint": "x"}}, "pull subscription"),
         ({"bigquery_config": {"table": "x"}}, "pull subscription"),
         ({"cloud_storage_config": {"bucket": "x"}}, "pull subscription"),
-        ({"bigtable_config": {"table": "x"}}, "pull subscription"),
+        ({"bigtable_config": _TO_BIGTABLE}, "pull subscription"),
         ({"topic": "_deleted-topic_"}, "read what is left as queue:shop.stock~"),
     ],
 )
@@ -349,13 +353,13 @@ def test_a_subscription_that_gets_or_gives_nothing_is_refused(broker, front, top
 
 
 def test_empty_settings_of_exports_are_those_of_a_pull_subscription(broker, front, topic):
-    front.changes = {"push_config": {"attributes": {"x-goog-version": "v1"}}, "bigquery_config": {}, "bigtable_config": {}}
+    front.changes = {"push_config": {"attributes": {"x-goog-version": "v1"}}, "bigquery_config": {}}
+    front.changes["bigtable_config"] = _NO_BIGTABLE
     assert broker.queues.state(GROUP, topic).broken == ""
 
 
 def test_an_export_to_bigtable_is_found_by_an_sdk_that_does_not_know_it():
-    data = sdk.Subscription.serialize(sdk.Subscription(bigtable_config={"table": "x"}))
-    assert (exports(empty_pb2.Empty.FromString(data)), exports(empty_pb2.Empty())) == (True, False)
+    assert (exports(empty_pb2.Empty.FromString(_TO_BIGTABLE)), exports(empty_pb2.Empty())) == (True, False)
 
 
 _ONLY_THERE = {"message_storage_policy": {"allowed_persistence_regions": ["us-east1"], "enforce_in_transit": True}}

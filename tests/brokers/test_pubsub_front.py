@@ -47,7 +47,8 @@ class Plain:
 
 class Front(grpc.GenericRpcHandler):
     """``before[METHOD]`` is called with request and context. It may abort the call, or return an answer in the server's place.
-    ``changes`` has fields that each subscription seems to have."""
+    ``changes`` has fields that each subscription seems to have. Bytes are a field as it is on the wire, which the SDK
+    need not know."""
 
     def __init__(self, url):
         self.requests, self.before, self.changes = defaultdict(list), {}, {}
@@ -80,8 +81,9 @@ class Front(grpc.GenericRpcHandler):
             return data
         found = sdk.Subscription.deserialize(data)
         for name, value in ({"labels": self._labels.get(found.name, dict(found.labels))} | self.changes).items():
-            setattr(found, name, value)
-        return sdk.Subscription.serialize(found)
+            if not isinstance(value, bytes):
+                setattr(found, name, value)
+        return sdk.Subscription.serialize(found) + b"".join(one for one in self.changes.values() if isinstance(one, bytes))
 
     def close(self):
         self._server.stop(0).wait(HANG_S)
