@@ -41,7 +41,7 @@ def test_a_slow_handler(ends):
 
 @pytest.mark.parametrize("broker", ["memqueue"])
 def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
-    """A worker asks when its thread is free, and has nothing to do until the answer comes. Most queues tell no backlog's age."""
+    """A worker asks when its thread is free, and has no work until the answer comes. Most queues tell no backlog's age."""
     given, answers = threading.Event(), threading.Event()
     take, state = MemoryQueue.take, MemoryServer.state
 
