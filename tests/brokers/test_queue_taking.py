@@ -232,11 +232,15 @@ def test_retries_that_are_always_due_leave_room_for_more_and_more_new_messages()
     assert batches == [1, 2, 3]
 
 
-@pytest.mark.parametrize(("age_s", "idle_s", "expected"), [(60.0, 4.9, True), (60.0, 5.0, False), (2.0, 0.0, False)])
-def test_only_after_a_backlog_does_a_queue_get_time_to_answer(age_s, idle_s, expected):
+@pytest.mark.parametrize(
+    ("age_s", "run_s", "idle_s", "expected"),
+    [(60.0, 2.0, 4.9, True), (60.0, 2.0, 5.0, False), (30.0, 2.0, 0.0, False), (30 * 86_400.0, 0.5, 0.0, False)],
+)
+def test_only_after_a_slow_run_from_a_backlog_does_a_queue_get_time_to_answer(age_s, run_s, idle_s, expected):
+    """Or a clock that is ahead, with a trickle of ignored messages, would keep each loss from being named."""
     demand = Demand(SOON_S)
     demand.took(age_s)
-    demand.ran(1, 100.0, 700.0)
+    demand.ran(1, 700.0 - run_s, 700.0)
     assert demand.expects_more(700.0 + idle_s) is expected
 
 

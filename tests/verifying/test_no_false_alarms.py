@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from bothends import Permanent, Retry, RetryAfter, event, upcast
 from bothends.admin import missing
 from bothends.brokers.queue.memory import MemoryQueue, MemoryServer
+from bothends.worker.demand import Demand
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import HANG_S, until
 
@@ -43,7 +44,7 @@ def test_a_slow_handler(ends):
 def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
     """A worker asks when its thread is free, and has no work until the answer comes. Most queues tell no backlog's age."""
     given, answers = threading.Event(), threading.Event()
-    take, state = MemoryQueue.take, MemoryServer.state
+    take, state, ran = MemoryQueue.take, MemoryServer.state, Demand.ran
 
     def take_slowly(queue, most, wait_s):
         if queue._place.topic != ends.topic or answers.is_set():
@@ -58,6 +59,7 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
     monkeypatch.setattr(MemoryQueue, "take", take_slowly)
     monkeypatch.setattr(MemoryServer, "state", lambda *where: (one := state(*where)) and one._replace(oldest_s=None))
     monkeypatch.setattr("bothends.worker.demand.ANSWER_S", HANG_S)
+    monkeypatch.setattr(Demand, "ran", lambda demand, count, began_s, now_s: ran(demand, count, began_s - 2.0, now_s))  # slowly
     ends.start()
     ends.add("a1", "b1")
     until(ends.effects)

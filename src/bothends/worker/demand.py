@@ -15,8 +15,8 @@ SOON_S = 1.0
 """Seconds of work that a worker takes ahead."""
 ANSWER_S = 5.0
 """Seconds that a queue may need to hand over a message that waits, with connecting."""
-_FRESH_S = 2.0
-"""Age in seconds above which a message comes from a backlog."""
+_FRESH_S = 30.0
+"""Age in seconds above which a message comes from a backlog. It is well below the verifier's patience on queues."""
 
 
 class Demand:
@@ -31,22 +31,24 @@ class Demand:
         """End and size of the quick batches within the last ``soon_s``."""
         self._messages = 0
         self._had_backlog = False
-        self._ran_s = -math.inf
+        self._slow_ended_s = -math.inf
 
     def took(self, age_s: float) -> None:
         """Notes for how long the latest message has waited in its queue."""
         self._had_backlog = age_s > _FRESH_S
 
     def expects_more(self, now_s: float) -> bool:
-        """Returns whether an empty poll may only mean that the next message of a backlog is on its way."""
-        return self._had_backlog and now_s < self._ran_s + ANSWER_S
+        """Returns whether an empty poll may only mean that the next message of a backlog is on its way. Quick handlers
+        take ahead, and leave no such gaps."""
+        return self._had_backlog and now_s < self._slow_ended_s + ANSWER_S
 
     def ran(self, messages: int, began_s: float, now_s: float) -> None:
-        self._ran_s = now_s
         self.is_quick = now_s - began_s <= self.soon_s
         if self.is_quick:
             self._batches.append((now_s, messages))
             self._messages += messages
+        else:
+            self._slow_ended_s = now_s
 
     def ahead(self, now_s: float) -> int:
         """Returns how many messages may wait for a thread."""
