@@ -3,6 +3,7 @@
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
 from bothends import Permanent
 from bothends.admin.audit import Actor, Refused, in_transaction
@@ -14,13 +15,13 @@ def release(desk, request):
     """Declares a handler that raises for the orders in ``fails``. Returns the orders for which it has run to its end."""
     ran = []
 
-    def declare(*, inbox, **fails):
+    def declare(*, inbox, options=None, **fails):
         def handler(event, ctx):
             if event.order in fails:
                 raise fails[event.order]
             ran.append(event.order)
 
-        desk.declare(handler, inbox=inbox, effects=request.param and inbox)
+        desk.declare(handler, inbox=inbox, effects=request.param and inbox, **options or {})
         return ran
 
     return declare
@@ -136,3 +137,15 @@ def test_of_two_dead_contents_neither_is_closed_as_done_without_a_run(desk, rele
     with pytest.raises(Refused, match="was processed with other content"):
         redriving(1)
     assert ran == ["original"]
+
+
+@pytest.mark.parametrize(("published", "ran"), [("original", ["original"]), ("mended", ["mended"]), ("other", [])])
+def test_what_is_published_again_leaves_the_body_of_another_dead_content_alone(desk, release, published, ran):
+    release(inbox=True, original=Permanent("no"))
+    assert desk.deliver(desk.record("1", "original")) == ["dead"]
+    release(inbox=False, other=Permanent("no"))
+    assert desk.deliver(other := desk.record("1", "other")) == ["dead"]
+    seen, again = release(inbox=True, options={"dead_letter_topic": "dead"}), desk.record("1", published)
+    desk.deliver(replace(again, headers=[*again.headers, ("bothends-redrive", b"now")]))
+    desk.retry_keys()
+    assert (seen, bytes(desk.rows("body", "dead_letters")[1][0])) == (ran, other.value)

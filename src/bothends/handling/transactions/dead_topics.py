@@ -115,8 +115,10 @@ def redriven(config: ConsumerConfig, delivery: Delivery, known: Known) -> Steps[
         return Outcome.DUPLICATE if edited.rows or known.hash == delivery.hash else None
     found = yield admin.sql(
         f"select id, redrives from {{s}}.dead_letters {where} and state in ('open', 'discarded') and reason <> 'conflict' "
-        f"order by id desc limit 1 {{lock}}",
+        "order by case when hash = :hash then 0 when hash = :held then 1 else 2 end, id desc limit 1 {lock}",
         **message,
+        hash=delivery.hash,  # an id can be dead with two contents, and the edit must not overwrite the other one
+        held=known.hash,
     )
     if not found.rows or number <= found.rows[0][1]:
         return Outcome.DUPLICATE
