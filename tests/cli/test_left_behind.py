@@ -247,6 +247,18 @@ def test_forget_in_a_copy_leaves_the_group_of_the_original(bothends, shelf, old,
     assert shelf.sql("select name from {s}.consumers") == [("inventory.stock",)]
 
 
+def test_after_a_restore_forget_deletes_the_group_with_adopt(bothends, shelf):
+    """No worker adopts the group of a consumer that has left the code."""
+    bothends("topics", "create")
+    start(shelf, "inventory.gone", topics=["orders.events"])
+    shelf.sql("update {s}.consumers set database = 'before the restore'")
+    with closing(open_broker("embedded:///events.db")) as broker:
+        broker.set_position("inventory.gone", RecordPosition("orders.events", 0, 0))
+        assert "--adopt" in bothends("consumers", "forget", "inventory.gone", "--dry-run")
+        assert bothends("consumers", "forget", "inventory.gone", "--adopt", "--yes") == "inventory.gone is forgotten\n"
+        assert broker.lag("inventory.gone", ["orders.events"])[0].position == -1
+
+
 @pytest.mark.parametrize("is_copy", [False, True])
 def test_a_reset_in_a_copy_says_whose_position_it_moves(bothends, shelf, is_copy):
     """It is not refused, since a restored dump needs it."""

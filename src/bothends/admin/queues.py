@@ -114,13 +114,14 @@ def has_foreign_positions(console: Console, service: Service, row: Recorded) -> 
     return row.is_copy(database.ask(database.store.inbox.database())) and not isinstance(console.broker(service), RecordsBroker)
 
 
-def left_behind(console: Console, service: Service, row: Recorded) -> dict[str, int | None] | None:
+def left_behind(console: Console, service: Service, row: Recorded, *, adopt: bool = False) -> dict[str, int | None] | None:
     """Counts as ``queued`` the messages that ``forget`` would delete at the broker; the count is None if the broker does not
-    tell. Returns None if the group or the queues belong to another database, of which this one may be a copy."""
+    tell. Returns None if the group or the queues belong to another database, of which this one may be a copy, unless
+    ``adopt`` says that it has replaced that one."""
     if not row.topics:
         return {}
     if console.has_positions(service):
-        return None if has_foreign_positions(console, service, row) else {}
+        return None if not adopt and has_foreign_positions(console, service, row) else {}
     broker, database = console.answering_broker(service), console.database(service)
     own = database.ask(database.store.inbox.database())
     states = [
@@ -130,7 +131,7 @@ def left_behind(console: Console, service: Service, row: Recorded) -> dict[str, 
         and (queues := queues_for(broker, topic)) is not None
         and (state := queues.state(row.group, topic)) is not None
     ]
-    if any(state.owner is not None and state.owner.id != own for state in states):
+    if not adopt and any(state.owner is not None and state.owner.id != own for state in states):
         return None
     return {"queued": None if any(one.waiting is None for one in states) else sum(one.waiting or 0 for one in states)}
 

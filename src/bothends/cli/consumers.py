@@ -101,6 +101,10 @@ def forget_(
         bool,
         typer.Option("--unhandled", help="Also where messages are parked or dead letters open: they will never be handled."),
     ] = False,
+    adopt: Annotated[
+        bool,
+        typer.Option("--adopt", help="After a restore or pg_upgrade: delete the group although it is the former database's."),
+    ] = False,
 ) -> None:
     """Remove a consumer that the code no longer declares: inbox, parked messages, dead letters, records of effects, and its
     consumer group with the positions. Events that it emitted and the audit stay. Stop its workers first."""
@@ -108,7 +112,7 @@ def forget_(
         service, row = operations.forgettable(found, consumer)
         name, group = (consumer, consumer) if row is None else (row.name, row.group)
         database = found.database(service)
-        queued = {} if row is None else left_behind(found, service, row)
+        queued = {} if row is None else left_behind(found, service, row, adopt=adopt)
         counts = (
             {}
             if row is None
@@ -119,6 +123,9 @@ def forget_(
             }
         )
         report = {"consumer": name, "group": group, **counts}
+        stays = f"the group {group} stays at the broker, since it belongs to another database"
+        if queued is None:
+            report["stays"] = f"{stays}; if this one has replaced that, add --adopt"
         refusal = operations.unhandled_work(name, counts) if counts and not unhandled else None
         if dry_run:
             report["refusal"] = refusal and hint(refusal)
@@ -128,6 +135,7 @@ def forget_(
             raise Refused(refusal)
         loop = row is not None and row.loop
         warning = "If code still calls inbox.add with this name, copies will take effect again. " if loop else ""
+        warning += f"Note: {report['stays']}. " if queued is None else ""
         ask(f"{warning}Forget {name}" + "".join(f", {count} {kind}" for kind, count in counts.items() if count) + "?", yes)
         # A job reads no topic, a loop's group would be the application's own, and a copy's group is the original's.
         if row is None or (row.topics and queued is not None):
@@ -136,7 +144,7 @@ def forget_(
         if row is not None:
             database.transact(lambda: operations.forget(database.store.admin, name, actor(by, reason), unhandled=unhandled))
             purge_forgotten(database.connection, database.store.admin, purged=Purged())
-    left = "" if queued is not None else f"; the group {group} stays at the broker, since it belongs to another database"
+    left = f"; {stays}" if queued is None else ""
     as_json(with_capped(report)) if json else say(f"{name} is forgotten{left}")
 
 
