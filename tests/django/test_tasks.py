@@ -202,7 +202,8 @@ REFUSED = {
     "note.enqueue(2 ** 64)": "InvalidEvent",
     "note.enqueue('x' * 900_001)": "InvalidEvent",
     "note.enqueue(json.loads('[' * 101 + ']' * 101))": "nested more than 100 deep",
-    "note.enqueue(value=json.loads('[' * 600 + ']' * 600))": "InvalidEvent: the arguments of shop.tasks.note are nested",
+    "note.enqueue(value=json.loads('[' * 600 + ']' * 600))": "InvalidEvent: ",  # which limit it meets depends on the Python
+    "note.enqueue((ring := []).append(ring) or ring)": "InvalidEvent: the arguments of shop.tasks.note are nested",
     "note.enqueue((loop := [], loop.append(loop), loop.append(loop)))": "or contain themselves",
     "renamed.enqueue()": "InvalidEvent: workers cannot find shop.tasks.plain",
     "declare(QUEUES=[])": "ConfigError: TASKS['other']: workers must know each queue",
