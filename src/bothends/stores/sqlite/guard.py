@@ -73,6 +73,18 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         self._cut = False
         self._wrapper: Any = None
         """aiosqlite's connection, if handlers get that."""
+        self._was_open = False
+
+    @property
+    def in_transaction(self) -> bool:
+        """While another thread runs a statement, returns the state before it. SQLite 3.54 answers only when that has ended, and
+        Python waits with the interpreter's lock: no timeout could interrupt the statement, and one that calls Python hangs."""
+        if self.turn.acquire(blocking=False):
+            try:
+                self._was_open = super().in_transaction
+            finally:
+                self.turn.release()
+        return self._was_open
 
     def keep(self, driver: Any, *arguments: Any, **options: Any) -> None:
         """Also checks each call of aiosqlite's connection in the caller's task, which aiosqlite's thread cannot see."""
@@ -182,8 +194,9 @@ class GuardedSqlite(Guard, sqlite3.Connection):
     def before(self, text: str) -> None:
         self.refuse_if_cut()
         self.admit()
+        is_open = self.in_transaction  # in every phase, since other threads get this answer during the statement
         if self.phase is Phase.HANDLER:
-            if not self.in_transaction:
+            if not is_open:
                 self.refuse_after_the_end()
             if self.must_write(text):
                 self.write()
