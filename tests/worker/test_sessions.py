@@ -103,7 +103,8 @@ async def test_the_warning_of_commit_names_the_line_of_a_coroutine_too(desk: Des
     with_factory(desk, async_sessionmaker()).declare(handler)
     with pytest.warns(RuntimeWarning, match="only flushes") as said:
         assert await deliver_async(desk, desk.record("1", "a")) == ["processed"]
-    assert [(w.filename, w.lineno) for w in said] == [(__file__, handler.__code__.co_firstlineno + 1)]
+    [warning] = [w for w in said if "only flushes" in str(w.message)]  # a collection may warn of another test's garbage
+    assert (warning.filename, warning.lineno) == (__file__, handler.__code__.co_firstlineno + 1)
 
 
 @pytest.mark.parametrize("factory", [None, sessionmaker()], ids=["no factory", "factory"])

@@ -225,7 +225,7 @@ def test_key_and_time_of_a_format_may_be_empty():
 def test_a_record_is_taken_for_a_dataclass():
     with pytest.warns(DeprecationWarning, match="Record as a dataclass") as caught:
         assert dataclasses.replace(RECORD, key=b"k") == msgspec.structs.replace(RECORD, key=b"k")
-    assert [one.filename for one in caught] == [__file__]
+    assert [one.filename for one in caught if one.category is DeprecationWarning] == [__file__]
 
 
 @pytest.mark.parametrize("value", [MESSAGE, RECORD])

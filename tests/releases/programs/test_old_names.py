@@ -72,6 +72,7 @@ def run_with_one_warning(line, said):
     exec(SETUP, variables)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
+        warnings.simplefilter("ignore", ResourceWarning)  # a collection may warn of another test's garbage
         exec(compile(f"\n{line}", "program.py", "exec"), variables)
     assert [(one.category, one.filename, one.lineno) for one in caught] == [(DeprecationWarning, "program.py", 2)]
     assert said in str(caught[0].message)
@@ -104,7 +105,7 @@ async def test_a_service_runs_itself(tmp_path):
     apply(open_store(service.database))
     with pytest.warns(DeprecationWarning, match=r"use bothends\.running\(service\)") as caught:
         running = service.running(relay=True, workers=False)
-    assert [one.filename for one in caught] == [__file__]
+    assert [one.filename for one in caught if one.category is DeprecationWarning] == [__file__]
     async with running:
         assert service.embedded is not None
         service.embedded = lambda: ["the relay has broken"]
@@ -122,7 +123,7 @@ def test_a_conformance_test_leases_for_a_drainer(tmp_path):
         suite.park(work, consumer, message("1"))
         with pytest.warns(DeprecationWarning, match=r"use lease\(worker=\)") as caught:
             assert len(suite.lease(work, consumer, drainer="mine")) == 1
-        assert [one.filename for one in caught] == [__file__]
+        assert [one.filename for one in caught if one.category is DeprecationWarning] == [__file__]
         assert work.rows("select worker from bothends_blocked_keys") == [("mine",)]
     finally:
         work.connection.close()
@@ -145,7 +146,7 @@ def test_a_consumer_without_an_upcaster_reads_older_versions_as_its_own(caplog):
             service.outbox.add(session, {"order": "1"}, type="order.placed", version=1, topic="orders")
         harness.settle()
     assert seen == [Placed("1")]
-    assert [(one.filename, one.lineno) for one in caught] == [(__file__, line + 2)]
+    assert [(one.filename, one.lineno) for one in caught if one.category is DeprecationWarning] == [(__file__, line + 2)]
     assert [text.split()[0] for text in caplog.messages] == ["no_upcaster"]
 
 
