@@ -255,10 +255,10 @@ def test_nor_is_a_write_that_had_been_allowed_already(desk: Desk, monkeypatch: p
             self.lock = threading.RLock()
             self.release = self.lock.release
 
-        def acquire(self, timeout: float = -1) -> bool:
+        def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
             if threading.current_thread() is cutting:
                 may_write.set()
-            return self.lock.acquire()
+            return self.lock.acquire(blocking)
 
         __enter__ = acquire
 
