@@ -54,14 +54,17 @@ def failing(pg, request):
 
 
 @pytest.mark.parametrize("source", ["poll", "wal"])
-def test_events_are_kept_before_the_cursor_is_stored(failing, source):
+@pytest.mark.parametrize("count", [5, 35])
+def test_events_are_kept_before_the_cursor_is_stored(failing, source, count):
+    """Of several pages, the next one's insert may meet the failure first. After a single page only the cursor can."""
     rig = failing
     relay = rig.start(source=source, keeps={"test": 3600.0}, batch_max=10)
     rig.until(lambda: relay.ready.is_set() and (source == "poll" or "wal" in [one.source for one in relay.saw(SourceChanged)]))
-    bodies = [b"%d" % n for n in range(35)]
+    bodies = [b"%d" % n for n in range(count)]
     rig.add("orders", b"k", *bodies)
-    rig.until(lambda: relay.saw(StoreLost) and rig.drained())
+    rig.until(rig.drained)
     assert kept_bodies(rig) == bodies
+    assert relay.saw(StoreLost)
 
 
 @pytest.mark.parametrize("failing", ["insert"], indirect=True)
