@@ -40,6 +40,7 @@ from bothends.telemetry import logs
 
 if TYPE_CHECKING:
     from bothends.worker import Worker
+    from bothends.worker.host import Host
 
 __all__ = ["Assembly", "prepare"]
 
@@ -65,6 +66,7 @@ class Assembly:
         self._app, self._loop, self._changed = app, asyncio.get_running_loop(), changed
         self._brokers: dict[str, Broker] = {}
         self._stores: dict[tuple[str, str], Store] = {}
+        self._hosts: dict[tuple[str, str], Host] = {}
         counts_s = [settings.log_counts_s for settings in app.settings.values() if settings.log_counts_s]
         self._counts_s = min(counts_s, default=0.0)
         self._counters = Counters(self._counts_s)
@@ -168,6 +170,14 @@ class Assembly:
                 self._probes.database(settings.service, self._stores[key])
         return self._stores[key]
 
+    def host(self, settings: Settings, schema: str) -> Host:
+        from bothends.worker.host import Host
+
+        key = (need_database(settings), schema)
+        if key not in self._hosts:
+            self._hosts[key] = Host(self.store(settings, schema))
+        return self._hosts[key]
+
     def _relay(self, outbox: OutboxOf, task: Mapping[str, Any]) -> Component:
         publishing = [
             self._app.settings[service.name]
@@ -259,6 +269,7 @@ class Assembly:
             transaction_s=settings.transaction_s,
             services=[service.name for service in self._app.services],
             timed=None if self._meter is None else self._meter.worker(self._group(consumer), consumer),
+            host=self.host(settings, consumer.service.schema),
         )
         component = self._component(f"worker {worker.group}", worker, task, settings if consumer.schedule is None else None)
         component.problem = worker.problem

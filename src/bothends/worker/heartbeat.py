@@ -60,6 +60,7 @@ class Heartbeat:
         self._beat_at_s = time.monotonic() + self._config.lease_s / 4
         with self._shared.monitor as in_flight:
             sessions = [*in_flight.duties().sessions, *filter(None, [self._session])]
+        sessions += [one for pool in self._shared.host.pools for one in pool.sessions()]
         run(self._sessions.renew(sessions, self._config.lease_s), connection)
         self._shared.clock.answered()
         if run(self._sessions.end_frozen(self._watch, time.monotonic), connection):

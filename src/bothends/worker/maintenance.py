@@ -103,6 +103,8 @@ class Maintenance:
 
     def _run(self) -> None:
         while not self._ended.is_set():
+            for pool in self._shared.host.pools:
+                pool.tick()
             try:
                 self._round()
                 outages.back(self._config.store.url, self.troubles.user)

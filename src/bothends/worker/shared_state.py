@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.worker.database_clock import DatabaseClock
+from bothends.worker.host import Host
 from bothends.worker.isolation import Isolation
 from bothends.worker.monitor import Monitor
 
@@ -31,5 +32,6 @@ class SharedState:
     resources: object
     observe: Callable[[object], None]
     """Gets the records of ``events.py``, from handler threads."""
+    host: Host
     wake: threading.Event = field(default_factory=threading.Event)
     """Set by any thread when messages were parked or partitions assigned. The maintenance thread waits for it."""

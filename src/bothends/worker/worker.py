@@ -44,6 +44,7 @@ from bothends.versions import chain
 from bothends.worker.crew import Crew
 from bothends.worker.database_clock import DatabaseClock
 from bothends.worker.demand import SOON_S
+from bothends.worker.host import Host
 from bothends.worker.in_flight import InFlight, Phase
 from bothends.worker.isolation import PROCESS, Isolation
 from bothends.worker.maintenance import Maintenance
@@ -79,6 +80,7 @@ class Worker:
     gets the records of ``worker/events.py``. With ``by_message`` emitted events go into PostgreSQL's write-ahead log
     alone. With ``adopt`` the worker takes over a consumer group that is recorded for another database. ``room`` limits
     the parked messages. ``services`` names those of the application, so that a renamed one is noticed.
+    ``host`` is shared with the process's other workers on this store; without it the worker has one of its own.
     For ``timed`` see ``Pace``, for ``exit`` see ``Crew``.
     """
 
@@ -103,6 +105,7 @@ class Worker:
         registry_url: str | None = None,
         services: Sequence[str] | None = None,
         timed: Callable[[str, float, bool], None] | None = None,
+        host: Host | None = None,
     ) -> None:
         self.turns = 0
         """Grows as long as the poll thread is not stuck. Probes read it."""
@@ -111,6 +114,7 @@ class Worker:
         self.reads_as: Registration | None = None
         """Set once it has joined its group."""
         self.consumer, self.store, self.broker = consumer, store, broker
+        self.host = host or Host(store)
         self.group = prefix + consumer.name
         self._prefix, self._member, self._lease_s = prefix, member, lease_s
         self._exit, self._by_message, self._adopt = exit, by_message, adopt
@@ -253,7 +257,7 @@ class Worker:
         check_middleware(config)
         self._registration = registration
         self._shared = SharedState(
-            config, self.group, self.monitor, clock, self._isolation, self._loop, self._resources, self._observe
+            config, self.group, self.monitor, clock, self._isolation, self._loop, self._resources, self._observe, self.host
         )
         self._crew = Crew(self._shared, self._thread_count, self._exit)
         self._maintenance = Maintenance(self._shared, self._room)
