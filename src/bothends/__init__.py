@@ -58,7 +58,7 @@ if TYPE_CHECKING:
     from bothends.versions import downcast as downcast
     from bothends.versions import upcast as upcast
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 _ROOMS = {
     "contexts": "AsyncBatchContext AsyncContext BatchContext Context",

@@ -175,7 +175,7 @@ def test_both_dialects_have_the_same_tables_and_columns(pg_database: str, tmp_pa
     first, second = open_store(pg_database), open_store(f"sqlite:///{tmp_path}/own.db")
     apply(first)
     apply(second)
-    only_postgresql = {("outbox", "xid"), ("relay_progress", "snapshot")}
+    only_postgresql = {("outbox", "xid"), ("runs", "by_sessions"), ("relay_progress", "snapshot")}
     only_sqlite = {("outbox", "key_lane"), ("outbox", "lane"), ("relays", "boot"), ("relays", "boot_until")}
     for table in sorted(TABLES):
         columns = {

@@ -320,3 +320,55 @@ def test_behind_a_pooler_the_next_user_of_the_server_process_is_left_alone(desk,
     run(open_store(url).inbox.admit(1, [Entry("s", "m", b"h")], lock_timeout_ms=None, lease_s=HANG_S), handler)
     run(desk.steps.end(session), desk.other)
     desk.ends(pid)
+
+
+def marked(desk, connection, worker):
+    """Writes a start marker of a worker on another host, and returns a function that tells whether that counts as alive."""
+    inbox = open_store(desk.url).inbox
+    marker = run(inbox.mark_start(1, worker, '[["s", "m"]]', alone=True), connection)
+    return lambda by=desk.other: {one.id: one.alive for one in run(inbox.open_runs(1, "me"), by)}[marker]
+
+
+@pytest.mark.parametrize("hidden", [False, True])
+def test_a_markers_worker_lives_while_any_of_its_connections_is_open(desk, hidden):
+    desk.steps = desk.steps.of("far:1:1")
+    reader = desk.connect(desk.role()) if hidden else desk.other
+    (lent, _, first), (pulse, _, second) = desk.opened(begin=False), desk.opened(begin=False)
+    alive, stranger_alive = marked(desk, lent, "far:1:1"), marked(desk, desk.other, "far:2:2")
+    lent.close()
+    desk.ends(first)
+    assert (alive(reader), stranger_alive(reader)) == (True, False)
+    pulse.close()
+    desk.ends(second)
+    assert (alive(reader), len(desk.names())) == (False, 2), "it is dead before its heartbeats expire"
+
+
+def test_a_worker_lives_again_when_it_renews_a_heartbeat_that_had_expired(desk):
+    desk.steps = desk.steps.of("far:1:1")
+    pulse, session, _ = desk.opened(begin=False)
+    alive = marked(desk, pulse, "far:1:1")
+    desk.expire()
+    assert not alive()
+    run(desk.steps.renew([session], LEASE_S), pulse)
+    assert alive()
+
+
+def test_a_worker_of_the_last_release_lives_while_the_markers_connection_is_open(desk):
+    connection, _, pid = desk.opened(begin=False)
+    alive = marked(desk, connection, "far:1:1")
+    desk.db.execute("update bothends.runs set by_sessions = default; update bothends.sessions set worker = default")
+    assert alive()
+    connection.close()
+    desk.ends(pid)
+    assert not alive()
+
+
+@pytest.mark.needs("pgbouncer")
+def test_behind_a_pooler_a_worker_lives_until_its_heartbeats_have_expired(desk, pooled):
+    desk.steps = desk.steps.of("far:1:1")
+    connection, _, pid = desk.opened(url=pooled(desk.url, size=1), begin=False)
+    alive = marked(desk, connection, "far:1:1")
+    connection.close()
+    assert alive()
+    desk.expire()
+    assert (alive(), desk.activity(pid) is not None) == (False, True), "the server process outlives its client"

@@ -89,7 +89,7 @@ class OpenRun(NamedTuple):
     alone: bool
     crashes: int
     alive: bool
-    """True if the worker's database connection is still open: it has not died, or the database has not noticed yet."""
+    """True if the worker has not died, or the database has not noticed yet: behind a pooler that takes a lease."""
     lapses: int = 0
     """Crashes that were charged to no message, because this suspect no longer ran alone."""
 

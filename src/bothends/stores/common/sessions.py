@@ -22,6 +22,11 @@ class SessionSteps:
     Ending a session only frees its locks; no promise depends on it. So these defaults, which do nothing, are correct for every
     database: a stuck transaction then stays until the limit of ``InboxSteps.admit`` ends it."""
 
+    def of(self, worker: str) -> SessionSteps:
+        """Returns these steps for the worker of that name, as in its start markers. ``open`` and ``renew`` record it with each
+        heartbeat, so that others can tell whether it lives. Without this call the worker is this process."""
+        return self
+
     def open(self, driver: object, lease_s: float) -> Steps[Session | None]:
         """Runs on the new connection itself, whose driver's object is ``driver``. Starts its heartbeat and returns its name, or
         None if nobody else can end it."""

@@ -16,11 +16,16 @@ from bothends.stores.common.parking import LETTER, MESSAGE, PARKED, message_valu
 from bothends.stores.faults import sqlstate_of
 from bothends.stores.inbox_types import WAITING_MAX, Admitted, Consumed, Entry, Lease, StartMarkerGone
 from bothends.stores.postgresql.dialect import PostgresqlAdmin, booleans, byteas, put_right, texts
+from bothends.stores.postgresql.sessions import LIVE_WORKERS
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["PostgresqlInbox"]
+__all__ = ["WORKER_LIVES", "PostgresqlInbox"]
 
+WORKER_LIVES = f"""case when r.by_sessions then r.worker in ({LIVE_WORKERS}) else exists (
+    select 1 from pg_stat_activity a where a.pid = r.backend_pid and a.datname = current_database()
+    and a.backend_start <= r.opened) end"""
+"""Whether the worker of the start marker ``r`` lives. A worker of 0.2.0 or earlier keeps the connection that wrote it."""
 _START_MARKER_GONE = "BE002"
 _AS_NEW = ("reset session authorization", "reset role", "reset all", "discard temp")
 _GIVEN = (
@@ -35,10 +40,7 @@ def _columns(messages: Sequence[StoredMessage]) -> dict[str, Any]:
 
 
 class PostgresqlInbox(InboxSteps):
-    _connected = (
-        "exists (select 1 from pg_stat_activity a where a.pid = r.backend_pid and a.datname = current_database() "
-        "and a.backend_start <= r.opened)"
-    )
+    _connected = WORKER_LIVES
 
     def __init__(self, texts: PostgresqlAdmin) -> None:
         super().__init__(texts)
@@ -85,8 +87,8 @@ class PostgresqlInbox(InboxSteps):
             """
             with quick as materialized (select set_config('synchronous_commit', 'off', true)),
                  replaced as (delete from {s}.runs where id = any(:replaces::bigint[]))
-            insert into {s}.runs (consumer, worker, backend_pid, messages, alone, crashes)
-            select :consumer, :worker, pg_backend_pid(), :messages, :alone, :crashes from quick returning id""",
+            insert into {s}.runs (consumer, worker, backend_pid, by_sessions, messages, alone, crashes)
+            select :consumer, :worker, pg_backend_pid(), true, :messages, :alone, :crashes from quick returning id""",
             consumer=consumer,
             worker=worker,
             messages=messages,

@@ -17,11 +17,12 @@ from bothends.stores.common.sessions import HEARTBEATS_MAX, Session, SessionStep
 from bothends.stores.faults import sqlstate_of
 from bothends.stores.postgresql.dialect import PostgresqlAdmin, texts
 from bothends.stores.steps import Sql, Steps
+from bothends.system.processes import this_process
 
 if TYPE_CHECKING:
     import psycopg
 
-__all__ = ["PostgresqlSessions"]
+__all__ = ["LIVE_WORKERS", "PostgresqlSessions"]
 
 _NOT_ALLOWED = "42501"
 _NAME = "a.pid || '@' || to_char(a.backend_start at time zone 'UTC', 'YYYYMMDDHH24MISSUS')"
@@ -48,6 +49,11 @@ _SESSIONS = f"""
         or d.name = a.application_name and {_ADMITTED})
     where {_AS_LOGIN}"""
 """The server processes that the names in ``due`` stand for, or may stand for if they are hidden from this role."""
+LIVE_WORKERS = f"""
+    select s.worker from {{s}}.sessions s where s.name not like '%@%' or s.name in (select {_NAME} from pg_stat_activity a)
+    or split_part(s.name, '@', 1) in (select pid::text from pg_stat_activity where backend_start is null)"""
+"""The workers that have a heartbeat on an open connection. Behind a pooler the server cannot tell whether a connection is
+open, so there a worker lives until its heartbeats have expired."""
 _END = f"""
     with due as (select cast(:name as text) as name), found as materialized ({_SESSIONS}),
     stays as (select name from found where hidden or not may_end or not :allowed),
@@ -65,8 +71,8 @@ _EXPIRE = f"""
 # A heartbeat begins at random, so that one that was deleted and started again does not look as if it had stood still.
 _RENEW = """
     with quick as materialized (select set_config('synchronous_commit', 'off', true))
-    insert into {s}.sessions as s (name, beat, lease_s)
-    select name, (random() * 1e15)::bigint, :lease_s::float8 from quick, unnest(:names::text[]) name order by name
+    insert into {s}.sessions as s (name, beat, lease_s, worker)
+    select name, (random() * 1e15)::bigint, :lease_s::float8, :worker from quick, unnest(:names::text[]) name order by name
     on conflict (name) do update set beat = s.beat + 1, lease_s = excluded.lease_s"""
 _RIGHTS = """
     select quote_ident(current_user), has_function_privilege('pg_terminate_backend(int, bigint)', 'execute'),
@@ -83,8 +89,12 @@ _OUT_OF_REACH = f"""
 
 
 class PostgresqlSessions(SessionSteps):
-    def __init__(self, texts: PostgresqlAdmin) -> None:
+    def __init__(self, texts: PostgresqlAdmin, worker: str | None = None) -> None:
         self._texts = texts
+        self._worker = worker
+
+    def of(self, worker: str) -> PostgresqlSessions:
+        return PostgresqlSessions(self._texts, worker)
 
     def open(self, driver: object, lease_s: float) -> Steps[Session | None]:
         announced = cast("psycopg.BaseConnection[Any]", driver).info.backend_pid  # a pooler makes one up
@@ -104,7 +114,8 @@ class PostgresqlSessions(SessionSteps):
 
     def renew(self, sessions: Sequence[Session], lease_s: float) -> Steps[None]:
         if sessions:
-            _ = yield self._texts.sql(_RENEW, names=texts(set(sessions)), lease_s=float(lease_s))
+            worker = self._worker or this_process()
+            _ = yield self._texts.sql(_RENEW, names=texts(set(sessions)), lease_s=float(lease_s), worker=worker)
 
     def heartbeats(self) -> Steps[list[Heartbeat]]:
         found = yield self._texts.sql(f"select name, beat, lease_s from {{s}}.sessions order by name limit {HEARTBEATS_MAX}")
