@@ -10,7 +10,7 @@ from typing import Any
 
 __all__ = ["CLAIM", "LEASE", "SETTLE", "TICK_S", "TimedStore", "cpu_s"]
 
-CLAIM, SETTLE, LEASE = "fetch", "settle", "renew"
+CLAIM, SETTLE, LEASE = "fetch", "settle", "renew_and_survey"
 """Steps that are timed: a page of the outbox, storing the cursor, renewing the lease."""
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import tracemalloc
 from collections import Counter
+from typing import Any
 
 import pytest
 
 from bothends.brokers.contract import BatchReport
 from bothends.core.relaying import PAGE_BYTES
-from bothends.relay.events import LanesChanged, Published
+from bothends.relay.events import LanesChanged, Published, SourceChanged
+from bothends.relay.fetching import Fetcher
 from bothends.stores.postgresql.connection import PostgresqlConnection
+from bothends.stores.postgresql.relay_connection import RelayExecutor
 from bothends.stores.steps import Result, Sql
 from tests.relay.conftest import NEVER_S, Rig
 
@@ -106,16 +109,59 @@ def test_a_page_of_large_bodies_is_cut_and_nothing_behind_the_cut_is_lost(rig: R
     assert max(sizes) <= PAGE_BYTES + 900_002
 
 
-def test_an_idle_relay_asks_little(pg: Rig, statements: Counter[str]) -> None:
-    """With the longest pause between polls it is leases and a look beside the stream, a few statements a second."""
+@pytest.fixture
+def sent(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The texts of the statements that relays send, also those that are sent ahead."""
+    texts: list[str] = []
 
-    def renewals() -> int:
-        return sum(n for text, n in statements.copy().items() if text.startswith('update "bothends".relays'))
+    def noting(plain: Any) -> Any:
+        return lambda self, statement: (texts.append(statement.text), plain(self, statement))[1]
 
-    pg.haste.undo()
-    relay = pg.start(poll_idle_s=NEVER_S, poll_busy_s=NEVER_S, renew_s=0.2)
-    pg.until(lambda: relay.saw(LanesChanged))
-    statements.clear()
-    pg.until(lambda: renewals() >= 5)
+    for name in ("execute", "ask"):
+        monkeypatch.setattr(RelayExecutor, name, noting(getattr(RelayExecutor, name)))
+    return texts
+
+
+def in_ten_renewals(rig: Rig, sent: list[str]) -> list[str]:
+    """Returns what is sent from the third renewal from now on, until ten more have begun."""
+    begin = len(sent)
+
+    def renewals() -> list[int]:
+        return [at for at, text in enumerate(sent[begin:], begin) if 'update "bothends".relays set' in text]
+
+    rig.until(lambda: len(renewals()) >= 13)
+    return sent[renewals()[2] : renewals()[12]]
+
+
+@pytest.mark.needs("postgresql")
+@pytest.mark.parametrize(("source", "relays"), [("pg", 1), ("pg", 2), ("pg_log", 1)])
+def test_an_idle_relay_sends_two_statements_for_each_renewal(
+    request: pytest.FixtureRequest, sent: list[str], source: str, relays: int
+) -> None:
+    """The renewal, and a look at workers' heartbeats. What has a slower clock of its own is done once here."""
+    rig: Rig = request.getfixturevalue(source)
+    for name in ("lease._ROTATE_S", "polling._TOUCH_S", "listing.EVERY_S", "wal.log.WATCH_S", "wal.log.BUDGET_S"):
+        rig.haste.setattr(f"bothends.relay.{name}", NEVER_S)
+    rig.haste.setattr("bothends.relay.wal.reading.STORE_IDLE_S", NEVER_S)
+    rig.add("t", b"k", b"next month", due_in_s=720 * NEVER_S)
+    poll_s = NEVER_S if source == "pg" else 0.01
+    started = [rig.start(poll_idle_s=poll_s, poll_busy_s=poll_s, renew_s=0.02) for _ in range(relays)]
+    rig.until(lambda: rig.sql("select count(*) from bothends.delayed") == [(1,)])
+    rig.until(lambda: all([one.lanes for one in relay.saw(LanesChanged)][-1:] == [64 // relays] for relay in started))
+    rig.until(lambda: source == "pg" or "wal" in [one.source for one in started[0].saw(SourceChanged)])
+    others = [text for text in in_ten_renewals(rig, sent) if "relays set" not in text and "pg_logical_emit" not in text]
+    assert all(".sessions" in text for text in others), Counter(text[:80] for text in others)
+    assert len(others) < 10 + relays
+
+
+def test_a_poll_that_finds_nothing_is_one_statement(pg: Rig, sent: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    polls: list[int] = []
+    plain = Fetcher.next
+    monkeypatch.setattr(Fetcher, "next", lambda self: (polls.append(len(sent)), plain(self))[1])
+    pg.haste.setattr("bothends.relay.polling._TOUCH_S", NEVER_S)
+    pg.haste.setattr("bothends.relay.listing.EVERY_S", NEVER_S)
+    pg.haste.setattr("bothends.relay.retries._WORK_S", 0.001)
+    relay = pg.start(renew_s=NEVER_S / 4)
+    pg.until(lambda: len(polls) > 20)
     relay.stop()
-    assert sum(statements.values()) <= renewals() * 14, statements
+    assert polls[20] - polls[10] == 10, sent[polls[10] : polls[20]]

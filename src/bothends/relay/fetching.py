@@ -76,7 +76,7 @@ class Fetcher:
 
 class Blocked:
     """Caches which keys are free. Only the relay that owns a lane moves rows of it to ``held``, so a free key stays free
-    until this relay holds a row. ``Retries`` also empties the cache every 0.25 s."""
+    until this relay holds a row. ``Retries`` also empties the cache every 0.25 s while keys are held."""
 
     def __init__(self, steps: RelaySteps, run: Run) -> None:
         self._steps, self._run = steps, run

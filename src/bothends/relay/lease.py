@@ -25,6 +25,7 @@ from bothends.relay.records import LANE, TOPIC
 from bothends.relay.retries import ASK_S, Retries
 from bothends.relay.settings import RelaySettings
 from bothends.stores import Store
+from bothends.stores.common.leases import Survey
 from bothends.stores.contract import RelaySteps
 from bothends.stores.refusals import Refusals
 from bothends.stores.restores import Restore
@@ -103,6 +104,8 @@ class RelayLease:
 
             self._watch_leftover = Leftover(steps, self._run, settings.wal_budget_mb).watch
         self._renewed_at = time.monotonic()
+        self._stored_as = ""
+        """The source that the last renewal has stored."""
         self._tick_at = 0.0
         self._rotate_at = time.monotonic() + _ROTATE_S
         self._leaving = 0
@@ -209,14 +212,17 @@ class RelayLease:
 
     def _tick(self, now: float) -> None:
         self._source.tick(now)
-        self._renew(now)
+        stored_as = self._stored_as
+        survey = self._renew(now)
         self._tick_at = now + self._settings.renew_s
         self._run(self._receipts.tick())
-        self._end_dead_relays()
+        self._source.others, self._retries.expects = survey.others, survey.has_aside
+        # The survey has counted this relay as it was before the renewal.
+        shares = None if self._end_dead_relays(survey.others) or stored_as != self._stored_as else survey.shares
         self._frozen.tick(now)
         self._watch_leftover(now)
         stands_by = self._source.name == "standby"
-        live, free = self._run(self._steps.leases.expire())
+        live, free = shares or self._run(self._steps.leases.expire())
         if self._source.all_lanes:
             live = 1
         mine = self._pipeline.fetcher.lanes
@@ -233,7 +239,7 @@ class RelayLease:
             self._rotate_at = now + _ROTATE_S
             self._run(self._steps.rows.free())
 
-    def _renew(self, now: float) -> None:
+    def _renew(self, now: float) -> Survey:
         settings, unavailable = self._settings, self._pipeline.unavailable
         detail = (
             self._breaker.reason
@@ -245,8 +251,8 @@ class RelayLease:
                 else ""
             )
         )
-        renewed = self._run(
-            self._steps.leases.renew(
+        survey = self._run(
+            self._steps.leases.renew_and_survey(
                 self.me,
                 lease_s=settings.lease_s,
                 state="paused" if self._breaker.open else "ok",
@@ -256,20 +262,23 @@ class RelayLease:
                 reason=self._source.reason,
             )
         )
-        if not renewed:
+        if survey is None:
             raise FencedOff
-        self._renewed_at = now
+        self._renewed_at, self._stored_as = now, self._source.name
+        return survey
 
     def _renew_if_due(self) -> None:
         """Renews the lease if that is due. Must be called in every wait between two ticks."""
         if (now := time.monotonic()) >= self._renewed_at + self._settings.renew_s:
             self._renew(now)
 
-    def _end_dead_relays(self) -> None:
-        """Frees the lanes of relays whose process on this host is gone, before their leases run out."""
-        for other, process in self._run(self._steps.leases.others(self.me)):
-            if lives(process) is False:
-                self._run(self._steps.leases.leave(other))
+    def _end_dead_relays(self, others: Sequence[tuple[int, str]]) -> bool:
+        """Frees the lanes of relays whose process on this host is gone, before their leases run out. Returns whether there
+        were any."""
+        dead = [other for other, process in others if lives(process) is False]
+        for other in dead:
+            self._run(self._steps.leases.leave(other))
+        return bool(dead)
 
     def _take(self, wanted: int) -> None:
         taken = self._run(self._steps.leases.take(self.me, wanted))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 
 from bothends.core.relaying import pause_s
 from bothends.relay.pipeline import Pipeline
@@ -27,6 +28,8 @@ class Polling:
     """Why this is not the configured source."""
     all_lanes = False
     """Whether this relay needs every lane. The other relays then give up theirs at their next renewal."""
+    others: Sequence[tuple[int, str]] = ()
+    """The other relays of the outbox, as the last renewal has found them."""
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline, self._settings = pipeline, pipeline.settings

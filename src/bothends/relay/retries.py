@@ -106,6 +106,8 @@ class Retries:
         """Topics that are available again and still have waiting rows."""
         self._work_at = self._look_at = 0.0
         self._delayed = False
+        self.expects = True
+        """Whether there may be held or delayed work. While there is none, only the renewals of the lease look for it."""
         self.trouble: PublishError | None = None
         """A failure of the broker itself that a probe has met."""
 
@@ -114,7 +116,7 @@ class Retries:
         for topic in self._run(self._held.unavailable_topics(self._pipeline.fetcher.lanes, UNAVAILABLE_MAX)):
             if topic not in self._back:
                 self._unavailable.setdefault(topic, Breaker(reason="another relay found it unavailable"))
-        self._work_at = 0.0
+        self._work_at, self.expects = 0.0, True
 
     def topic_failed(self, topic: str, error: PublishError) -> None:
         """Marks a topic as unavailable and sets the time of its next probe."""
@@ -141,7 +143,7 @@ class Retries:
     def forget(self) -> None:
         """Forgets what was read from ``held``. Must be called after a window was dropped, since rows may have changed."""
         self._suspects.clear()
-        self._work_at = self._look_at = 0.0
+        self._work_at, self._look_at, self.expects = 0.0, 0.0, True
 
     def abandon(self) -> None:
         self._event_probe.abandon()
@@ -158,7 +160,7 @@ class Retries:
         """Does the work that is due. Waits at most ``ASK_S`` seconds for the broker."""
         self.answers()
         now = time.monotonic()
-        if now >= self._work_at or self._pipeline.delayed_soon:
+        if (now >= self._work_at and (self.expects or self._pipeline.blocked.lanes)) or self._pipeline.delayed_soon:
             self._look_for_work(now)
         if not self._pipeline.blocked.lanes and not self._unavailable and not self._back and not self._delayed:
             return
@@ -193,6 +195,7 @@ class Retries:
         self._pipeline.blocked.lanes = work.blocked_lanes | in_flight
         due_in_s = work.delayed_in_s
         self._delayed = due_in_s is not None and due_in_s <= 0
+        self.expects = work.requests or (due_in_s is not None and due_in_s < self._pipeline.settings.lease_s)
         self._work_at = now + min(_WORK_S, max(0.001, due_in_s) if due_in_s is not None else _WORK_S)
         self._pipeline.blocked.forget()
 

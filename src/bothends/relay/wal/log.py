@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import enum
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from bothends.core.relaying import EVERY_LANE
@@ -92,6 +92,8 @@ class WalSource(Polling):
         self._again_at = self._budget_at = self._claimed_at = 0.0
         self._ready, self._shown = False, ""
         """What other relays read in ``relay_log``: whether this relay is ready to read the log, and its slot."""
+        self._read_among: Sequence[tuple[int, str]] | None = None
+        """The other relays when this one, while it read the log, last looked at ``relay_log``."""
 
     # State
 
@@ -135,6 +137,17 @@ class WalSource(Polling):
         """Also becomes the relay that reads the log if there is none, else finds out what that relay does."""
         if not self.holding:
             super().tick(now)
+        # The reader stays the reader while it is registered, and what a relay wants never changes.
+        if not self.streaming or self._read_among != self.others or (self._shown and not self._keeps):
+            self._read_among = self.others if self.streaming else None
+            self._find_reader(now)
+        if self.leads:
+            self._watch_budget(now, self._slot)
+            if self.streaming and self._reading is not None:
+                self._guard(self._reading.tell)
+        self._say()
+
+    def _find_reader(self, now: float) -> None:
         reader = self._run(self._steps.reader(self._family))
         if reader.relay is None and self._run(self._steps.take(self._me)):
             reader = self._run(self._steps.reader(self._family))  # again, since an unused slot may have been dropped meanwhile
@@ -149,13 +162,8 @@ class WalSource(Polling):
         if not leads:
             self.reason = STANDS_BY if self.standby else LEAD
             self._watch_budget(now, reader.slot)
-        else:
-            if not self._keeps:
-                self._shown = reader.slot  # a slot left by relay_source=wal may have been dropped
-            self._watch_budget(now, self._slot)
-            if self.streaming and self._reading is not None:
-                self._guard(self._reading.tell)
-        self._say()
+        elif not self._keeps:
+            self._shown = reader.slot  # a slot left by relay_source=wal may have been dropped
 
     def _say(self) -> None:
         if self._said != (self.name, self.reason):

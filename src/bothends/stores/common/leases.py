@@ -4,22 +4,33 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
-from typing import ClassVar
+from typing import Any, ClassVar, NamedTuple
 
 from bothends.core.relaying import Cursor
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["BROKER", "IDENTITY", "LeaseSteps", "broker_stamp"]
+__all__ = ["BROKER", "IDENTITY", "OTHERS_MAX", "LeaseSteps", "Survey", "broker_stamp"]
 
 IDENTITY, BROKER = "cluster", "broker"
 """Names of rows in the table ``meta``."""
-_OTHERS_MAX = 256
+OTHERS_MAX = 256
 
 
 def broker_stamp(url: str, cluster_id: str) -> str:
     """Returns the value of ``BROKER`` for a broker."""
     return f"{url.partition('://')[0]}:{cluster_id}"
+
+
+class Survey(NamedTuple):
+    """What a relay learns when it renews its lease. The defaults make it ask with further statements."""
+
+    others: Sequence[tuple[int, str]]
+    """As ``LeaseSteps.others`` returns them."""
+    shares: tuple[int, int] | None = None
+    """What ``LeaseSteps.expire`` would return, if it has no registration to end."""
+    has_aside: bool = True
+    """False if no row of any lane blocks its key, has an operator's request, or is delayed and due within a lease."""
 
 
 class LeaseSteps(ABC):
@@ -80,7 +91,7 @@ class LeaseSteps(ABC):
     def others(self, me: int) -> Steps[list[tuple[int, str]]]:
         """Returns up to 256 other registrations: number, and name of the process."""
         found = yield self._texts.sql(
-            f"select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {_OTHERS_MAX}", me=me
+            f"select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {OTHERS_MAX}", me=me
         )
         return [(id, process) for id, process in found.rows]
 
@@ -114,6 +125,11 @@ class LeaseSteps(ABC):
             | self._texts.lease_clock(),
         )
         return done.count == 1
+
+    def renew_and_survey(self, me: int, **renewal: Any) -> Steps[Survey | None]:
+        """Does what ``renew`` does, and returns None if the registration has ended. A store may do it with one statement, which
+        is then nearly all that an idle relay sends."""
+        return Survey((yield from self.others(me))) if (yield from self.renew(me, **renewal)) else None
 
     @abstractmethod
     def expire(self) -> Steps[tuple[int, int]]:

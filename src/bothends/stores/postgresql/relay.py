@@ -12,7 +12,7 @@ from typing import Any
 from bothends.core.relaying import Cursor, lanes_of
 from bothends.stores import restores
 from bothends.stores.common.held import HeldSteps
-from bothends.stores.common.leases import IDENTITY, LeaseSteps
+from bothends.stores.common.leases import IDENTITY, OTHERS_MAX, LeaseSteps, Survey
 from bothends.stores.contract import RelaySteps
 from bothends.stores.postgresql import moved_outbox
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
@@ -29,6 +29,23 @@ CLOCK_MARGIN_S = 1.0
 _PAGE = 500
 _LOCK_S, _SILENT_S = 2.0, 10.0
 """Seconds for which a relay that repairs the outbox waits for a lock, and for which it may freeze while it has one."""
+_ENDED = (
+    "lease_until < clock_timestamp() or "
+    f"lease_until > clock_timestamp() + make_interval(secs => lease_s + {CLOCK_MARGIN_S}::float8)"
+)
+_SHARES = (
+    "(select count(*) from {s}.relays where source <> 'standby'), (select count(*) from {s}.relay_lanes where relay is null)"
+)
+# ORDER BY makes PostgreSQL use the small indexes, whatever its statistics say.
+_SURVEY = f"""
+    select exists (select from renewed), exists (select from {{s}}.relays where id <> :me and ({_ENDED})), {_SHARES},
+           (select seq from {{s}}.held where not passed order by lane, topic limit 1) is not null
+           or (select seq from {{s}}.held where owner_request is not null order by seq limit 1) is not null
+           or coalesce((select deliver_at from {{s}}.delayed order by deliver_at limit 1) < {{in:lease_s}}, false),
+           o.id, o.process
+    from (select) one left join (
+        select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {OTHERS_MAX}) o on true
+    order by o.id"""
 
 
 class PostgresqlLeases(LeaseSteps):
@@ -39,6 +56,7 @@ class PostgresqlLeases(LeaseSteps):
     def __init__(self, texts: PostgresqlAdmin) -> None:
         super().__init__(texts)
         self._admin, self._s = texts, texts.quoted
+        self._survey = f"with renewed as ({self._renew}){texts.write(_SURVEY)}"
 
     def register(self, *, former: int | None, **registration: Any) -> Steps[int]:
         if former is not None:
@@ -53,19 +71,17 @@ class PostgresqlLeases(LeaseSteps):
             )
         return (yield from super().register(former=None, **registration))
 
+    def renew_and_survey(self, me: int, **renewal: Any) -> Steps[Survey | None]:
+        rows = (yield Sql(self._survey, {"me": me, **renewal, "lease_s": float(renewal["lease_s"])})).rows
+        renewed, has_ended, live, free, has_aside, *_ = rows[0]
+        others = [(id, process) for *_, id, process in rows if id is not None]
+        return Survey(others, None if has_ended else (int(live), int(free)), has_aside) if renewed else None
+
     def expire(self) -> Steps[tuple[int, int]]:
-        yield Sql(
-            f"delete from {self._s}.relays where id in (select id from {self._s}.relays where lease_until < "
-            "clock_timestamp() or lease_until > clock_timestamp() + make_interval(secs => lease_s + :margin::float8) "
-            "for update skip locked)",
-            {"margin": CLOCK_MARGIN_S},
-            rows=False,
+        yield self._admin.change(
+            f"delete from {{s}}.relays where id in (select id from {{s}}.relays where {_ENDED} for update skip locked)"
         )
-        found = yield Sql(
-            f"select (select count(*) from {self._s}.relays where source <> 'standby'), "
-            f"(select count(*) from {self._s}.relay_lanes where relay is null)"
-        )
-        live, free = found.rows[0]
+        live, free = (yield self._admin.sql(f"select {_SHARES}")).rows[0]
         return int(live), int(free)
 
     def take(self, me: int, lanes: int) -> Steps[list[int]]:
