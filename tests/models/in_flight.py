@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from bothends.brokers.contract import Partition
+from bothends.handling.transactions.suspects import Name
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
@@ -25,18 +26,24 @@ CULPRITS: Any = ("a delivery",)
 
 partitions = st.sampled_from(PARTITIONS)
 polls = st.lists(st.tuples(partitions, st.sampled_from([b"a", b"b", b"c", None])), min_size=1, max_size=5)
+NAMES = 4
+"""Records whose offsets differ by so much are copies of one message."""
 moves = st.lists(st.integers(0, 35), max_size=6)
 """Each says which thread makes its next call, and how many records that call is about."""
 
 
 @dataclass
-class Claim:
+class Job:
     """What a handler thread knows of its work. ``next`` names its next call."""
 
     work: Work
     next: str
     deadline_s: float = math.inf
     committed: int = 0
+    named: bool = False
+    """Whether the inbox knows all of its messages."""
+    begun: bool = False
+    void: bool = False
 
 
 @dataclass
@@ -47,6 +54,10 @@ class Fate:
     assignment: int
     key: bytes | None
     state: str = "open"
+
+
+def name_of(item: Item) -> Name:
+    return "s", str(item.record.origin.offset % NAMES)
 
 
 class Threads(RuleBasedStateMachine):
@@ -61,7 +72,9 @@ class Threads(RuleBasedStateMachine):
         self.owned: dict[Partition, int] = {}
         self.revoked: set[Partition] = set()
         self.assignment, self.last_checked, self.jammed = 0, -1, False
-        self.claims: dict[int, Claim] = {}
+        self.jobs: dict[int, Job] = {}
+        self.claimed: set[Name] = set()
+        """The messages that other workers run."""
         self.abandoned: list[Work] = []
         self.waiting: set[int] = set()
         for partition in PARTITIONS:
@@ -76,6 +89,16 @@ class Threads(RuleBasedStateMachine):
 
     def fate(self, item: Item) -> Fate:
         return self.fates[item.record.origin.offset]
+
+    def owns(self, work: Work) -> bool:
+        return all(self.may_run(self.fate(item)) for item in work.items)
+
+    def may_commit(self, job: Job) -> bool:
+        return self.flight.phase is not Phase.HALTED and not job.void and (self.owns(job.work) or (job.begun and job.named))
+
+    def all_claimed(self) -> set[Name]:
+        finishing = [job.work for job in self.jobs.values() if job.named and not self.owns(job.work)]
+        return self.claimed | {name_of(item) for work in finishing for item in work.items}
 
     @property
     def is_running(self) -> bool:
@@ -120,10 +143,21 @@ class Threads(RuleBasedStateMachine):
         self.go_on(then)
 
     def note_given_up(self, gone: set[Partition]) -> None:
-        begun = {item.record.origin.offset for claim in self.claims.values() for item in claim.work.items}
+        begun = {item.record.origin.offset for job in self.jobs.values() for item in job.work.items}
         for offset, fate in enumerate(self.fates):
             if fate.state == "open" and fate.partition in gone and offset not in begun:
                 fate.state = "given up"
+
+    @rule(then=moves)
+    def the_topic_is_made_anew(self, then: list[int]) -> None:
+        for partition in PARTITIONS:
+            self.revoke(partition, True, [])
+        self.flight.made_anew({"t"})
+        for job in self.jobs.values():
+            job.void |= not self.owns(job.work)
+        for partition in PARTITIONS:
+            self.assign(partition, True, [])
+        self.go_on(then)
 
     @rule(then=moves)
     def acknowledge(self, then: list[int]) -> None:
@@ -142,27 +176,27 @@ class Threads(RuleBasedStateMachine):
         self.replace(self.flight.time_out(self.now_s), self.now_s)
         self.go_on([])
 
-    @precondition(lambda self: any(claim.next == "leave" for claim in self.claims.values()))
+    @precondition(lambda self: any(job.next == "leave" for job in self.jobs.values()))
     @rule(returns_first=st.booleans(), then=moves)
     def a_handler_returns_at_its_very_deadline(self, returns_first: bool, then: list[int]) -> None:
-        claim = next(claim for claim in self.claims.values() if claim.next == "leave")
-        self.now_s = max(self.now_s, claim.deadline_s)
+        job = next(job for job in self.jobs.values() if job.next == "leave")
+        self.now_s = max(self.now_s, job.deadline_s)
         if returns_first:
-            self.leave(claim, 0)
+            self.leave(job, 0)
         self.replace(self.flight.time_out(self.now_s), self.now_s)
-        assert claim.work.taken is not returns_first, "exactly one must win"
+        assert job.work.taken is not returns_first, "exactly one must win"
         if not returns_first:
             self.an_abandoned_handler_returns([])
         self.go_on(then)
 
     def replace(self, late: list[TimedOut], now_s: float) -> None:
-        due = {index for index, claim in self.claims.items() if claim.next == "leave" and claim.deadline_s <= now_s}
+        due = {index for index, job in self.jobs.items() if job.next == "leave" and job.deadline_s <= now_s}
         assert sorted(one.work.thread for one in late) == sorted(due), "only user code that is past its deadline times out"
         for one in late:
-            old = self.claims[one.work.thread].work
+            old = self.jobs[one.work.thread].work
             assert (list(one.work.items), one.work.lease, one.culprits) == (list(old.items), old.lease, CULPRITS)
             self.abandoned.append(old)
-            self.claims[old.thread] = Claim(one.work, "enter")
+            self.jobs[old.thread] = replace(self.jobs[old.thread], work=one.work, next="commit")
 
     @rule(then=moves)
     def jam_or_end_it(self, then: list[int]) -> None:
@@ -189,6 +223,12 @@ class Threads(RuleBasedStateMachine):
             self.flight.checked(self.last_checked)
         self.go_on(then)
 
+    @rule(numbers=st.sets(st.integers(0, NAMES - 1)), then=moves)
+    def others_claim(self, numbers: set[int], then: list[int]) -> None:
+        self.claimed = {("s", str(number)) for number in numbers}
+        self.flight.claimed(self.claimed)
+        self.go_on(then)
+
     @rule(key=st.sampled_from([b"a", b"b", b"d"]), then=moves)
     def lease(self, key: bytes, then: list[int]) -> None:
         self.flight.take_in_key(Lease(OrderingKey("t", True, key), "retrying", 1))
@@ -201,8 +241,8 @@ class Threads(RuleBasedStateMachine):
         self.wake()
         for move in then:
             count, index = move // 3 % 4, move % self.size
-            if claim := self.claims.get(index):
-                getattr(self, claim.next)(claim, count)
+            if job := self.jobs.get(index):
+                getattr(self, job.next)(job, count)
             elif index not in self.waiting:
                 self.hand_out(index, count + 1)
             self.wake()
@@ -221,39 +261,60 @@ class Threads(RuleBasedStateMachine):
             assert (self.is_running, self.jammed, self.last_checked) == (True, False, self.assignment)
             assert len(work.items) <= most
             assert all(self.may_run(self.fate(item)) for item in work.items)
-            self.claims[index] = Claim(work, "shorten" if work.lease is None else "enter")
+            self.jobs[index] = Job(work, "shorten" if work.lease is None else "call")
         elif self.is_running:
             self.waiting.add(index)
 
-    def shorten(self, claim: Claim, count: int) -> None:
-        self.flight.shorten(claim.work, count + 1)
-        claim.next = "enter"
+    def shorten(self, job: Job, count: int) -> None:
+        self.flight.shorten(job.work, count + 1)
+        job.next = "name"
 
-    def enter(self, claim: Claim, count: int) -> None:
-        claim.deadline_s = self.now_s + TIMEOUT_S
-        entered = self.flight.enter(claim.work, CULPRITS, claim.deadline_s)
+    def name(self, job: Job, count: int) -> None:
+        """Every fourth time a message has no id."""
+        work, claimed, owned = job.work, self.all_claimed(), self.owns(job.work)
+        before = list(work.items)
+        names = [("", "") if count == 3 and item is before[-1] else name_of(item) for item in before]
+        kept = self.flight.name(work, names)
+        assert list(work.items) == [before[index] for index in kept]
+        for index, item in enumerate(before):
+            ahead = [number for number in range(index + 1) if (before[number].key or before[number]) == (item.key or item)]
+            waits = owned and any(names[number] in claimed for number in ahead)
+            assert (index not in kept) is waits, "exactly the claimed messages wait, with their keys"
+        job.named, job.next = owned and all(names[index][1] for index in kept), "call"
+        if not kept:
+            del self.jobs[work.thread]
+
+    def call(self, job: Job, count: int) -> None:
+        begun = self.flight.begin(job.work)
+        assert begun is (self.owns(job.work) and self.may_commit(job) and not self.jammed)
+        job.begun |= begun
+        job.next = "enter" if begun else "commit" if job.begun else "settle"
+
+    def enter(self, job: Job, count: int) -> None:
+        job.deadline_s = self.now_s + TIMEOUT_S
+        entered = self.flight.enter(job.work, CULPRITS, job.deadline_s)
         assert entered is (self.flight.phase is not Phase.HALTED and not self.jammed)
-        claim.next = "leave" if entered else "settle"
+        job.next = "leave" if entered else "settle"
 
-    def leave(self, claim: Claim, count: int) -> None:
-        assert self.flight.leave(claim.work), "neither the thread nor the timeout has won"
-        claim.next = "enter" if count == 1 else "commit"
+    def leave(self, job: Job, count: int) -> None:
+        assert self.flight.leave(job.work), "neither the thread nor the timeout has won"
+        job.next = "call" if count == 1 else "commit"
 
-    def commit(self, claim: Claim, count: int) -> None:
-        if self.flight.may_commit(claim.work):
-            claim.committed = count
-        claim.next = "settle"
+    def commit(self, job: Job, count: int) -> None:
+        if self.flight.may_commit(job.work):
+            job.committed = count
+        job.next = "settle"
 
-    def settle(self, claim: Claim, count: int) -> None:
-        done = claim.work.items[: claim.committed]
+    def settle(self, job: Job, count: int) -> None:
+        done = job.work.items[: job.committed]
         for item in done:
             fate = self.fate(item)
             assert fate.state == "open", f"{fate} is settled"
             before = Fate(fate.partition, fate.assignment, fate.key)
             assert fate.key is None or before not in self.fates[: item.record.origin.offset], f"{fate} has overtaken"
             fate.state = "settled"
-        self.flight.settle(claim.work, done, self.now_s, TIMEOUT_S * (count % 2))
-        del self.claims[claim.work.thread]
+        self.flight.settle(job.work, done, self.now_s, TIMEOUT_S * (count % 2))
+        del self.jobs[job.work.thread]
 
     @precondition(lambda self: self.abandoned)
     @rule(then=moves)
@@ -266,25 +327,30 @@ class Threads(RuleBasedStateMachine):
     # Invariants
 
     @invariant()
-    def only_the_owner_may_commit(self) -> None:
+    def only_the_owner_and_begun_runs_may_commit(self) -> None:
         assert not any(map(self.flight.may_commit, self.abandoned)), "work that was taken may commit"
-        for claim in self.claims.values():
-            allowed = self.flight.phase is not Phase.HALTED and all(self.may_run(self.fate(item)) for item in claim.work.items)
-            assert self.flight.may_commit(claim.work) is allowed
+        for job in self.jobs.values():
+            assert self.flight.may_commit(job.work) is self.may_commit(job)
+            assert self.flight.must_cancel(job.work) is not self.may_commit(job)
 
     @invariant()
     def everything_has_one_place(self) -> None:
         flight, running, keys = self.flight, Counter[int](), defaultdict(set)
         for index, thread in enumerate(flight._threads):
-            work = self.claims[index].work if index in self.claims else Work(index)
-            assert thread.work is (work if index in self.claims else None)
+            work = self.jobs[index].work if index in self.jobs else Work(index)
+            assert thread.work is (work if index in self.jobs else None)
             running.update(item.record.origin.offset for item in work.items)
             for key in [item.record.key for item in work.items] + ([work.lease.key.key] if work.lease else []):
                 keys[key].add(index)
         keys.pop(None, None)
         assert all(len(threads) == 1 for threads in keys.values()), f"a key is on two threads: {keys}"
         assert set(running.values()) <= {1}, "a record is on two threads"
-        assert {key for key in flight._dispatcher._held if isinstance(key, tuple)} == {("t", key) for key in keys}
+        held_back = flight._dispatcher._held_back
+        assert set(held_back.values()) <= self.all_claimed(), "a record waits for no run"
+        assert flight.waits_for_others() is bool(self.claimed & set(held_back.values()))
+        assert not {item.record.key for item in held_back} & keys.keys(), "a key runs past its claimed message"
+        waiting = {item.key for item in held_back if item.key}
+        assert {key for key in flight._dispatcher._held if isinstance(key, tuple)} == {("t", key) for key in keys} | waiting
         assert not (self.jammed and flight._dispatcher.leases), "a jammed worker keeps a key from the others"
         for partition in PARTITIONS:
             offsets = [item.record.origin.offset for item in flight._dispatcher if item.partition == partition]
@@ -302,6 +368,7 @@ class Threads(RuleBasedStateMachine):
         if self.jammed:
             self.jam_or_end_it([])
         self.check(0, [])
+        self.others_claim(set(), [])
         for _ in range(1_000):
             if len(self.waiting) == self.size:
                 break

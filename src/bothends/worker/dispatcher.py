@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from itertools import chain, islice
 
 from bothends.brokers.contract import Partition
+from bothends.handling.transactions.suspects import Name
 from bothends.stores.inbox_types import Lease
 from bothends.worker.work import DispatchKey, Item, Work
 
@@ -22,6 +23,9 @@ class Dispatcher:
     """Has one queue for all threads. A record keeps its place in it until it is done, and no other thread gets records of its
     key while it runs. So a key runs in order, and goes to another thread as a whole as soon as none of it runs.
 
+    A message is *claimed* while a run that began under an earlier assignment may still commit it, in this worker or another.
+    Its record is *held back*: it keeps its key as if it ran, but no thread has it.
+
     ``now_s`` must always be the time of the same monotonic clock."""
 
     def __init__(self) -> None:
@@ -33,6 +37,9 @@ class Dispatcher:
         """Each record with its key. One without a key is its own."""
         self._running: set[Item] = set()
         self._held: set[DispatchKey | Item] = set()
+        self._claimed_elsewhere: Set[Name] = frozenset()
+        self._claimed_here: set[Name] = set()
+        self._held_back: dict[Item, Name] = {}
         self._turn: tuple[Partition, float] | None = None
         """The partition whose records run first, and since when."""
 
@@ -54,6 +61,8 @@ class Dispatcher:
         """Drops these records, except those that a thread has."""
         for item in [item for item in self._queue if gone(item) and item not in self._running]:
             del self._queue[item]
+            if item in self._held_back:
+                self._let_go(item)
 
     def next_lease(self, now_s: float) -> Lease | None:
         """Takes the first lease of whose key nothing runs, unless it is the records' turn. Call ``hold`` for it."""
@@ -106,6 +115,57 @@ class Dispatcher:
         self._held.difference_update(_keys_of(work))
         for item in done:
             del self._queue[item]
+
+    # Claims
+
+    @property
+    def has_claims(self) -> bool:
+        return bool(self._claimed_elsewhere or self._claimed_here)
+
+    def waits_for_others(self) -> bool:
+        """Returns whether a record is held back for a run of another worker."""
+        return any(name in self._claimed_elsewhere for name in self._held_back.values())
+
+    def claim_elsewhere(self, names: Set[Name]) -> None:
+        """Replaces the claims of other workers."""
+        self._claimed_elsewhere = names
+        self._let_unclaimed_go()
+
+    def claim_here(self, names: Iterable[Name]) -> None:
+        self._claimed_here.update(names)
+
+    def unclaim_here(self, names: Iterable[Name]) -> None:
+        self._claimed_here.difference_update(names)
+        self._let_unclaimed_go()
+
+    def hold_back(self, items: Sequence[Item], names: Sequence[Name]) -> list[int]:
+        """Holds back the claimed ones of these records, which no thread may have. Returns the indexes of those that may run.
+        A claimed record behind one of those waits as usual, until it is the first of its key."""
+        kept: list[int] = []
+        may_run: dict[DispatchKey | Item, bool] = {}
+        for index, (item, name) in enumerate(zip(items, names, strict=True)):
+            key = item.key or item
+            if self._is_claimed(name):
+                if key not in may_run:
+                    self._held_back[item] = name
+                    self._held.add(key)
+                may_run[key] = False
+            elif may_run.setdefault(key, True):
+                kept.append(index)
+        return kept
+
+    def _is_claimed(self, name: Name) -> bool:
+        return name in self._claimed_elsewhere or name in self._claimed_here
+
+    def _let_unclaimed_go(self) -> None:
+        for item in [item for item, name in self._held_back.items() if not self._is_claimed(name)]:
+            self._let_go(item)
+
+    def _let_go(self, item: Item) -> None:
+        del self._held_back[item]
+        self._held.remove(item.key or item)
+
+    # Order
 
     def _ready(self) -> Iterator[Item]:
         held = self._held

@@ -33,7 +33,7 @@ from bothends.telemetry import logs, outages
 from bothends.worker.in_flight import InFlight, Phase
 from bothends.worker.permit import ThreadPermit
 from bothends.worker.shared_state import SharedState
-from bothends.worker.telling import tell
+from bothends.worker.telling import tell, tell_discards
 from bothends.worker.work import Item, Stall, TimedOut, Work
 
 __all__ = ["HandlerThread"]
@@ -94,7 +94,8 @@ class HandlerThread:
             while isinstance(work := self._monitor.wait_for(self._next), Work):
                 self.permit.work, self._cpu_s = work, self._cpu_used_s()
                 work.transaction = self._batch(work) if work.lease is None else KeyRetry(self._config, work.lease)
-                self._carry_out(work, work.transaction)
+                if work.items or work.lease is not None:  # else all of its messages wait for earlier runs
+                    self._carry_out(work, work.transaction)
         except Abandoned:
             _log.debug("abandoned_handler_returned", consumer=self._shared.group)
         except BaseException as error:
@@ -106,7 +107,7 @@ class HandlerThread:
         """Goes on where the abandoned thread was. The transaction decides whether a message is charged."""
         work = self.permit.work = timed_out.work
         assert work.transaction is not None
-        if self.permit.may_commit():  # else a stop or a rebalance has ended the work, and no message is to blame
+        if self.permit.may_commit():  # else a stop has ended the work, say, and no message is to blame
             error = HandlerTimeout(f"the handler ran longer than timeout_s={self._config.consumer.timeout_s:g}")
             work.transaction.time_out(timed_out.culprits, error)
         self._carry_out(work, work.transaction)
@@ -128,7 +129,7 @@ class HandlerThread:
         deliveries = self._config.pace.fit(map(with_body, envelopes), duplicates)
         with self._monitor as in_flight:
             self._ahead, self._unread = {}, in_flight.shorten(work, len(deliveries))
-        return Batch(self._config, deliveries, duplicates)
+        return Batch(self._config, self.permit.unclaimed(deliveries), duplicates)
 
     def _in_inbox(self, envelopes: Sequence[Delivery]) -> set[Name]:
         """Returns the messages that the inbox has now. This is only a hint: the batch's transaction decides what runs."""
@@ -163,6 +164,7 @@ class HandlerThread:
     def _carry_out(self, work: Work, transaction: Batch | KeyRetry) -> None:
         """Does the work to its end, and tries again after outages of the database. Stops early if it must not be committed."""
         began_s, failures, registry = time.monotonic(), 0, self._config.registry
+        released = ""
         while True:
             try:
                 if self._former is not None:
@@ -174,15 +176,21 @@ class HandlerThread:
                 if registry is not None:
                     outages.back(registry.url, self._user)
                 break
-            except Released:
+            except Released as error:
+                released = str(error)
                 break
             except Exception as error:
                 if isinstance(error, StoreUnavailable) and not self.permit.may_commit():
                     break  # a stop closes a connection that waits, which is no outage
                 failures += 1
-                self._report(error, Stall(began_s, _told(error)), work, first=failures == 1)
+                in_a_run = transaction.discards.lost(error)
+                tell_discards(self._shared, transaction)
+                # If only the run's own connection is lost, the next try succeeds.
+                if not (in_a_run and failures == 1 and isinstance(error, StoreUnavailable)):
+                    self._report(error, Stall(began_s, _told(error)), work, first=failures == 1)
                 if not self.permit.may_commit() or self._monitor.wait_for(_stops, _DATABASE_AGAIN.after(failures)):
                     break
+        transaction.discards.given_back(lambda: self.permit.refusal() or released)
         self._settle(work, transaction, began_s)
 
     def _end_former(self, session: Session) -> Commands[None]:

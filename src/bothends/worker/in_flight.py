@@ -1,9 +1,13 @@
 """Decides which thread has which message, and whether it may commit it. This is a pure state machine: it has no lock, reads
 no clock and never waits. ``monitor.py`` puts the lock around it.
 
-    poll thread      assign ─▶ take_in ─┐                    time_out ─▶ a new thread      ┌─▶ acknowledge
-                                        ▼                       ▲                          │
-    handler thread                   hand_out ─▶ enter ─▶ (user code) ─▶ leave ─▶ may_commit ─▶ settle
+    poll thread      assign ─▶ take_in ─┐                                     time_out ─▶ a new thread       ┌─▶ acknowledge
+                                        ▼                                        ▲                           │
+    handler thread                   hand_out ─▶ name ─▶ begin ─▶ enter ─▶ (user code) ─▶ leave ─▶ may_commit ─▶ settle
+
+**Two fences.** A run may *begin* only while its partitions are this worker's. Once it has begun, it may *commit* without them:
+whoever reads a partition next meets that message before later ones of its key, and the inbox admits one run. That reader
+waits with the message, but only so that no work is done twice (``dispatcher.py``).
 
 **Work is moved, never copied.** Between ``enter`` and ``leave`` the work can be taken from its thread, and at no other time.
 Exactly one of ``leave`` and ``time_out`` wins, whichever gets the lock first. If it is ``leave``, the run counts, even if
@@ -14,13 +18,14 @@ from __future__ import annotations
 
 import enum
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence, Set
 from itertools import groupby
 from operator import attrgetter
 from typing import Literal
 
 from bothends.brokers.contract import Partition
 from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.suspects import Name
 from bothends.message import Record, RecordPosition
 from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import Lease
@@ -38,6 +43,8 @@ _LEASES_MAX = 64
 _OVERDUE = 2
 """Work is overdue after this many times its expected time. A retry is at once: it is unknown how much is parked behind it."""
 _PLACE = attrgetter("origin.topic", "origin.partition")
+_NAMELESS: Name = ("", "")
+_FAILED_OVER = "the database has failed over or was restarted"
 _ASSIGNMENT, _SIZE = attrgetter("partition", "assignment"), attrgetter("size")
 
 Pause = Literal["operator", "full", "stopping"]
@@ -136,7 +143,8 @@ class InFlight:
         for partition in partitions:
             self._owned[partition] = self._assignment
             self._paused.discard(partition)
-        self._drop_foreign()
+        if partitions:
+            self._disown()
 
     def expire(self, partitions: Iterable[Partition] | None = None) -> None:
         """Notes that these partitions (None: all) belong to another member. Their messages in flight are never
@@ -146,7 +154,18 @@ class InFlight:
         for partition in partitions:
             self._owned.pop(partition, None)
             self._paused.discard(partition)
-        self._drop_foreign()
+        self._disown()
+
+    def made_anew(self, topics: Container[str]) -> None:
+        """Notes that these topics were deleted and made anew. No reader will meet their old messages again."""
+        for work in self.unsettled():
+            if not self._owns(work) and any(partition.topic in topics for partition, _ in work.assignments):
+                work.void = "its topic was deleted and made anew"
+
+    def needs_partitions(self) -> bool:
+        """Returns whether work would be thrown away if this worker left its group now."""
+        works = [work for work in self.unsettled() if work.items and self._owns(work)]
+        return not self._acknowledged_first and any(not work.names for work in works)
 
     def must_go_back(self) -> bool:
         """Returns, once, whether the worker must join its group anew, and read from the stored positions."""
@@ -272,7 +291,8 @@ class InFlight:
                     self._offer()
             if old is not None and old.culprits and old.deadline_s <= now_s:
                 old.taken = True
-                thread.work = Work(old.thread, old.items, old.lease, old.assignments, old.transaction, void=old.void)
+                thread.work = Work(old.thread, old.items, old.lease, old.assignments, old.transaction)
+                thread.work.names, thread.work.begun, thread.work.void = old.names, old.begun, old.void
                 found.append(TimedOut(thread.work, old.culprits, thread.session))
                 self._abandoned += filter(None, [thread.session])
                 thread.session = None
@@ -318,12 +338,46 @@ class InFlight:
         """Takes back all but the first ``count`` records. Returns the records that the thread is likely to get next; they stay
         in the queue."""
         if count < len(work.items):
+            was_owned = self._owns(work)
             self._dispatcher.release(work)
-            work.items = work.items[:count]
-            work.assignments = frozenset(map(_ASSIGNMENT, work.items))
-            self._dispatcher.hold(work)
-            self._offer()
+            self._keep(work, work.items[:count])
+            if not was_owned:
+                self._drop_foreign()
         return self._dispatcher.likely_next(count) if len(self.unsettled()) == 1 else []
+
+    def name(self, work: Work, names: Sequence[Name]) -> Sequence[int]:
+        """Notes by which names the inbox knows the records; it knows none without an id. Takes back those that are claimed,
+        and later ones of their keys. Returns the indexes of the others. If none is left, the work has ended."""
+        kept: Sequence[int] = range(len(names))
+        if self._dispatcher.has_claims and self._owns(work):
+            self._dispatcher.release(work)
+            kept = self._dispatcher.hold_back(work.items, names)
+            names = [names[index] for index in kept]
+            self._keep(work, [work.items[index] for index in kept])
+            if not kept:
+                self._threads[work.thread].work = None
+                self._offer()
+        if _NAMELESS not in names and self._owns(work):
+            work.names = names
+        return kept
+
+    def _keep(self, work: Work, items: Sequence[Item]) -> None:
+        """Gives a work, whose keys are released, these of its records."""
+        work.items = items
+        work.assignments = frozenset(map(_ASSIGNMENT, items))
+        self._dispatcher.hold(work)
+        self._offer()
+
+    def may_begin(self, work: Work) -> bool:
+        """The first fence. Returns whether a handler may be called."""
+        return self._jam is None and self._owns(work) and self.may_commit(work)
+
+    def begin(self, work: Work) -> bool:
+        """Notes that a handler is called, unless it must not be."""
+        if not self.may_begin(work):
+            return False
+        work.begun = True
+        return True
 
     def enter(self, work: Work, culprits: Sequence[Delivery], deadline_s: float) -> bool:
         """Notes that user code begins to run for these messages. Returns False if it must not: no timeout would follow, or
@@ -339,12 +393,24 @@ class InFlight:
         return not work.taken
 
     def may_commit(self, work: Work) -> bool:
-        """The one fence. Returns False after a timeout, when the time to stop is over, and if a partition or key is gone."""
-        return not work.taken and not work.void and self.phase is not Phase.HALTED and self._owns(work)
+        """The second fence."""
+        return self.refusal(work) is None
+
+    def refusal(self, work: Work) -> str | None:
+        """Returns why the work must not be committed, or None if it may be."""
+        if work.taken:
+            return "a handler has run longer than timeout_s"
+        if self.phase is Phase.HALTED:
+            return "the process stops, and stop_timeout_s is over"
+        if work.void is not None or (work.begun and work.names) or self._owns(work):
+            return work.void
+        if work.begun:
+            return "its partition was taken away, and a message of its transaction has no inbox row"
+        return "its partition was taken away"
 
     def must_cancel(self, work: Work) -> bool:
         """Returns whether a coroutine should end now. An outside call that is torn off has an unknown outcome, so it may run
-        on while only its partition or key is gone."""
+        on until the time to stop is over, even if it cannot commit."""
         return not self.may_commit(work) and (not work.effects or self.phase is Phase.HALTED)
 
     def settle(self, work: Work, done: Sequence[Item], now_s: float, cpu_s: float = 0.0) -> None:
@@ -361,7 +427,9 @@ class InFlight:
         self._settled += done
         self._markers += _markers_of([work])
         if not self._owns(work):
-            self._drop_foreign()
+            self._dispatcher.unclaim_here(work.names)
+            if len(done) < len(work.items):
+                self._drop_foreign()
         if work.lease is not None:
             self._end_lease(work.lease)
         if self._free()[:1] != [work.thread]:  # else it is about to ask
@@ -375,9 +443,13 @@ class InFlight:
         """Notes the server of the new connection for ``work``. Another one than before may lack the latest commits, so what was
         read behind these must not run ahead of them: the messages of a leased key, and with ``goes_back`` all records."""
         thread = self._threads[work.thread]
-        if thread.server not in (None, server) and work.lease is not None and work.transaction is not None:
-            work.void |= bool(work.transaction.deliveries)
+        has_read = work.lease is not None and work.transaction is not None and work.transaction.deliveries
+        if thread.server not in (None, server) and has_read:
+            work.void = _FAILED_OVER
         if self._server not in (None, server) and self._goes_back:
+            for one in self.unsettled():
+                if one.items:
+                    one.void = _FAILED_OVER
             self.expire()
             self._must_go_back = True
         self._server = thread.server = server
@@ -399,6 +471,13 @@ class InFlight:
     def _owns(self, work: Work) -> bool:
         owned = self._owned
         return self._acknowledged_first or all(owned.get(partition) == number for partition, number in work.assignments)
+
+    def _disown(self) -> None:
+        """Lets go of partitions that were taken away. Their begun runs claim their messages, since a partition can return."""
+        self._drop_foreign()
+        for work in self.unsettled():
+            if not self._owns(work):
+                self._dispatcher.claim_here(work.names)
 
     def _drop_foreign(self) -> None:
         """Drops the waiting records whose partition was taken away."""
@@ -429,9 +508,17 @@ class InFlight:
         return assignment if assignment != self._checked else None
 
     def checked(self, assignment: int) -> None:
-        """Lets the messages of this assignment run. The start markers that dead workers left must have been read after
-        it."""
+        """Lets the messages of this assignment run. The start markers of other workers must have been read after it."""
         self._checked, self.news = assignment, True
+
+    def claimed(self, names: Set[Name]) -> None:
+        """Notes which messages other workers are running now. Records that were held back for any other message go on."""
+        self._dispatcher.claim_elsewhere(names)
+        self._offer()
+
+    def waits_for_others(self) -> bool:
+        """Returns whether a record is held back until ``claimed`` leaves its message out."""
+        return self._dispatcher.waits_for_others()
 
     def stays_behind(self) -> bool:
         """Returns whether records have waited for a thread all the time since the last call. The backlog of slow handlers

@@ -39,7 +39,11 @@ class Monitor:
             self._in_flight.news = False
             self._changed.notify_all()
 
-    # These two are called for each message, and a block costs twice as much.
+    # These three are called for each message, and a block costs twice as much.
+
+    def begin(self, work: Work) -> bool:
+        with self._lock:
+            return self._in_flight.begin(work)
 
     def enter(self, work: Work, culprits: Sequence[Delivery], deadline_s: float) -> bool:
         with self._lock:

@@ -64,6 +64,22 @@ class ThreadPermit(Permit):
 
     # The work
 
+    def unclaimed(self, deliveries: list[Delivery]) -> list[Delivery]:
+        """Returns those of the work's messages that need not wait for an earlier run, and gives back the others. If none is
+        left, the work has ended."""
+        if not self._config.consumer.inbox:
+            return deliveries
+        with self._monitor as in_flight:
+            kept = in_flight.name(self.work, [delivery.name for delivery in deliveries])
+        return deliveries if len(kept) == len(deliveries) else [deliveries[index] for index in kept]
+
+    def may_begin(self) -> bool:
+        with self._monitor as in_flight:
+            return in_flight.may_begin(self.work)
+
+    def begin(self) -> bool:
+        return self._monitor.begin(self.work)
+
     def enter(self, culprits: Sequence[Delivery]) -> bool:
         return self._monitor.enter(self.work, culprits, time.monotonic() + self._timeout_s)
 
@@ -73,6 +89,10 @@ class ThreadPermit(Permit):
     def may_commit(self) -> bool:
         with self._monitor as in_flight:
             return in_flight.may_commit(self.work)
+
+    def refusal(self) -> str | None:
+        with self._monitor as in_flight:
+            return in_flight.refusal(self.work)
 
     def must_cancel(self) -> bool:
         with self._monitor as in_flight:

@@ -16,12 +16,13 @@ from bothends.telemetry import logs, sentry, traces
 from bothends.worker.events import Delivered, failed_of, failed_together
 from bothends.worker.shared_state import SharedState
 
-__all__ = ["tell"]
+__all__ = ["tell", "tell_discards"]
 
 _FAILED = Outcome.PARKED, Outcome.DEAD
 _HOLDS_S = 0.5
 """Seconds for which a handler may hold a SQLite file before a warning is logged: a tenth of the time that other writers
 wait by default."""
+_DISCARDED = "no attempt is counted; unless the message is settled by then, its handler runs again"
 _log = logs.get("worker")
 
 
@@ -46,9 +47,17 @@ def tell(
         if delivery.outcome in _FAILED and (failed := failed_of(group, delivery)) is not None:
             with logs.about(partial(log_fields, group, [delivery], failed.attempts)):
                 shared.observe(failed)
+    tell_discards(shared, transaction)
     slowest = transaction.slowest
     if slowest is not None and slowest[0] > _HOLDS_S and not shared.config.store.dialect.many_writers:
         _tell_slow(shared, *slowest)
+
+
+def tell_discards(shared: SharedState, transaction: HandlerTransaction) -> None:
+    """Logs the runs that were thrown away since the last call, in one line for each transaction."""
+    for deliveries, reason, _ in transaction.discards.take():
+        fields = log_fields(shared.group, deliveries) | {"reason": reason, "effect": _DISCARDED}
+        _log.info("run_discarded", **fields)
 
 
 def _tell_slow(shared: SharedState, seconds: float, delivery: Delivery) -> None:

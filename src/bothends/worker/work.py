@@ -13,6 +13,7 @@ from bothends.brokers.contract import Partition
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.suspects import Name
 from bothends.message import Record
 from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import Lease
@@ -44,7 +45,7 @@ class Stall(NamedTuple):
 
 @dataclass(eq=False, slots=True)
 class Work:
-    """One thread's claim on records, or on a leased key. Only ``InFlight`` changes it, except for ``transaction``."""
+    """The records, or the leased key, that one thread has. Only ``InFlight`` changes it, except for ``transaction``."""
 
     thread: int
     items: Sequence[Item] = ()
@@ -52,17 +53,21 @@ class Work:
     assignments: frozenset[tuple[Partition, int]] = frozenset()
     """The partitions of ``items``, with their assignments."""
     transaction: Batch | KeyRetry | None = None
-    """Set by the thread before it runs anything. Only the thread that has the claim may change that object."""
+    """Set by the thread before it runs anything. Only the thread that has the work may change that object."""
     culprits: Sequence[Delivery] = ()
     """The messages whose synchronous handler runs now."""
     deadline_s: float = math.inf
     effects: set[EffectKey] = field(default_factory=set)
     """The calls of ``ctx.once`` that run now."""
     stall: Stall | None = None
-    void: bool = False
-    """Whether it has read its key's messages from a server that no longer answers."""
+    names: Sequence[Name] = ()
+    """Those of ``items``, if the inbox tells each of them from its copies. Only then may a run outlast its partition."""
+    begun: bool = False
+    """Whether user code has begun, which it does only while the partitions are this worker's."""
+    void: str | None = None
+    """Why its messages are out of date, if they are: later ones of their keys may run without meeting them."""
     taken: bool = False
-    """Whether ``time_out`` has ended this claim. It never becomes False again, so its thread reads it without the lock."""
+    """Whether ``time_out`` has taken it. It never becomes False again, so its thread reads it without the lock."""
 
 
 class TimedOut(NamedTuple):

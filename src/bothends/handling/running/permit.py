@@ -26,6 +26,14 @@ class Permit:
     def disconnected(self) -> None:
         """Notes that the runner closes its connection."""
 
+    def may_begin(self) -> bool:
+        """Returns False if no more handlers may be called, as when a partition of the work was taken away."""
+        return self.may_commit()
+
+    def begin(self) -> bool:
+        """Notes that a handler is called, which may then finish without its partition. Returns False if it must not be."""
+        return True
+
     def enter(self, culprits: Sequence[Delivery]) -> bool:
         """Notes that user code begins to run for these messages. Returns False if it must not, since the time to stop is
         over, or too many handlers are stuck."""
@@ -36,7 +44,7 @@ class Permit:
         return True
 
     def may_commit(self) -> bool:
-        """Returns False if a partition of the work was taken away, or the time to stop is over."""
+        """Returns False if the work must be given back, as when the time to stop is over."""
         return True
 
     def calling(self, effect: EffectKey) -> AbstractContextManager[object]:

@@ -33,6 +33,7 @@ from bothends.handling.transactions.commands import (
     HandlerCall,
     HandlerResult,
     Lapse,
+    NotBegun,
     Pause,
     Released,
     SendPipeline,
@@ -196,6 +197,8 @@ class RunnerCore(ABC, Generic[K]):
         )
 
     def _handle_traced(self, command: HandlerCall, link: Link[K]) -> Calls[HandlerResult]:
+        if not self.permit.begin():
+            raise NotBegun
         calls, spans = self._handle(command, link), traces.active()
         return calls if spans is None else traced_call(spans, self.group, command.deliveries, calls)
 
@@ -211,6 +214,8 @@ class RunnerCore(ABC, Generic[K]):
             self._first = command.first
             return (yield partial(link.connection.begin_with, command.first))
         elif command is Control.FENCE:
+            if self.permit.may_begin():
+                return True
             if not self.permit.may_commit():
                 raise Released("the partition was given up, or the process is stopping")
         elif isinstance(command, Commit):

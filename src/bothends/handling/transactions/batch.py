@@ -11,10 +11,12 @@ runs in a call of its own, which shows the one to blame.
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
+from itertools import takewhile
 
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import KeyState, Outcome
 from bothends.errors import StoreUnavailable, Undecodable
+from bothends.events import queue_of
 from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.dead_topics import redriven
@@ -47,6 +49,8 @@ class Batch(HandlerTransaction):
         self._resent = any([delivery.resent is not None for delivery in deliveries])
         self._duplicates = duplicates
         """Messages that were in the inbox a moment ago."""
+        self._marked: Sequence[Delivery] = ()
+        """The messages of the start marker."""
         self._over = False
         """Whether a transaction took longer than it should. The rest then goes back to the thread, which makes smaller
         batches."""
@@ -72,8 +76,16 @@ class Batch(HandlerTransaction):
 
     def _mark_start(self, deliveries: Sequence[Delivery], *, alone: bool = False) -> Commands[None]:
         """Commits one start marker for all messages that are left. A crash suspect gets one of its own. Known duplicates
-        are left out, or each would run alone after a crash. One name must stay: a marker is deleted with its last suspect."""
-        left = deliveries if self._suspect else [d for d in self.deliveries if d.outcome is None]
+        are left out, or each would run alone after a crash. One name must stay: a marker is deleted with its last suspect.
+
+        A message with effects gets a marker of its own too, so that other workers wait only for the call that has begun."""
+        if self.run is not None and deliveries[0] in self._marked:
+            return
+        yield from self._unmark_start()  # a duplicate's COMMIT leaves it
+        left = list(deliveries)
+        if self._suspect is None and not left[0].effects:
+            left = list(takewhile(lambda d: not d.effects, [d for d in self.deliveries if d.outcome is None]))
+        self._marked = left
         yield from super()._mark_start([d for d in left if d.name not in self._duplicates] or left[:1], alone=alone)
 
     def _last(self, part: Sequence[Delivery]) -> bool:
@@ -81,7 +93,18 @@ class Batch(HandlerTransaction):
         if self._suspect is not None or self._over or len(part) == len(self.deliveries):
             return True
         within = set(map(id, part))
-        return not any(d.outcome is None and id(d) not in within for d in self.deliveries)
+        return not any(d.outcome is None and id(d) not in within for d in self._marked)
+
+    def _fence(self) -> Commands[None]:
+        """A run that has outlasted its partition counts on the next reader to meet its message. That reader has recorded it if
+        it has found another topic instead."""
+        if (yield Control.FENCE) or self.config.on_queues:
+            return
+        ids = yield from self.inbox.topic_ids(self.config.number)
+        for topic, log in {(delivery.record.origin.topic, delivery.record.log) for delivery in self.deliveries}:
+            if log and queue_of(topic) is None and ids.get(topic, log) != log:
+                raise Released("its topic was deleted and made anew")
+        yield Control.FENCE
 
     def _transaction(self, part: Sequence[Delivery]) -> Commands[None]:
         yield Control.FENCE

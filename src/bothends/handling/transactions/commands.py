@@ -31,6 +31,7 @@ __all__ = [
     "HandlerCall",
     "HandlerResult",
     "Lapse",
+    "NotBegun",
     "Pause",
     "Released",
     "SendPipeline",
@@ -49,7 +50,8 @@ class Control(enum.Enum):
     COMMIT = "commit"
     ROLLBACK = "rollback"
     FENCE = "fence"
-    """Raises ``Released`` if this worker must not go on: a partition was given up, or the process is stopping."""
+    """Raises ``Released`` if this worker must not commit. Else the answer is true if more handlers may be called; what has
+    begun may outlast its partition."""
     SHARED = "shared"
     """Lets other runs go on after ``Exclusive``."""
 
@@ -96,7 +98,7 @@ class Commit(NamedTuple):
 
 class HandlerCall(Struct):
     """Runs the handler of one message, or a batch handler with several. The answer is a ``HandlerResult``, even if the
-    handler fails.
+    handler fails. Raises NotBegun.
 
     ``enter`` is None if the transaction is already open. Else it returns the commands of ``ctx.begin()``.
     """
@@ -153,6 +155,13 @@ Commands: TypeAlias = "Generator[Command, Any, T]"
 
 class Released(BothendsError):
     """The work is given back, and no failed run is counted. Another worker does it, or this one later."""
+
+
+class NotBegun(Released):
+    """A handler was not called, since no more may begin. The transaction is as it was, and may still be committed."""
+
+    def __init__(self) -> None:
+        super().__init__("no more handlers may begin")
 
 
 class Abandoned(BaseException):

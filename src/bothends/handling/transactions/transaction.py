@@ -24,6 +24,7 @@ from bothends.handling.transactions.commands import (
     HandlerCall,
     HandlerResult,
     Lapse,
+    NotBegun,
     Pause,
     Released,
     SendPipeline,
@@ -33,6 +34,7 @@ from bothends.handling.transactions.commands import (
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
+from bothends.handling.transactions.discards import Discards
 from bothends.handling.transactions.replies import expire, expire_unless_begun
 from bothends.handling.transactions.sequences import out_of_turn
 from bothends.handling.transactions.suspects import CrashSuspect
@@ -93,6 +95,7 @@ class HandlerTransaction(ABC):
         self.parted: list[tuple[Sequence[Delivery], BaseException]] = []
         """Failed calls with several messages, for the observer. If each message then succeeds alone, nothing else reports
         the failure."""
+        self.discards = Discards()
         self._most: int | None = 1 if config.consumer.at_most_once else None
         """Most messages per transaction for the rest of this work; None for no limit."""
         self.slowest: tuple[float, Delivery] | None = None
@@ -118,6 +121,7 @@ class HandlerTransaction(ABC):
         self._most = 1
         if not self._pipelined:
             self._blame(culprits, error)
+        self.discards.rolled_back("a handler of its transaction has run longer than timeout_s")
 
     def _silence(self) -> Silence:
         found = self._watched()
@@ -161,8 +165,7 @@ class HandlerTransaction(ABC):
         yield from self._unmark_start()  # only before a run: the marker also shows whether a COMMIT without an answer landed
         whole, tries = suspect.lapses >= LAPSES_MAX, 0
         while (turn := (yield Exclusive(whole))) is Turn.WAIT:
-            yield Pause(_TURN_AGAIN.after(tries := tries + 1))
-            yield Control.FENCE
+            yield from _pause_unbegun(_TURN_AGAIN.after(tries := tries + 1))
         alone = turn is Turn.EXCLUSIVE
         yield from self._mark_start(part, alone=alone)
         assert self.run is not None
@@ -170,8 +173,7 @@ class HandlerTransaction(ABC):
             for tries in range(1, _LAPSES_TRIES + 1):
                 if (yield from self.inbox.mark_lapses(self.run, lapses, alone=alone)):
                     break
-                yield Pause(_TURN_AGAIN.after(tries))
-                yield Control.FENCE
+                yield from _pause_unbegun(_TURN_AGAIN.after(tries))
         if alone and not whole:
             yield Lapse(self.run, lapses + 1)
 
@@ -194,10 +196,10 @@ class HandlerTransaction(ABC):
                 yield Control.COMMIT
             elif not self.config.store.dialect.check_with_commit:
                 yield from check
-                yield Control.FENCE
+                yield from self._fence()
                 yield Control.COMMIT
             else:
-                yield Control.FENCE
+                yield from self._fence()
                 yield from commit_with(check)
         except Released:
             raise
@@ -209,6 +211,10 @@ class HandlerTransaction(ABC):
             raise verdict_at_commit(error, self._silence()) from error
         if last and transaction is not None:
             self.run = None
+
+    def _fence(self) -> Commands[None]:
+        """Raises Released if this worker must not commit."""
+        yield Control.FENCE
 
     def _groups(self, deliveries: Sequence[Delivery]) -> list[Sequence[Delivery]]:
         """Returns the handler calls for these messages, as groups."""
@@ -232,7 +238,12 @@ class HandlerTransaction(ABC):
         pace, head = self.config.pace, deliveries[0]
         assert head.handler is not None
         began_s = pace.clock()
-        called: HandlerResult = yield HandlerCall(deliveries, enter, bool(self._pipelined))
+        self.discards.runs.append(deliveries)
+        try:
+            called: HandlerResult = yield HandlerCall(deliveries, enter, bool(self._pipelined))
+        except NotBegun:
+            self.discards.runs.pop()
+            raise
         seconds = pace.clock() - began_s
         pace.ran(head.handler.event.type, seconds, len(deliveries), called.error is not None)
         if enter is None and (self.slowest is None or seconds > self.slowest[0]):
@@ -258,23 +269,31 @@ class HandlerTransaction(ABC):
         return self.config.pace.clock() + _PATIENCE * self.config.pace.transaction_s
 
     def _run(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
-        """Calls the handlers of these messages. Returns those for which the transaction had no time left."""
+        """Calls the handlers of these messages. Returns those for which the transaction had no time left, or that may no
+        longer begin."""
         pace, groups = self.config.pace, self._groups(runs)
         until_s = self._patient_until_s()
         may_pipeline = self.config.pipeline and len(groups) > 1
-        for number, group in enumerate(groups):
-            if number and pace.clock() > until_s:
-                yield from self._send_pipeline()
-                return [delivery for left in groups[number:] for delivery in left]
+        ran = 0
+        for group in groups:
+            if ran and pace.clock() > until_s:
+                break
             if may_pipeline and group[0].pipelined:
                 self._pipelined += group
             elif self._pipelined:
                 yield from self._send_pipeline()
-            called = yield from self._call(group)
+            try:
+                called = yield from self._call(group)
+            except NotBegun:
+                if not ran:
+                    raise
+                del self._pipelined[-len(group) :]
+                break
             writes.rows_added = called.rows_added
             self._succeed(group, writes)
+            ran += 1
         yield from self._send_pipeline()
-        return []
+        return [delivery for left in groups[ran:] for delivery in left]
 
     def _send_pipeline(self) -> Commands[None]:
         """Sends the writes that pipelined handlers have left, and waits for their results."""
@@ -353,6 +372,7 @@ class HandlerTransaction(ABC):
                         raise
                     raise found from error
         except Superseded:
+            self.discards.rolled_back("meanwhile its message was settled, or has to wait", is_routine=False)
             yield Control.ROLLBACK
             yield from self._settle_only(delivery)
             return
@@ -364,6 +384,10 @@ class HandlerTransaction(ABC):
         """Carries out one transaction, a suspect's while nothing else runs. If it ends without a commit, decides what
         that means for its messages."""
         head = part[0]
+        if not (yield Control.FENCE):
+            if head.failure is None or not head.begun:
+                raise NotBegun
+            part = part[:1]  # a failure counts as a success would, or a slow handler's attempts might never run out
         suspect = self._suspect = self.config.suspects.get(head.name)
         if suspect is not None:
             self._charge_crashes(head, suspect)
@@ -377,11 +401,13 @@ class HandlerTransaction(ABC):
             if any(d.decoded is DecodeResult.RUN and d.failure is None for d in part):
                 yield from self._own_sql(self._mark_start(part) if suspect is None else self._isolate(part, suspect))
             yield from self._effects(head) if head.effects and head.failure is None else self._transaction(part)
+            self.discards.committed()
             if head.company:  # it failed after others and succeeds alone: transactions get no more messages than those
                 self._most = min(head.company, self._most or head.company)
         except HandlerFailed as failed:
             yield Control.ROLLBACK
             self._blame(failed.deliveries, failed.error)
+            self.discards.rolled_back("a handler of its transaction has failed")
         except PipelineFailed as failed:
             yield Control.ROLLBACK
             # The text of any other error may quote any of the messages.
@@ -395,12 +421,15 @@ class HandlerTransaction(ABC):
             )
             for delivery in part:
                 delivery.by_itself |= delivery.pipelined
+            self.discards.rolled_back("its pipeline has failed")
         except Contended as contended:
             yield Control.ROLLBACK
+            self.discards.rolled_back("its transaction has lost against another one")
             yield from self._contention(part, contended)
         except Unattributed as unattributed:
             yield Control.ROLLBACK
             self._unattributed(part, unattributed.error)
+            self.discards.rolled_back("its transaction has failed at its end")
         if suspect is not None:
             yield Control.SHARED
             if head.outcome is not None:
@@ -509,3 +538,10 @@ class HandlerTransaction(ABC):
             if fault_of(error) is StoreFault.CONTENTION:
                 raise Contended(error, early=True) from error
             raise StoreUnavailable(f"the inbox cannot be used: {describe_error(error)}") from error
+
+
+def _pause_unbegun(seconds: float) -> Commands[None]:
+    """Waits before a run, which must still be allowed to begin afterwards."""
+    yield Pause(seconds)
+    if not (yield Control.FENCE):
+        raise NotBegun

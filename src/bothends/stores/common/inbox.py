@@ -119,6 +119,11 @@ class InboxSteps(ParkingSteps):
         )
         return anew
 
+    def topic_ids(self, consumer: int) -> Steps[dict[str, str]]:
+        """Alone or inside. Returns the ids that ``reads`` has recorded, by topic."""
+        found = yield self._texts.sql("select topic_ids from {s}.consumers where id = :id", id=consumer)
+        return dict(json.loads(found.rows[0][0])) if found.rows else {}
+
     def add_hourly_counts(self, consumer: int, hour: int, *, handled: int, copies: int, redelivered: int) -> Steps[None]:
         """Alone. Adds to the counts of this ``hour`` (hours since 1970), and deletes hours that are more than a day old."""
         yield self._texts.change(

@@ -1,0 +1,63 @@
+"""Collects the handler runs that were thrown away: neither their writes nor a failure were stored."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from bothends.errors import StoreUnavailable
+from bothends.handling.transactions.delivery import Delivery
+
+__all__ = ["Discard", "Discards"]
+
+
+class Discard(NamedTuple):
+    """The discarded runs of one transaction. ``reason`` quotes no message."""
+
+    deliveries: Sequence[Delivery]
+    reason: str
+    is_routine: bool
+    """Whether it is the price of sharing a transaction or a row, and no sign of trouble."""
+
+
+class Discards:
+    """Belongs to one work, and to the thread that has it."""
+
+    def __init__(self) -> None:
+        self.runs: list[Sequence[Delivery]] = []
+        """The handler calls of the open transaction."""
+        self._failed: list[Delivery] = []
+        """Messages whose run was charged to them. It counts once that is stored."""
+        self._found: list[Discard] = []
+
+    def committed(self) -> None:
+        self.runs.clear()
+
+    def rolled_back(self, reason: str, *, is_routine: bool = True) -> None:
+        """Notes that the open transaction has ended without a commit, and the work goes on."""
+        ran = [delivery for call in self.runs for delivery in call if delivery.outcome is None]
+        self.runs.clear()
+        self._failed += [delivery for delivery in ran if delivery.failure is not None]
+        if unspent := [delivery for delivery in ran if delivery.failure is None]:
+            self._found.append(Discard(unspent, reason, is_routine))
+
+    def lost(self, error: Exception) -> bool:
+        """Notes that an error which costs no attempt has ended the open transaction; its COMMIT may have landed all the same.
+        Returns whether that has cost a run."""
+        is_outage = isinstance(error, StoreUnavailable)
+        reason = "its connection was lost, or the database cannot work" if is_outage else type(error).__name__
+        before = len(self._found)
+        self.rolled_back(reason, is_routine=False)
+        return len(self._found) > before
+
+    def given_back(self, reason: Callable[[], str]) -> None:
+        """Notes that the work has ended. ``reason`` is called only if that has cost a run."""
+        ran = [*self._failed, *(delivery for call in self.runs for delivery in call)]
+        self.runs, self._failed = [], []
+        if unstored := [delivery for delivery in ran if delivery.outcome is None]:
+            self._found.append(Discard(unstored, reason(), False))
+
+    def take(self) -> list[Discard]:
+        """Returns what was discarded since the last call."""
+        found, self._found = self._found, []
+        return found
