@@ -63,6 +63,7 @@ PASSING = {
     "handler_holds_sqlite",
     "handler_still_running",
     "job_runs_missed",
+    "leases_not_renewed",
     "member_name_taken",
     "not_drained",
     "pipeline_failed",

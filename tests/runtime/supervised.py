@@ -3,13 +3,21 @@
 ``python -m tests.runtime.supervised FD``; the task's ``log`` file gets a line per start: the process id.
 """
 
+import ctypes
 import os
 import signal
 import sys
 import threading
+from types import SimpleNamespace
 from typing import Any
 
 from bothends.runtime.spawning import Link
+from bothends.system import deadline
+
+
+def hold_the_lock(fifo: str) -> None:
+    """Holds the interpreter's lock until somebody opens that named pipe for writing."""
+    ctypes.PyDLL(None).open(fifo.encode(), os.O_RDONLY)
 
 
 def main() -> int:
@@ -22,6 +30,7 @@ def main() -> int:
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     alive = threading.Event()
     alive.set()
+    deadline.time = SimpleNamespace(monotonic=lambda: 0.0)  # the supervisor's clock is not the machine's
     link.beat(0.05, alive.is_set)
     match task["does"]:
         case "exits":
@@ -34,7 +43,15 @@ def main() -> int:
             return 0
         case "stalls":
             link.ready()
+            deadline.enter("a handler", task.get("until", 0.0))
             alive.clear()
+        case "computes":
+            link.ready()
+            deadline.enter("a handler", task["until"])
+            if task.get("returns"):
+                deadline.leave("a handler")
+            hold_the_lock(task["log"] + ".fifo")
+            deadline.leave("a handler")
     link.ready()
     while signal.sigwait([signal.SIGTERM]) and task["does"] == "ignores":
         pass

@@ -100,6 +100,8 @@ def test_the_first_child_is_on_its_way_before_the_command_line_is_read(tmp_path:
         "bothends.cli",
         "bothends.runtime",
         "bothends.runtime.spawning",
+        "bothends.system",
+        "bothends.system.deadline",
     }
 
 

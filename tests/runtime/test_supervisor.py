@@ -46,7 +46,7 @@ class Family:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.parent: subprocess.Popen[str] | None = None
-        self._now_s = BEGIN_S
+        self.now_s = BEGIN_S
         self._clock = folder / "clock"
         """A file in it is named after the new time. The supervisor removes it when it has seen it."""
         self._clock.mkdir()
@@ -57,7 +57,7 @@ class Family:
             "stop": stop,
             "silence": silence,
             "spares": spares,
-            "now": self._now_s,
+            "now": self.now_s,
             "clock": str(self._clock),
         }
         with (self.folder / "lines").open("w") as lines:
@@ -71,8 +71,8 @@ class Family:
             )
 
     def move_clock(self, seconds: float) -> None:
-        self._now_s += seconds
-        (self._clock / str(self._now_s)).touch()
+        self.now_s += seconds
+        (self._clock / str(self.now_s)).touch()
 
     def let_pass(self, seconds: float = 0.25) -> None:
         """Moves the clock, and returns when the supervisor has read it."""
@@ -169,8 +169,47 @@ def test_a_frozen_child_is_killed_and_replaced(family: Family) -> None:
     assert not exists(family.pids()[0])
 
 
+def computing(family: Family, seconds: float, **task: object) -> None:
+    """Starts a child whose handler has so many seconds, and holds the interpreter's lock until ``0.log.fifo`` is opened."""
+    os.mkfifo(family.folder / "0.log.fifo")
+    family.start({"does": "computes", "until": BEGIN_S + seconds, **task}, silence=2, stop=3600)
+    family.until(lambda: "running" in family.events())
+
+
+def test_a_child_that_computes_within_its_time_is_left_alone_and_can_finish_after_sigterm(family: Family) -> None:
+    computing(family, 3600)
+    family.until(lambda: "child_computes" in family.events(), meanwhile=family.let_pass)
+    family.signal(signal.SIGTERM)
+    for _ in range(6):
+        family.let_pass(0.75)
+    assert "child_silent" not in family.events()
+    (family.folder / "0.log.fifo").write_text("")
+    assert family.wait() == 0
+    assert family.events() == ["running", "child_computes", "stopping", "stopped"]
+
+
+def test_a_child_that_computes_beyond_its_time_is_killed(family: Family) -> None:
+    computing(family, 5)
+    family.until(lambda: "child_silent" in family.events(), meanwhile=family.let_pass)
+    assert family.now_s > BEGIN_S + 5 + 1
+    family.until(lambda: len(family.pids()) >= 2)
+
+
+def test_a_handler_that_has_returned_excuses_no_silence(family: Family) -> None:
+    computing(family, 1e9, returns=True)
+    family.until(lambda: "child_silent" in family.events(), meanwhile=family.let_pass)
+
+
+def test_a_child_that_is_stopped_while_it_computes_is_killed(family: Family) -> None:
+    computing(family, 1e9)
+    family.until(lambda: "child_computes" in family.events(), meanwhile=family.let_pass)
+    os.kill(family.pids()[0], signal.SIGSTOP)
+    family.until(lambda: "child_silent" in family.events(), meanwhile=family.let_pass)
+
+
 def test_a_child_whose_work_has_stopped_falls_silent_and_is_killed(family: Family) -> None:
-    family.start({"does": "stalls"}, silence=1)
+    """Although one of its handlers still has time."""
+    family.start({"does": "stalls", "until": 1e9}, silence=1)
     family.until(lambda: "running" in family.events())
     family.until(lambda: "child_silent" in family.events(), meanwhile=family.let_pass)
     family.until(lambda: len(family.pids()) >= 2)

@@ -17,7 +17,7 @@ from urllib.parse import unquote
 from bothends.config.urls import parts_of
 from bothends.errors import ConfigError
 
-__all__ = ["ANSWER_S", "PARAMETER", "NoPassword", "ask", "checked", "taken_from"]
+__all__ = ["ANSWER_S", "PARAMETER", "NoPassword", "ask", "checked", "imported", "taken_from"]
 
 PARAMETER = "password_from"
 ANSWER_S = 10.0
@@ -58,7 +58,7 @@ def ask(name: str) -> str:
 
     Raises ConfigError if there is no such function, and NoPassword if it fails, hangs or returns no password.
     """
-    function = _imported(name)
+    function = imported(name)
     results: list[object] = []
     failures: list[NoPassword] = []
 
@@ -86,7 +86,8 @@ def ask(name: str) -> str:
     return password
 
 
-def _imported(name: str) -> Callable[[], object]:
+def imported(name: str) -> Callable[[], object]:
+    """Returns the function. Raises as ``ask`` does."""
     module, _, attribute = name.partition(":")
     if module not in sys.modules and os.getcwd() not in sys.path:
         sys.path.append(os.getcwd())  # a command without an APP has not done so

@@ -20,13 +20,16 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from bothends.app import load
+from bothends.app import App, load
+from bothends.config.resolving import need_database
 from bothends.errors import BothendsError, ConfigError
 from bothends.runtime.assembly import Assembly, prepare
 from bothends.runtime.meter import Meter
 from bothends.runtime.probes import Probes
 from bothends.runtime.spawning import CANNOT, IDLE, WORKS, Link
+from bothends.runtime.stand_in import Leased
 from bothends.runtime.supervisor import BEAT_S
+from bothends.system.processes import this_process
 from bothends.telemetry import logs, sentry
 
 __all__ = ["main", "settle_memory"]
@@ -95,6 +98,18 @@ def settle_memory() -> None:
         gc.set_threshold(*GC_THRESHOLDS)
 
 
+def _leased(app: App, task: Mapping[str, Any]) -> list[Leased]:
+    """Returns the databases of this process's consumers. Where services share one, the shortest lease suits all."""
+    if task["role"] == "relay":
+        return []
+    shortest: dict[tuple[str, str], float] = {}
+    for consumer in app.consumers(task.get("service"), task.get("consumers") or ()):
+        settings = app.settings[consumer.service.name]
+        place = need_database(settings), consumer.service.schema
+        shortest[place] = min(settings.lease_s, shortest.get(place, settings.lease_s))
+    return [Leased(*place, this_process(), lease_s) for place, lease_s in shortest.items()]
+
+
 async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bool]]) -> int:
     stopping, changed = False, asyncio.Event()
 
@@ -112,6 +127,7 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
     meter, probes = (Meter(), Probes(task["stuck_s"])) if task.get("metrics") else (None, None)
     assembly = Assembly(app, changed, meter, probes, exit=_exit)
     async with assembly.threads(task) as threads:
+        link.leases_in(_leased(app, task))
         if task.get("metrics"):
             link.report = lambda: assembly.report(threads)
         checks.append(threads.is_alive)

@@ -3,7 +3,8 @@
 The parent sends JSON lines. The last one is the task. An earlier line with ``stand_by`` makes the process import the
 application in advance, so that it can start its task at once. It answers whether the application can do the work that ``check``
 in that line describes. A child sends single bytes: that answer, heartbeats, and once that it is ready. If metrics are on,
-a ``Report`` follows each heartbeat, as a JSON line.
+a ``Report`` follows each heartbeat, as a JSON line. A worker's first one names its databases. The two processes also share
+the memory of ``system/deadline.py``.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, NamedTuple
+
+from bothends.system import deadline
 
 __all__ = ["CANNOT", "IDLE", "WORKS", "Link", "Report", "SpareProcess", "spawn", "split", "standing_by"]
 
@@ -40,6 +43,8 @@ class Report(NamedTuple):
     counted: Sequence[tuple[Sequence[str], Sequence[float]]] = ()
     dead: Sequence[str] = ()
     unready: Sequence[str] = ("starting",)
+    leased: Sequence[tuple[str, str, str, float]] | None = None
+    """The fields of ``stand_in.Leased`` for each database, in one report only."""
 
 
 def split(heard: bytes) -> tuple[bytes, list[Report], bytes]:
@@ -55,6 +60,9 @@ class SpareProcess:
 
     process: subprocess.Popen[bytes]
     link: socket.socket
+    page: deadline.Page
+    memory: int
+    """The process's descriptor of that page."""
 
     def prepare(self, task: Mapping[str, object]) -> None:
         """Makes the process import all modules that ``task`` will need."""
@@ -74,7 +82,7 @@ class SpareProcess:
     def _say(self, what: Mapping[str, object]) -> None:
         self.link.settimeout(_SEND_S)
         with contextlib.suppress(OSError):  # it has died; the supervisor sees its exit status
-            self.link.sendall(json.dumps({**what, "parent": os.getpid()}).encode() + b"\n")
+            self.link.sendall(json.dumps({**what, "parent": os.getpid(), "memory": self.memory}).encode() + b"\n")
 
     def is_alive(self) -> bool:
         return self.process.poll() is None
@@ -89,20 +97,21 @@ class SpareProcess:
 def spawn(module: str) -> SpareProcess:
     """Starts ``python -m module FD``. Raises OSError if memory or process ids run out. The process has a session of its own: a
     terminal's signals reach only the parent, and Linux, which divides processor time by session, gives it a full share."""
-    ours, theirs = socket.socketpair()
-    try:
+    with contextlib.ExitStack() as passed, contextlib.ExitStack() as kept:
+        ours, theirs = socket.socketpair()
+        kept.enter_context(ours)
+        passed.enter_context(theirs)
+        memory = deadline.new_memory()
+        passed.callback(os.close, memory)
+        page = deadline.Page(memory)
         process = subprocess.Popen(
             [sys.executable, "-m", module, str(theirs.fileno())],
-            pass_fds=(theirs.fileno(),),
+            pass_fds=(theirs.fileno(), memory),
             stdin=subprocess.DEVNULL,
             start_new_session=True,
         )
-    except OSError:
-        ours.close()
-        raise
-    finally:
-        theirs.close()
-    return SpareProcess(process, ours)
+        kept.pop_all()
+    return SpareProcess(process, ours, page, memory)
 
 
 @contextmanager
@@ -123,7 +132,8 @@ class Link:
     """The child's end of the socket, opened from a file descriptor.
 
     Heartbeats come from a thread of their own, so that a handler that blocks the event loop does not look like a frozen
-    process. They stop if a relay or worker thread has ended unexpectedly, or if the whole process is frozen.
+    process. They stop if a relay or worker thread has ended unexpectedly, if the whole process is frozen, and while a handler
+    holds the interpreter's lock.
     """
 
     def __init__(self, descriptor: int) -> None:
@@ -131,6 +141,7 @@ class Link:
         self._received = b""
         self._send_lock = threading.Lock()
         self._unsent = b""
+        self._page: deadline.Page | None = None
         self.report: Callable[[], Report] | None = None
 
     def task(self, *, wait: bool = False) -> dict[str, Any]:
@@ -147,17 +158,25 @@ class Link:
             raise SystemExit(0)  # the parent has ended, or does not need this spare process any more
         task: dict[str, Any] = json.loads(line)
         _die_with(int(task["parent"]))
+        if self._page is None and "memory" in task:  # a parent that was started before an upgrade shares none
+            self._page = deadline.Page(task["memory"])
+            os.close(task["memory"])
         return task
 
     def beat(self, every_s: float, alive: Callable[[], bool]) -> None:
         """Starts a thread that sends heartbeats while ``alive()`` is true, and ends the process when the parent has ended."""
         self._socket.settimeout(every_s)
+        if self._page is not None:
+            deadline.attach(self._page)
         threading.Thread(target=self._beats, args=(alive,), name="bothends-beats", daemon=True).start()
 
     def _beats(self, alive: Callable[[], bool]) -> None:
         while True:
             if alive():
+                deadline.beat()
                 self.say(b"b")
+            else:
+                deadline.detach()
             try:
                 gone = self._socket.recv(1) == b""
             except TimeoutError:  # the parent normally sends nothing; this timeout is the interval between heartbeats
@@ -170,12 +189,20 @@ class Link:
     def ready(self) -> None:
         self.say(b"r")
 
+    def leases_in(self, databases: Sequence[tuple[str, str, str, float]]) -> None:
+        """Tells the parent where it must renew leases while a handler computes."""
+        if databases and self._page is not None:
+            self._send(_line(Report(leased=databases)))
+
     def say(self, what: bytes) -> None:
         """Sends the parent one byte: a heartbeat, or the result of preparing for a task. A report follows, if there are any."""
+        self._send(what, reports=True)
+
+    def _send(self, what: bytes, *, reports: bool = False) -> None:
         with self._send_lock:
-            if not self._unsent:
-                self._unsent = what if self.report is None else what + json.dumps(self.report()).encode() + b"\n"
-            elif what != b"b":
+            if not self._unsent and reports and self.report is not None:
+                self._unsent = what + _line(self.report())
+            elif what != b"b" or not self._unsent:
                 self._unsent += what
             try:
                 while self._unsent:
@@ -184,6 +211,11 @@ class Link:
                 return  # the parent is frozen and its buffer is full; if it dies, the socket is closed
             except OSError:
                 os._exit(ORPHANED)
+
+
+def _line(report: Report) -> bytes:
+    """A parent that was started before an upgrade knows only the first three fields."""
+    return json.dumps(report if report.leased else report[:3]).encode() + b"\n"
 
 
 def _die_with(parent: int) -> None:

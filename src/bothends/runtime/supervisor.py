@@ -1,7 +1,8 @@
 """The parent process of ``relay``, ``work`` and ``run``. It starts children as fresh interpreters, restarts those that die,
 kills those that no longer respond, and stops all within a time limit. As process 1 it also reaps orphans.
 
-It is one thread with one loop over sockets, and knows nothing about events. ``spawning.py`` says what the sockets carry.
+It is one loop over sockets, and knows nothing about events. ``spawning.py`` says what the sockets carry. A child that is
+silent because a handler holds the interpreter's lock is left alone, and ``stand_in.py`` renews its leases meanwhile.
 """
 
 from __future__ import annotations
@@ -17,7 +18,10 @@ from dataclasses import dataclass, field
 
 from bothends.core.backoff import Backoff
 from bothends.runtime.spawning import Report, SpareProcess, spawn, split
+from bothends.runtime.stand_in import Leased, StandIn
+from bothends.system.deadline import QUIET_S, Page
 from bothends.system.orphans import children, reap_orphans
+from bothends.system.processes import is_stopped
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import Tally, text
 
@@ -25,7 +29,7 @@ __all__ = ["BEAT_S", "SILENCE_S", "Supervisor", "Task"]
 
 BEAT_S = 0.5
 SILENCE_S = 5.0
-"""Seconds without a heartbeat after which a child counts as frozen and is killed."""
+"""Seconds without a heartbeat after which a child counts as frozen and is killed. Time in which it computes does not count."""
 START_S = 30.0
 """Seconds within which a child must send its first heartbeat. Starting an interpreter on a busy machine takes long."""
 UNREADY_S = 30.0
@@ -68,6 +72,12 @@ class _Child:
     finished: bool = False
     unread: bytes = b""
     report: Report = field(default_factory=Report)
+    page: Page | None = None
+    stand_in: StandIn | None = None
+    computed_at: float = 0.0
+    """When it was last found silent within a handler's time."""
+    computes: bool = False
+    """Whether the log has said so since its last heartbeat."""
 
 
 class Supervisor:
@@ -182,7 +192,9 @@ class Supervisor:
             self._ended(child, code, now)
         elif excused:
             child.heard_at = now
-        elif now - child.heard_at > (self._silence_s if child.has_beaten else START_S):
+        elif self._computes(child, child.process.pid, now):
+            return
+        elif now - max(child.heard_at, child.computed_at) > (self._silence_s if child.has_beaten else START_S):
             _log.error(
                 "child_silent",
                 child=child.task.name,
@@ -203,6 +215,25 @@ class Supervisor:
                 do="if no outage is logged, look for an import of the application that blocks",
             )
 
+    def _computes(self, child: _Child, pid: int, now: float) -> bool:
+        """Returns whether the child is silent because of a handler that still has time, and stands in for it while it is."""
+        page, silent_s = child.page, now - child.heard_at
+        computes = page is not None and silent_s > QUIET_S and page.covers(now) and not is_stopped(pid)
+        if child.stand_in is not None:
+            child.stand_in.renew(computes)
+        if page is not None and computes:
+            page.vouch(now)
+            child.computed_at = now
+            if silent_s > self._silence_s and not child.computes:
+                child.computes = True
+                _log.info(
+                    "child_computes",
+                    child=child.task.name,
+                    child_pid=pid,
+                    effect="a handler holds the interpreter's lock, so nothing else runs in this process until it returns",
+                )
+        return computes
+
     def _start(self, child: _Child, now: float) -> None:
         self._started_at = now
         try:
@@ -210,7 +241,7 @@ class Supervisor:
         except OSError as error:  # out of memory or process ids: tried again, as after a death
             self._again(child, now, f"cannot be started: {error}")
             return
-        child.process, child.link = started.process, started.link
+        child.process, child.link, child.page = started.process, started.link, started.page
         child.heard_at, child.ready_at, child.has_beaten = now, None, False
         child.started_at = child.complained_at = now
         started.give(child.task.task)
@@ -262,15 +293,20 @@ class Supervisor:
                 with contextlib.suppress(subprocess.TimeoutExpired):  # a dying process first closes its socket
                     child.process.wait(_TICK_S)
             return
-        child.heard_at, child.has_beaten = time.monotonic(), True
+        child.heard_at, child.has_beaten, child.computes = time.monotonic(), True, False
         signs, reports, child.unread = split(child.unread + heard)
         for report in reports:
             child.report = report
+            if report.leased and child.stand_in is None:
+                child.stand_in = StandIn(child.task.name, [Leased(*database) for database in report.leased])
             self._tally.add((tuple(series), numbers) for series, numbers in report.counted)
         if b"r" in signs and child.ready_at is None:
             child.ready_at = child.heard_at
 
     def _hang_up(self, child: _Child) -> None:
+        if child.stand_in is not None:
+            child.stand_in.end()
+        child.page = child.stand_in = None
         if child.link is not None:
             self._selector.unregister(child.link)
             child.link.close()

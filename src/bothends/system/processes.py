@@ -12,7 +12,7 @@ import time
 from functools import lru_cache
 from pathlib import Path
 
-__all__ = ["boot_clock", "boot_id", "lives", "this_process"]
+__all__ = ["boot_clock", "boot_id", "is_stopped", "lives", "this_process"]
 
 _HOST_MAX = 40
 _ASK_S = 5.0
@@ -29,6 +29,15 @@ def lives(name: str) -> bool | None:
     if host != _host() or not rest.isdigit():
         return None
     return _started(int(rest)) == name.rpartition(":")[2]
+
+
+def is_stopped(pid: int) -> bool:
+    """Returns whether a signal or a debugger has stopped the process. Without /proc this runs ``ps``."""
+    try:
+        state = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[0].decode()
+    except OSError:
+        state = _ask("ps", "-o", "state=", "-p", str(pid))
+    return state.startswith(("T", "t"))
 
 
 def boot_clock() -> float:

@@ -64,6 +64,8 @@ class Silence(enum.Enum):
     NONE = "none"
     PROCESS = "process"
     """This process was frozen, or a coroutine blocked its event loop for longer than ``timeout_s``."""
+    COMPUTING = "computing"
+    """A handler of this process held the interpreter's lock, within its ``timeout_s``."""
     DATABASE = "database"
     """The database did not answer while this process was running."""
 
@@ -227,17 +229,24 @@ def is_cut_off(run: HandlerResult, silence: Silence) -> bool:
 
 def may_be_excused(error: BaseException, silence: Silence) -> bool:
     """Returns whether the database or the network may have caused a timeout: the database was silent, one connection got no
-    answer, or the server's backstop has struck although this process was running, as it does when its clock jumps forward."""
+    answer, or the server's backstop has struck although this process was running, as it does when its clock jumps forward.
+    Also true if the transaction was ended while a handler computed."""
     if not isinstance(error, HandlerTimeout) or silence is Silence.PROCESS:
         return False
+    if silence is Silence.COMPUTING and isinstance(error.__cause__, StoreUnavailable):
+        return True
     return silence is Silence.DATABASE or any(isinstance(one, NoAnswer) or sqlstate_of(one) == "25P03" for one in within(error))
 
 
 def _lost(error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]) -> BaseException:
     """Takes a lost connection for an outage, unless this process was frozen: others have then ended its session, and a
     handler that always freezes it would run for ever."""
-    if silence is Silence.PROCESS and (error is None or all(sqlstate_of(one) in _SESSION_ENDED for one in within(error))):
+    was_ended = error is None or all(sqlstate_of(one) in _SESSION_ENDED for one in within(error))
+    if silence is Silence.PROCESS and was_ended:
         return blame(caused(HandlerTimeout("this process stood still, so its transaction was ended"), error))
+    if silence is Silence.COMPUTING and was_ended:
+        said = "the transaction was ended while a handler of this process held the interpreter's lock"
+        return blame(caused(HandlerTimeout(said), caused(StoreUnavailable(_said(error)), error)))
     return caused(StoreUnavailable(f"the database went away before it answered: {_said(error)}"), error)
 
 
