@@ -20,6 +20,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.stores import Store, open_store
+from bothends.stores.postgresql.log_tables import PostgresqlLogTables
 from bothends.testing.conformance.members import Reader, publish
 from bothends.testing.conformance.topics import log_of, numbered, values
 from tests.brokers.patience import LONG_S, returned
@@ -236,35 +237,42 @@ def _expires_beside_a_backup(broker: Any, url: str, topic: str) -> None:
     assert [record.origin.offset for record in log_of(broker, topic)] == [6], "offsets go on in a topic that was empty"
 
 
-def test_a_notification_ends_the_wait(broker: Any, topic: str, records: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.brokers.database._LOOK_ALL_S", LONG_S)
-    place, log = Partition(topic, 0), records.topic(topic).id
-    version = records.version()
-    assert records.read(place, 0, 10, log) == []
+@pytest.fixture
+def listening(records: Any, monkeypatch: pytest.MonkeyPatch) -> Any:
+    """Records whose listener has begun, and looks at no end by itself."""
+    monkeypatch.setattr("bothends.brokers.database_listener._LOOK_ALL_S", LONG_S)
+    records._quiet = quiet = records._listener.add()
+    assert quiet.news.wait(HANG_S)
+    return records
+
+
+def test_a_notification_ends_the_wait(broker: Any, topic: str, listening: Any) -> None:
+    place, log = Partition(topic, 0), listening.topic(topic).id
+    version = listening.version()
+    assert listening.read(place, 0, 10, log) == []
     publish(broker, numbered(topic, 0, 1))
-    returned(lambda: records.wait(version, LONG_S))
-    records.version()
-    assert values(records.read(place, 0, 10, log)) == [b"0"]
+    returned(lambda: listening.wait(version, LONG_S))
+    listening.version()
+    assert values(listening.read(place, 0, 10, log)) == [b"0"]
 
 
 def test_what_is_appended_while_the_connection_is_lost_is_read(
-    broker: Any, url: str, topic: str, records: Any, monkeypatch: pytest.MonkeyPatch
+    broker: Any, url: str, topic: str, listening: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bothends.brokers.database._LOOK_ALL_S", LONG_S)
-    place, log = Partition(topic, 0), records.topic(topic).id
-    records.version()
-    assert records.read(place, 0, 10, log) == []
-    broker.close()
+    """The listener has looked at the ends since the loss, and the record comes before it listens again."""
+    place, log, listen = Partition(topic, 0), listening.topic(topic).id, PostgresqlLogTables.listen
+    listening.version()
+    assert listening.read(place, 0, 10, log) == []
+    monkeypatch.setattr("bothends.brokers.database_listener._POLL_S", 0.0)
+    monkeypatch.setattr(PostgresqlLogTables, "listen", lambda one: publish(broker, numbered(topic, 0, 1)) or listen(one))
     sql(
         url,
         "select pg_terminate_backend(pid, 60000) from pg_stat_activity "
-        "where datname = current_database() and application_name = 'bothends broker'",
+        "where datname = current_database() and query = 'listen bothends_broker'",
     )
-    publish(broker, numbered(topic, 0, 1))
-    with pytest.raises(PublishError):
-        returned(lambda: records.wait(0, LONG_S))
-    records.version()
-    assert values(records.read(place, 0, 10, log)) == [b"0"]
+    returned(lambda: listening.wait(0, LONG_S))
+    listening.version()
+    assert values(listening.read(place, 0, 10, log)) == [b"0"]
 
 
 def test_a_kept_console_notices_nothing_of_connections_that_were_cut_while_idle(
@@ -292,7 +300,7 @@ def test_a_kept_console_notices_nothing_of_connections_that_were_cut_while_idle(
 def test_behind_a_pooler_it_polls_and_leaves_no_listener(
     url: str, topic: str, monkeypatch: pytest.MonkeyPatch, pooled: Callable[..., str]
 ) -> None:
-    monkeypatch.setattr("bothends.brokers.database._LOOK_ALL_S", LONG_S)
+    monkeypatch.setattr("bothends.brokers.database_listener._LOOK_ALL_S", LONG_S)
     broker: Any = open_broker(through := pooled(url, size=1))
     with closing(broker.open_records()) as records:
         place, log = Partition(topic, 0), records.topic(topic).id

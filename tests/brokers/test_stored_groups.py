@@ -18,8 +18,10 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing, StartAt
-from bothends.brokers.log.groups import BackgroundGroups, StoredGroups
+from bothends.brokers.log import seat as seats
+from bothends.brokers.log.groups import GroupsConnection
 from bothends.brokers.log.log import Member
+from bothends.brokers.log.memberships import Memberships
 from bothends.stores import Store, open_store
 from bothends.stores.groups import LogPosition
 from bothends.stores.steps import Sql, run
@@ -129,52 +131,63 @@ def test_a_member_that_thaws_moves_nothing(broker: Broker, store: Store, topic: 
 
 def test_a_member_that_was_replaced_during_its_poll_stores_no_position(broker: Any, store: Store, topic: str) -> None:
     """With ``at_most_once`` a poll delivers the records whose position is stored, and the successor would deliver them too."""
-
-    def open_groups() -> StoredGroups:
-        return StoredGroups(broker.open_records(), store)
-
     member, successor = (Member(topic, "the name", (topic,), StartAt()) for _ in range(2))
-    with closing(BackgroundGroups(open_groups, store.url, at_most_once=True)) as groups, closing(open_groups()) as others:
-        groups.join(member)
-        held = until(lambda: groups.beat(member, ()).held)
-        assert groups.store(topic, {one: claim._replace(position=1) for one, claim in held.items()}) == set(held)
-        others.join(successor)
-        until(lambda: groups._ended)
-        assert groups.store(topic, {one: claim._replace(position=2) for one, claim in held.items()}) == set()
-        assert set(others.positions(topic, topic).values()) == {1}
+    with closing(Memberships(store, broker.open_records).seat(at_most_once=True)) as seat:
+        seat.join(member)
+        held = until(lambda: seat.beat(member, ()).held)
+        assert seat.store(topic, {one: claim._replace(position=1) for one, claim in held.items()}) == set(held)
+        broker._groups.join(successor)
+        until(lambda: seat.ended)
+        assert seat.store(topic, {one: claim._replace(position=2) for one, claim in held.items()}) == set()
+        assert {lag.position for lag in broker.lag(topic, [topic])} == {1}
 
 
-def test_a_position_from_before_a_failover_is_not_stored_after_it(broker: Any, store: Store, topic: str, monkeypatch) -> None:
-    """The standby has the member's epoch, but not the effects of what it has settled since."""
-    identity = ["primary"]
+@pytest.mark.parametrize("pooled", [False, True], ids=["with a new connection", "with the same connection"])
+def test_a_position_from_before_a_failover_is_not_stored_after_it(
+    broker: Any, store: Store, topic: str, monkeypatch: pytest.MonkeyPatch, pooled: bool
+) -> None:
+    """The standby has the member's epoch, but not the effects of what it has settled since. No heartbeat tells it in time."""
+    members = Memberships(store, broker.open_records)
 
-    def ask():
-        yield from ()
-        return identity[0]
+    def runs_on(server):
+        def ask():
+            yield from ()
+            return server
+
+        monkeypatch.setattr(store.sessions, "server", ask)
+        monkeypatch.setattr(type(store.groups), "_server", f"'{server}'")
 
     def store_at(claims, position):
-        groups._connection.close()
-        return groups.store(topic, {one: claim._replace(position=position) for one, claim in claims.items()})
+        if not pooled:
+            members.connection.close()
+        seat.store(topic, {one: claim._replace(position=position) for one, claim in claims.items()})
+        until(lambda: not seat.to_store)
+        return [lag.position for lag in broker.lag(topic, [topic])]
 
-    monkeypatch.setattr(store.sessions, "server", ask)
+    runs_on("primary")
+    monkeypatch.setattr("bothends.brokers.log.groups.GroupsInRows.beat_s", LONG_S)
     member = Member(topic, "the name", (topic,), StartAt())
-    with closing(StoredGroups(broker.open_records(), store, goes_back=True)) as groups:
-        groups.join(member)
-        before = groups.beat(member, ()).held
-        assert len(store_at(before, 3)) == 2
-        identity[0] = "standby"
-        assert store_at(before, 8) == set()
-        after = groups.beat(member, ()).held
-        assert [(claim.epoch != before[one].epoch, claim.position) for one, claim in after.items()] == [(True, 3)] * 2
-        assert len(store_at(after, 4)) == 2
+    with closing(members.seat(at_most_once=False)) as seat:
+        seat.join(member)
+        before = until(lambda: seat.beat(member, ()).held)
+        assert store_at(before, 3) == [3, 3]
+        runs_on("standby")
+        assert store_at(before, 8) == [3, 3]
+        monkeypatch.setattr("bothends.brokers.log.groups.GroupsInRows.beat_s", 0.01)
+        assert store_at(before, 8) == [3, 3]
+        until(lambda: all(claim.epoch != before[one].epoch for one, claim in seat.beat(member, ()).held.items()))
+        after = seat.beat(member, ()).held
+        assert [claim.position for claim in after.values()] == [3, 3]
+        assert store_at(before, 8) == [3, 3]
+        assert store_at(after, 4) == [4, 4]
 
 
 def test_polls_do_not_wait_for_a_database_that_does_not_answer(
     broker: Broker, store: Store, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A poll that hangs would look like a handler that hangs, and a healthy message would die for it."""
-    asking, ask = set[str](), StoredGroups._run
-    monkeypatch.setattr(StoredGroups, "_run", lambda *given: asking.add(threading.current_thread().name) or ask(*given))
+    asking, ask = set[str](), GroupsConnection.run
+    monkeypatch.setattr(GroupsConnection, "run", lambda *given: asking.add(threading.current_thread().name) or ask(*given))
     reader = Reader(broker, topic, topic)
     reader.read(40)
     holder = store.connect_groups()
@@ -190,12 +203,13 @@ def test_polls_do_not_wait_for_a_database_that_does_not_answer(
     )
     publish(broker, [Outgoing(topic, b"k", b"late", [])])
     reader.read(41)  # the last answer still counts
-    monkeypatch.setattr("bothends.brokers.log.groups.time", SimpleNamespace(monotonic=lambda: time.monotonic() + LONG_S))
+    monkeypatch.setattr("bothends.brokers.log.seat.time", SimpleNamespace(monotonic=lambda: time.monotonic() + LONG_S))
     reader.subscription._beat_at = 0.0
     publish(broker, [Outgoing(topic, b"k", b"later", [])])
     assert returned(reader.poll) == [], "its lease is over: another member may have its partitions"
     assert asking == {"bothends-groups"}, "a worker takes a poll that waits for a handler that hangs"
     reader.ack()
+    monkeypatch.setattr("bothends.brokers.log.memberships.time", seats.time)
     holder.rollback()
     holder.close()
     reader.read(42)

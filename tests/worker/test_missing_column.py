@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from bothends import ConfigError
-from bothends.brokers.log.groups import StoredGroups
+from bothends.brokers.log.groups import GroupsConnection
 from bothends.brokers.memory import MemoryBroker
 from bothends.relay import Relay
 from bothends.telemetry import outages
@@ -74,6 +74,6 @@ def test_a_relay_does_not_start(desk, broker, without):
 
 @pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
 def test_nor_are_groups_in_the_database_taken_for_away(desk, without):
-    groups = StoredGroups(None, desk.store)
+    groups = GroupsConnection(desk.store)
     with without("group_positions", "epoch") as refused, refused:
-        groups._run(desk.store.groups.positions("g"))
+        groups.run(desk.store.groups.positions("g"))

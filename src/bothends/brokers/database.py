@@ -9,14 +9,17 @@ from __future__ import annotations
 import json
 import time
 import zlib
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, closing
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, cast
 
 import msgspec
 
 from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
+from bothends.brokers.database_listener import Listener, Quiet
+from bothends.brokers.database_readers import Readers
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
 from bothends.brokers.log.log import Topic
 from bothends.brokers.log.refusing import refusals, refused_topics
@@ -45,10 +48,6 @@ _READ_MAX = 10_000
 _NAMED = 8
 """Partitions that an error names."""
 _EXPIRE_EVERY_S = 60.0
-_LOOK_ALL_S = 1.0
-"""Seconds between two reads of partitions for which no notification has come."""
-_POLL_S = 0.1
-"""The same behind a pooler, where none can come."""
 
 
 @dataclass(slots=True)
@@ -64,36 +63,63 @@ class Confirmed:
 
 
 class DatabaseRecords:
-    """Implements ``log.Records``, for one thread at a time. With ``writes``, ``ping`` asks whether the server takes events."""
+    """Implements ``log.Records`` and ``LooksUpMany``, for one thread at a time. It appends on ``tables``, which are its own,
+    and borrows one of the ``readers`` for all else. With ``writes``, ``ping`` asks whether the server takes events."""
 
-    def __init__(self, tables: LogTables, keep_s: float | None, confirmed: Confirmed, *, writes: bool) -> None:
-        self._tables, self._keep_s, self._confirmed, self._writes = tables, keep_s, confirmed, writes
+    def __init__(
+        self,
+        tables: LogTables,
+        readers: Readers,
+        listener: Listener,
+        keep_s: float | None,
+        confirmed: Confirmed,
+        *,
+        writes: bool,
+    ) -> None:
+        self._tables, self._readers, self._listener = tables, readers, listener
+        self._keep_s, self._confirmed, self._writes = keep_s, confirmed, writes
         self._turn = 0
-        self._quiet: dict[Partition, tuple[str, int]] = {}
-        """Partitions that were read to their end, and had no notification since: the topic's id, and that end."""
-        self._look_all_at = self._expire_at = 0.0
+        self._quiet: Quiet | None = None
+        """Is set once this object serves a subscription."""
+        self._expire_at = 0.0
+
+    def _lent(self, timeout_s: float | None = None) -> AbstractContextManager[LogTables]:
+        return self._readers.lent(self, timeout_s)
 
     def identity(self) -> str:
-        return self._tables.identity()
+        with self._lent() as tables:
+            return tables.identity()
 
     def ping(self, timeout_s: float) -> None:
-        self._tables.ping(timeout_s, writes=self._writes)
+        with self._lent(timeout_s) as tables:
+            tables.ping(timeout_s, writes=self._writes)
+
+    def risks(self) -> list[Risk]:
+        with self._lent() as tables:
+            return tables.risks()
 
     def topic(self, name: str) -> Topic | None:
-        return Topic(*found) if (found := self._tables.topic(name)) else None
+        with self._lent() as tables:
+            return Topic(*found) if (found := tables.topic(name)) else None
+
+    def topics(self, names: Collection[str]) -> dict[str, Topic]:
+        found = self._listener.look(self, names)
+        return {name: Topic(*found[name][:3]) for name in names if name in found}
 
     def create(self, topic: str, partitions: int) -> bool:
         """Needs no write if the topic exists, so that workers also start on a server that takes none."""
-        try:
-            self._tables.upgrade()
-        except PublishError as error:
-            if error.reason != "refused":
-                raise
-            _log.error("refused", error=error, effect="the broker's tables are not upgraded", do="see `bothends doctor`")
-        return self._tables.topic(topic) is None and self._tables.create(topic, partitions, self._keep_s)
+        with self._lent() as tables:
+            try:
+                tables.upgrade()
+            except PublishError as error:
+                if error.reason != "refused":
+                    raise
+                _log.error("refused", error=error, effect="the broker's tables are not upgraded", do="see `bothends doctor`")
+            return tables.topic(topic) is None and tables.create(topic, partitions, self._keep_s)
 
     def delete(self, topic: str) -> None:
-        self._tables.delete(topic)
+        with self._lent() as tables:
+            tables.delete(topic)
 
     # Writing
 
@@ -136,7 +162,7 @@ class DatabaseRecords:
             lost = [
                 f"{topic}[{number}]"
                 for (topic, number), (log, end) in sorted(confirmed.ends.items())
-                if self._since_failover(Receipt(confirmed.history, topic, number, log, end)) == "lost"
+                if _since_failover(self._tables, Receipt(confirmed.history, topic, number, log, end)) == "lost"
             ]
             confirmed.history, confirmed.ends = appended.history, {}
         confirmed.ends |= {Partition(topic, number): (log, end) for topic, number, log, end in appended.ends}
@@ -149,89 +175,111 @@ class DatabaseRecords:
             )
 
     def fate(self, receipt: Receipt) -> Fate:
-        return "no_failover" if receipt.history == self._tables.history() else self._since_failover(receipt)
-
-    def _since_failover(self, receipt: Receipt) -> Fate:
-        page = self._tables.read(receipt.topic, receipt.partition, receipt.end, 0)
-        if page is None or page.log != receipt.log:
-            return "no_failover"
-        return "lost" if receipt.end > page.high or page.follows < receipt.end < page.starts else "kept"
+        with self._lent() as tables:
+            return "no_failover" if receipt.history == tables.history() else _since_failover(tables, receipt)
 
     def _expire_if_due(self) -> None:
         if (now := time.monotonic()) < self._expire_at:
             return
         self._expire_at = now + _EXPIRE_EVERY_S
         try:
-            if self.expire():
+            if _expire(self._tables):
                 self._expire_at = now
         except PublishError as error:  # publishing goes on; a purge meets the same error, and reports it
             _log.debug("old_records_kept", error=error)
 
     def expire(self) -> bool:
         """Removes some expired records. Returns whether more can be removed at once."""
-        try:
-            self._tables.upgrade()
-        except PublishError as error:
-            if error.reason == "refused":  # records expire from the earlier tables too
-                self._tables.expire()
-            raise
-        return self._tables.expire()
+        with self._lent() as tables:
+            return _expire(tables)
 
     def trim(self, partition: Partition, before: int) -> None:
-        self._tables.trim(*partition, before)
+        with self._lent() as tables:
+            tables.trim(*partition, before)
 
     # Reading
 
     def ends(self, topic: str) -> list[tuple[int, int]]:
-        return self._tables.ends(topic)
+        with self._lent() as tables:
+            return tables.ends(topic)
 
     def leaps(self, topic: str) -> list[tuple[int, int, int]]:
-        return self._tables.leaps(topic)
+        with self._lent() as tables:
+            return tables.leaps(topic)
 
     def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
-        if self._quiet.get(partition) == (log, offset):
-            return []
-        page = self._tables.read(*partition, offset, min(max_records, _READ_MAX))
+        if (quiet := self._quiet) is not None:
+            if quiet.ends.get(partition) == (log, offset):
+                return []
+            quiet.reading(partition)
+        with self._lent() as tables:
+            page = tables.read(*partition, offset, min(max_records, _READ_MAX))
         if page is None or log not in (None, page.log):
             return []
         topic, number = partition
         if not page.low <= offset <= page.high:
             raise PositionLost(topic, number, position=offset, low=page.low, high=page.high)
         rows = page.rows if log is None or not max_records else _unbroken(partition, offset, page)
-        if log is not None and (rows[-1][0] + 1 if rows else offset) == page.high:
-            self._quiet[partition] = (log, page.high)
+        if quiet is not None and log is not None and (rows[-1][0] + 1 if rows else offset) == page.high:
+            quiet.read_to_end(partition, log, page.high)
         return [
             Record(RecordPosition(topic, number, at), key, value, _headers(headers), at_ms, page.log)
             for at, at_ms, key, value, headers in rows
         ]
 
     def version(self) -> int:
-        if not self._tables.listens or time.monotonic() >= self._look_all_at:
-            self._quiet.clear()
-            self._look_all_at = time.monotonic() + _LOOK_ALL_S
-        self._hear(0.0)
-        return 0  # ``wait`` knows from the notifications whether something is new
+        if self._quiet is None:
+            self._quiet = self._listener.add()
+        self._quiet.news.clear()
+        self._listener.check()
+        return 0  # ``wait`` knows from the listener whether something is new
 
     def wait(self, version: int, timeout_s: float) -> None:
-        deadline = time.monotonic() + (timeout_s if self._tables.listens else min(timeout_s, _POLL_S))
-        while not self._hear(max(0.0, deadline - time.monotonic())) and time.monotonic() < deadline:
-            pass
-
-    def _hear(self, timeout_s: float) -> bool:
-        """Returns whether a partition that was read to its end has got records."""
-        return any([self._quiet.pop(Partition(*one), None) for one in self._tables.news(timeout_s)])
+        if self._quiet is not None:
+            self._quiet.news.wait(timeout_s)
 
     # Names of groups
 
     def owner(self, group: str, database: DatabaseId, *, adopt: bool = False) -> DatabaseId:
-        owner = self._tables.owner(group, json.dumps(database), adopt=adopt)
-        return read_note(f"the owner of the group {group!r}", owner, DatabaseId)
+        with self._lent() as tables:
+            return _read_owner(group, tables.owner(group, json.dumps(database), adopt=adopt))
+
+    def owners(self, groups: Mapping[str, DatabaseId]) -> dict[str, DatabaseId]:
+        with self._lent() as tables:
+            found = tables.owners({group: json.dumps(database) for group, database in groups.items()})
+        return {group: _read_owner(group, owner) for group, owner in found.items()}
 
     def disown(self, group: str) -> None:
-        self._tables.disown(group)
+        with self._lent() as tables:
+            tables.disown(group)
 
     def close(self) -> None:
+        quiet, self._quiet = self._quiet, None
+        if quiet is not None:
+            self._listener.remove(quiet)
+        self._readers.release(self)
         self._tables.close()
+
+
+def _read_owner(group: str, note: str) -> DatabaseId:
+    return read_note(f"the owner of the group {group!r}", note, DatabaseId)
+
+
+def _since_failover(tables: LogTables, receipt: Receipt) -> Fate:
+    page = tables.read(receipt.topic, receipt.partition, receipt.end, 0)
+    if page is None or page.log != receipt.log:
+        return "no_failover"
+    return "lost" if receipt.end > page.high or page.follows < receipt.end < page.starts else "kept"
+
+
+def _expire(tables: LogTables) -> bool:
+    try:
+        tables.upgrade()
+    except PublishError as error:
+        if error.reason == "refused":  # records expire from the earlier tables too
+            tables.expire()
+        raise
+    return tables.expire()
 
 
 def _headers(packed: bytes) -> Headers:
@@ -265,7 +313,8 @@ def _unbroken(partition: Partition, offset: int, page: LogPage) -> list[tuple[in
 
 
 class DatabaseBroker(RecordsBroker):
-    """Implements ``Broker``, ``Expires`` and ``GivesReceipts`` for PostgreSQL. The module's text describes the URL."""
+    """Implements ``Broker``, ``Expires`` and ``GivesReceipts`` for PostgreSQL. The module's text describes the URL. All
+    users of one object, and of those that ``grouped`` returns, share its listener and its readers."""
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
@@ -280,9 +329,14 @@ class DatabaseBroker(RecordsBroker):
         kept = "&".join("".join(pair) for pair in pairs if pair[0] != _RETENTION)
         self._database = open_store((url.removesuffix(query) + kept).removesuffix("?"))
         self._confirmed = Confirmed()
+        self._open_tables = partial(self._database.log_tables, time_left)
+        self._readers = Readers(self._open_tables, self._database.url)
+        self._listener = Listener(self._open_tables, self._readers)
 
     def open_records(self) -> DatabaseRecords:
-        return DatabaseRecords(self._database.log_tables(time_left), self._keep_s, self._confirmed, writes=self._store is None)
+        return DatabaseRecords(
+            self._open_tables(), self._readers, self._listener, self._keep_s, self._confirmed, writes=self._store is None
+        )
 
     def add_outbox(self, database_url: str) -> bool:
         self._confirmed.shared_fates.add(shares_fate := database_url == self._database.url)
@@ -317,5 +371,9 @@ class DatabaseBroker(RecordsBroker):
     def risks(self, topic: str | None = None) -> list[Risk]:
         if topic:
             return []
-        with closing(self._database.log_tables(time_left)) as tables:
-            return tables.risks()
+        with closing(self.open_records()) as records:
+            return records.risks()
+
+    def close(self) -> None:
+        super().close()
+        self._readers.close()

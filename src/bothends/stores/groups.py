@@ -8,24 +8,38 @@ nothing, and the member decides again at its next heartbeat.
 
 from __future__ import annotations
 
+import copy
 import json
 import zlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache
 from importlib.resources import files
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 from bothends.core.sharing import share
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["GroupRows", "GroupShare", "LogPosition", "TopicLog", "sqlite_groups", "sqlite_tables"]
+__all__ = [
+    "DIGESTS",
+    "RENEW",
+    "Digest",
+    "GroupRows",
+    "GroupShare",
+    "LogPosition",
+    "Renewal",
+    "TopicLog",
+    "sqlite_groups",
+    "sqlite_tables",
+]
 
-_COLUMNS = ("in_log", "in_number", "at_epoch", "to_position")
-_ROWS = "{rows:v in_log text, in_number int, at_epoch bigint, to_position bigint}"
+_COLUMNS = ("in_group", "in_log", "in_number", "at_epoch", "to_position")
+_ROWS = "{rows:v in_group text, in_log text, in_number int, at_epoch bigint, to_position bigint}"
+_SAME = "p.group_name = v.in_group and p.log = v.in_log and p.number = v.in_number"
 _LOCKED = (
-    f"(select v.* from {{s}}.group_positions as o join {_ROWS} on o.log = v.in_log and o.number = v.in_number "
-    "where o.group_name = :group_name order by o.log, o.number {lock}) as v"
+    f"(select v.* from {{s}}.group_positions as p join {_ROWS} on {_SAME} "
+    "where {patience} order by p.group_name, p.log, p.number {lock}) as v"
 )
 """Locks the given positions in one order. Without it, two members that change the same rows at once could be a deadlock."""
 _FORGOTTEN_S = 3_600
@@ -34,6 +48,17 @@ ended."""
 _LIVE = "abs({seconds} - seen) <= :lease_s"
 """The condition for a live member. A time in the future means that the clock was set back; such a member counts as dead too."""
 _DESERTED = f"not exists (select 1 from {{s}}.group_members where group_name = :group_name and {_LIVE})"
+_MEMBER = (
+    "insert into {s}.group_members as m (group_name, name, token, topics, seen) "
+    "select :group_name, :name, :token, :topics, {seconds} where {patience} on conflict (group_name, name) do update set "
+)
+RENEW = """update {s}.group_members set seen = {seconds} where group_name {text:groups} and token in (
+        select token from {s}.group_members where group_name {text:groups} and token {text:tokens} {skip})
+    returning 'renewed', group_name, token, 0, 0, 0"""
+DIGESTS = f"""select 'live', group_name, token, 0, 0, 0 from {{s}}.group_members where group_name {{text:groups}} and {_LIVE}
+    union all select 'positions', group_name, '', count(*), sum(epoch), count(nullif(member, ''))
+    from {{s}}.group_positions where group_name {{text:groups}} group by group_name
+    union all select 'server', '', {{server}}, 0, 0, 0"""
 
 
 class TopicLog(NamedTuple):
@@ -55,6 +80,25 @@ class LogPosition(NamedTuple):
     position: int
 
 
+class Digest(NamedTuple):
+    """Sums up the rows from which the members of a group decide. It changes when one of them may decide otherwise."""
+
+    members: frozenset[str]
+    """The tokens of the live ones."""
+    partitions: int = 0
+    epochs: int = 0
+    """Their sum, which grows whenever a partition is taken."""
+    taken: int = 0
+    """Partitions that name a member. It falls when one is given up."""
+
+
+class Renewal(NamedTuple):
+    digests: dict[str, Digest]
+    """For the token of each member whose lease was renewed: that of its group."""
+    server: str | None
+    """What ``SessionSteps.server`` would return, if the statement can tell."""
+
+
 class GroupShare(NamedTuple):
     """Lists the partitions of a member, as of its last heartbeat."""
 
@@ -65,34 +109,72 @@ class GroupShare(NamedTuple):
     """True while other members still have partitions that this one should get."""
     missing: list[TopicLog]
     """Topics in which the group has partitions without a position. Call ``begin`` for them, then ``beat`` again."""
+    digest: Digest
+    """Of the rows from which this was decided."""
 
 
 class GroupRows:
     """Has the step functions for groups, the same for all stores."""
 
+    _server = "null"
+    """The SQL for ``Renewal.server``."""
+    _patience = _impatience = "true"
+    """Conditions that are always true, and set how long their statement waits for a row's lock."""
+
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
 
+    def impatient(self) -> Self:
+        """Returns the same step functions, for a connection that serves many groups: their statements fail soon, with
+        ``StoreFault.CONTENTION``, where they would wait for a row."""
+        other = copy.copy(self)
+        other._patience = self._impatience
+        return other
+
     def _sql(self, text: str, rows: Iterable[LogPosition] = (), **parameters: Any) -> Sql:
-        values = json.dumps([dict(zip(_COLUMNS, one, strict=True)) for one in sorted(rows)])
+        return self._sql_for(text, [(parameters["group_name"], one) for one in rows], **parameters)
+
+    def _sql_for(self, text: str, rows: Iterable[tuple[str, LogPosition]], **parameters: Any) -> Sql:
+        values = json.dumps([dict(zip(_COLUMNS, (group, *one), strict=True)) for group, one in sorted(rows)])
+        text = text.replace("{patience}", self._patience).replace("{server}", self._server)
         return self._texts.sql(text, **parameters, v=values, **self._texts.lease_clock())
 
     def join(self, group: str, name: str, token: str, topics: Sequence[str]) -> Steps[None]:
         """Makes the process ``token`` the member of that name. If another process had the name, its partitions are free at
         once."""
         yield self._sql(
-            f"delete from {{s}}.group_members where group_name = :group_name and abs({{seconds}} - seen) > {_FORGOTTEN_S}",
+            "delete from {s}.group_members where group_name = :group_name and name in (select name from {s}.group_members "
+            f"where group_name = :group_name and abs({{seconds}} - seen) > {_FORGOTTEN_S} {{skip}})",
             group_name=group,
         )
         yield self._sql(
-            "insert into {s}.group_members (group_name, name, token, topics, seen) "
-            "values (:group_name, :name, :token, :topics, {seconds}) on conflict (group_name, name) do update set "
-            "token = excluded.token, topics = excluded.topics, seen = excluded.seen",
+            _MEMBER + "token = excluded.token, topics = excluded.topics, seen = excluded.seen",
             group_name=group,
             name=name,
             token=token,
             topics=json.dumps(sorted(topics)),
         )
+
+    def renew(self, groups: Collection[str], tokens: Collection[str], *, lease_s: float) -> Steps[Renewal]:
+        """Renews the leases of many members. Leaves out those whose row is locked or gone, or has another token by now."""
+        values = self._texts.values
+        rows = yield from self._renew(groups=values(groups), tokens=values(tokens), lease_s=lease_s)
+        live: dict[str, set[str]] = defaultdict(set)
+        sums: dict[str, list[int]] = {}
+        server = None
+        for kind, group, token, *numbers in rows:
+            if kind == "server":
+                server = token
+            elif kind == "positions":
+                sums[group] = list(map(int, numbers))
+            else:
+                live[group].add(token)
+        renewed = [(group, token) for kind, group, token, *_ in rows if kind == "renewed"]
+        return Renewal({token: Digest(frozenset(live[group]), *sums.get(group, ())) for group, token in renewed}, server)
+
+    def _renew(self, **parameters: Any) -> Steps[list[tuple[Any, ...]]]:
+        renewed = yield self._sql(RENEW, **parameters)
+        return renewed.rows + (yield self._sql(DIGESTS, **parameters)).rows
 
     def beat(
         self,
@@ -107,9 +189,7 @@ class GroupRows:
         """Renews the member's lease and takes the free partitions that it should get. Returns None if another process has
         taken the name. ``logs`` are the existing ones among the member's ``topics``."""
         renewed = yield self._sql(
-            "insert into {s}.group_members as m (group_name, name, token, topics, seen) "
-            "values (:group_name, :name, :token, :topics, {seconds}) on conflict (group_name, name) do update set "
-            "seen = excluded.seen where m.token = excluded.token",
+            _MEMBER + "seen = excluded.seen where m.token = excluded.token",
             group_name=group,
             name=name,
             token=token,
@@ -149,14 +229,14 @@ class GroupRows:
         mine = [known[log][number] for _, log, _ in there for number, who in owners.get(log, {}).items() if who == name]
         if taking:
             mine += yield from self._take(group, token, taking)
-        return GroupShare(sorted(mine), surplus, wanting, missing)
+        epochs, taken = sum(row[2] for row in found.rows), sum(bool(row[4]) for row in found.rows)
+        return GroupShare(sorted(mine), surplus, wanting, missing, Digest(frozenset(names), len(found.rows), epochs, taken))
 
     def _take(self, group: str, token: str, taking: Sequence[LogPosition]) -> Steps[list[LogPosition]]:
         """Takes partitions, except those that another member has taken since they were read."""
         taken = yield self._sql(
             f"update {{s}}.group_positions as p set member = :token, epoch = p.epoch + 1 from {_LOCKED} "
-            "where p.group_name = :group_name and p.log = v.in_log and p.number = v.in_number and p.epoch = v.at_epoch "
-            "returning log, number, epoch, position",
+            f"where {_SAME} and p.epoch = v.at_epoch returning log, number, epoch, position",
             taking,
             group_name=group,
             token=token,
@@ -167,7 +247,7 @@ class GroupRows:
         """Stores first positions for partitions that have none."""
         yield self._sql(
             "insert into {s}.group_positions (group_name, log, number, topic, position) "
-            f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} where true "
+            f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} where {{patience}} "
             "order by v.in_number on conflict (group_name, log, number) do nothing",
             [LogPosition(log, number, 0, position) for number, position in positions.items()],
             group_name=group,
@@ -176,21 +256,28 @@ class GroupRows:
 
     def store(self, group: str, positions: Sequence[LogPosition]) -> Steps[list[tuple[str, int]]]:
         """Moves positions forward, never back. Returns the partitions (log, number) that no other member has taken since."""
-        stored = yield self._sql(
+        stored = yield from self.store_all([(group, one) for one in positions])
+        return [(log, number) for _, log, number, _ in stored]
+
+    def store_all(
+        self, positions: Sequence[tuple[str, LogPosition]], server: str | None = None
+    ) -> Steps[list[tuple[str, str, int, int]]]:
+        """Does the same for many groups, and returns (group, log, number, epoch). Stores nothing unless the database still
+        runs on ``server``, if that is given: behind a pooler, a connection outlasts a failover."""
+        stored = yield self._sql_for(
             "update {s}.group_positions as p "
             f"set position = case when v.to_position > p.position then v.to_position else p.position end from {_LOCKED} "
-            "where p.group_name = :group_name and p.log = v.in_log and p.number = v.in_number and p.epoch = v.at_epoch "
-            "returning log, number",
+            f"where {_SAME} and p.epoch = v.at_epoch and coalesce({{server}} = :server, true) "
+            "returning group_name, log, number, epoch",
             positions,
-            group_name=group,
+            server=server,
         )
-        return [(log, number) for log, number in stored.rows]
+        return [(group, log, number, epoch) for group, log, number, epoch in stored.rows]
 
     def give_up(self, group: str, token: str, partitions: Iterable[tuple[str, int]]) -> Steps[None]:
         """Frees partitions, if the member still has them."""
         yield self._sql(
-            f"update {{s}}.group_positions as p set member = '' from {_LOCKED} "
-            "where p.group_name = :group_name and p.log = v.in_log and p.number = v.in_number and p.member = :token",
+            f"update {{s}}.group_positions as p set member = '' from {_LOCKED} where {_SAME} and p.member = :token",
             [LogPosition(log, number, 0, 0) for log, number in partitions],
             group_name=group,
             token=token,
@@ -199,7 +286,9 @@ class GroupRows:
     def leave(self, group: str, token: str) -> Steps[None]:
         """Ends the membership, which frees the member's partitions."""
         yield self._sql(
-            "delete from {s}.group_members where group_name = :group_name and token = :token", group_name=group, token=token
+            "delete from {s}.group_members where group_name = :group_name and token = :token and {patience}",
+            group_name=group,
+            token=token,
         )
 
     def positions(self, group: str) -> Steps[list[LogPosition]]:
@@ -222,7 +311,8 @@ class GroupRows:
         """Moves a position anywhere, also back. Returns False, and changes nothing, if the group has a live member."""
         done = yield self._sql(
             "insert into {s}.group_positions as p (group_name, log, number, topic, position) "
-            f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} where {_DESERTED} "
+            f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} "
+            f"where {_DESERTED} and {{patience}} "
             "on conflict (group_name, log, number) do update set position = excluded.position, epoch = p.epoch + 1",
             [LogPosition(log, number, 0, position)],
             group_name=group,
@@ -234,7 +324,7 @@ class GroupRows:
     def forget(self, group: str, *, lease_s: float) -> Steps[bool]:
         """Deletes the group's positions. Returns False, and changes nothing, if it has a live member."""
         yield self._sql(
-            f"delete from {{s}}.group_positions where group_name = :group_name and {_DESERTED}",
+            f"delete from {{s}}.group_positions where group_name = :group_name and {_DESERTED} and {{patience}}",
             group_name=group,
             lease_s=lease_s,
         )

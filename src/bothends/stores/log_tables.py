@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from bothends.core.risks import Risk
 from bothends.errors import Blame, PublishError
 
-__all__ = ["LEAP_MIN", "Appended", "LogPage", "LogRow", "LogTables", "TopicUnusable"]
+__all__ = ["LEAP_MIN", "Appended", "LogPage", "LogRow", "LogTables", "TopicEnds", "TopicUnusable"]
 
 LEAP_MIN = 1_000_000_000
 """After a failover or a restore, offsets leap by at least so much."""
@@ -40,6 +40,14 @@ class Appended(NamedTuple):
     """Topic, number, topic id and new end of each partition that got records."""
 
 
+class TopicEnds(NamedTuple):
+    log: str
+    partitions: int
+    keep_s: float | None
+    highs: list[int]
+    """The offset of the next record in each partition. Empty unless it was asked for."""
+
+
 class LogPage(NamedTuple):
     """Has records of one segment of a partition, and the offsets that tell whether any are missing."""
 
@@ -62,7 +70,12 @@ class LogTables(Protocol):
     unknown format."""
 
     listens: bool
-    """Whether ``news`` hears of every append since the connection was opened."""
+    """Whether ``news`` hears of every append since ``listen``."""
+
+    @property
+    def is_open(self) -> bool: ...
+
+    def open(self) -> None: ...
 
     def identity(self) -> str: ...
 
@@ -75,6 +88,9 @@ class LogTables(Protocol):
 
     def topic(self, name: str) -> tuple[str, int, float | None] | None:
         """Returns its id, its number of partitions, and the seconds for which it keeps records."""
+
+    def topics(self, names: Sequence[str], *, with_ends: Collection[str]) -> dict[str, TopicEnds]:
+        """Returns those that exist, by one statement. Raises TopicUnusable for one of ``with_ends``."""
 
     def create(self, topic: str, partitions: int, keep_s: float | None) -> bool:
         """Also creates the tables, if this is the first topic."""
@@ -96,8 +112,12 @@ class LogTables(Protocol):
     def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
         """Returns None if there is no such partition."""
 
+    def listen(self) -> bool:
+        """Returns False if no notification can come, as behind a pooler."""
+
     def news(self, timeout_s: float) -> set[tuple[str, int]]:
-        """Returns the partitions that were appended to since the last call. Waits up to ``timeout_s`` for one."""
+        """Returns the partitions that were appended to since the last call. Waits up to ``timeout_s`` for one. Only while
+        it ``listens``, which ends with an error."""
 
     def trim(self, topic: str, number: int, before: int) -> None: ...
 
@@ -105,6 +125,9 @@ class LogTables(Protocol):
         """Removes some expired records, of any topic. Returns whether more can be removed at once."""
 
     def owner(self, group: str, database: str, *, adopt: bool) -> str: ...
+
+    def owners(self, groups: Mapping[str, str]) -> dict[str, str]:
+        """Does what ``owner`` does for each group and its database, by one statement."""
 
     def disown(self, group: str) -> None: ...
 

@@ -10,12 +10,12 @@ import time
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Any, cast
 
 from bothends.brokers.contract import Broker, DatabaseId, Features, Lag, Partition, Publisher, StartAt, Subscription, TopicState
-from bothends.brokers.log.groups import BackgroundGroups, StoredGroups
-from bothends.brokers.log.log import LEASE_S, PARTITIONS_MAX, Groups, Log, Member, Membership, Records, first_offsets
+from bothends.brokers.log.groups import StoredGroups
+from bothends.brokers.log.log import LEASE_S, PARTITIONS_MAX, Groups, Log, Member, Membership, Records, first_offsets, topics_of
+from bothends.brokers.log.memberships import Memberships
 from bothends.brokers.log.publisher import LogPublisher
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.config.urls import mask
@@ -102,7 +102,7 @@ class LogBroker(ABC):
 
     def topic_ids(self, names: Sequence[str]) -> dict[str, str]:
         with self._using:
-            return {name: found.id for name in names if (found := self._records.topic(name))}
+            return {name: found.id for name, found in topics_of(self._records, names).items()}
 
     def create_topic(self, name: str, partitions: int) -> bool:
         if not 1 <= partitions <= PARTITIONS_MAX:
@@ -196,41 +196,37 @@ class RecordsBroker(LogBroker):
 
     def __init__(self, url: str) -> None:
         super().__init__(url)
-        self._own_groups: StoredGroups | None = None
+        self._memberships: Memberships | None = None
         self._store: Store | None = None
         self._grouped: dict[int, RecordsBroker] = {}
 
     def grouped(self, store: Store) -> RecordsBroker:
-        """Returns this broker with its groups in ``store``. The same store gives the same object."""
+        """Returns this broker with its groups in ``store``. The same store gives the same object, whose members
+        share one connection to it."""
         with self._using:
             if id(store) not in self._grouped:
                 one = copy.copy(self)
                 RecordsBroker.__init__(one, self.url)
-                one._store = store
+                one._store, one._memberships = store, Memberships(store, one.open_records)
                 self._grouped[id(store)] = one
             return self._grouped[id(store)]
 
-    def _keeps_in(self) -> Store:
-        if self._store is None:
+    def _members(self) -> Memberships:
+        if self._memberships is None:
             raise ConfigError(
                 f"{mask(self.url)} keeps no consumer groups: use broker.grouped(store), which keeps them in the "
                 f"consumer's database"
             )
-        return self._store
-
-    def _open_groups(self, *, goes_back: bool = False) -> StoredGroups:
-        return StoredGroups(self.open_records(), self._keeps_in(), goes_back=goes_back)
+        return self._memberships
 
     def _open_member(self, *, at_most_once: bool) -> tuple[Records, Membership]:
-        open_groups = partial(self._open_groups, goes_back=not at_most_once)
-        groups = BackgroundGroups(open_groups, self._keeps_in().url, at_most_once=at_most_once)
+        groups = self._members().seat(at_most_once=at_most_once)
         return self.open_records(), groups
 
     @property
     def _groups(self) -> Groups:
-        if self._own_groups is None:
-            self._own_groups = self._open_groups()
-        return self._own_groups
+        members = self._members()
+        return StoredGroups(self._records, members.connection, members.rows)
 
     def _positions(self, group: str, topic: str) -> dict[int, int]:
         return {} if self._store is None else super()._positions(group, topic)
@@ -238,9 +234,8 @@ class RecordsBroker(LogBroker):
     def close(self) -> None:
         super().close()
         with self._using:
-            groups, self._own_groups = self._own_groups, None
             grouped = list(self._grouped.values())
-        for one in (groups, *grouped):
+        for one in (self._memberships, *grouped):
             if one is not None:
                 one.close()
 

@@ -8,10 +8,10 @@ groups are kept in the database of each consumer (``groups.py``).
 from __future__ import annotations
 
 import uuid
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Annotated, NamedTuple, Protocol
+from typing import Annotated, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
@@ -29,12 +29,14 @@ __all__ = [
     "Claim",
     "Groups",
     "Log",
+    "LooksUpMany",
     "Member",
     "Membership",
     "Records",
     "Topic",
     "first_offsets",
     "since",
+    "topics_of",
 ]
 
 LEASE_S = 4.0
@@ -75,6 +77,8 @@ class Assignment:
     """Partitions among ``held`` that it should give up to other members."""
     wanting: bool
     """True while other members still have partitions that this one should get."""
+    absent: Collection[str] | None = None
+    """Those of its topics that do not exist. None: the broker must be asked."""
 
 
 PARTITIONS_MAX = 10_000
@@ -150,6 +154,19 @@ class Records(Protocol):
     def close(self) -> None: ...
 
 
+@runtime_checkable
+class LooksUpMany(Protocol):
+    """May be implemented by ``Records``, so that the recurring questions of many consumers are one request each."""
+
+    def topics(self, names: Collection[str]) -> dict[str, Topic]:
+        """Returns those that exist."""
+        ...
+
+    def owners(self, groups: Mapping[str, DatabaseId]) -> dict[str, DatabaseId]:
+        """Does what ``owner`` does, for each group. May leave out groups that belong to no database."""
+        ...
+
+
 class Membership(Protocol):
     """Keeps a member in its group. Every method that changes something is one transaction."""
 
@@ -205,6 +222,13 @@ class Groups(Membership, Protocol):
 
 class Log(Records, Groups, Protocol):
     """Combines records and groups, for a broker that keeps both."""
+
+
+def topics_of(records: Records, names: Collection[str]) -> dict[str, Topic]:
+    """Returns those of the topics that exist."""
+    if isinstance(records, LooksUpMany):
+        return records.topics(names)
+    return {name: found for name in names if (found := records.topic(name))}
 
 
 def first_offsets(records: Records, topic: str, start: StartAt) -> dict[Partition, int]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from itertools import groupby
 from operator import itemgetter
 
@@ -190,16 +190,18 @@ class LogSubscription(OffsetSubscription):
             self._offsets.begin(partition, assignment.held[partition].position)
             self._turns.append(partition)
         self._beat_at = now + (min(self._groups.beat_s, _LOOK_AGAIN_S) if assignment.wanting else self._groups.beat_s)
-        self._look_for_topics()
+        self._look_for_topics(assignment.absent)
         if given:
             self._assigned(given)
 
-    def _look_for_topics(self) -> None:
+    def _look_for_topics(self, absent: Container[str] | None) -> None:
         """Logs each missing topic once, and again if it existed in between."""
         there = {partition.topic for partition in self._offsets}
         self._missing -= there
         for topic in self._member.topics:
-            if topic not in there and topic not in self._missing and self._records.topic(topic) is None:
+            if topic in there or topic in self._missing:
+                continue
+            if self._records.topic(topic) is None if absent is None else topic in absent:
                 self._is_missing(topic)
 
     def _give_up(self, partitions: list[Partition]) -> None:

@@ -14,6 +14,7 @@ from typing import Any, cast
 from urllib.parse import parse_qsl, unquote
 
 from bothends.brokers.contract import DatabaseId, Subscription
+from bothends.brokers.log.memberships import Memberships
 from bothends.brokers.mqtt.connection import WINDOW, Address
 from bothends.brokers.mqtt.messages import encode
 from bothends.brokers.mqtt.notes import PARTITIONS_MAX
@@ -82,7 +83,8 @@ def _settings_of(url: str, options: dict[str, Any]) -> tuple[Address, int, int]:
 class _Sessions(ServerQueues):
     def __init__(self, url: str, open_server: Callable[[], MqttServer], store: Store | None, lease_s: int) -> None:
         super().__init__(url, open_server)
-        self._open_mqtt, self._store, self._lease_s = open_server, store, lease_s
+        self._open_mqtt, self._lease_s = open_server, lease_s
+        self._members = None if store is None else Memberships(store)
 
     def create(self, group: str, topic: str) -> bool:
         """Also creates the session for ``queue:FILTER``, since other programs only publish."""
@@ -90,12 +92,14 @@ class _Sessions(ServerQueues):
             return server.create(Place(group, topic)) if group else super().create(group, topic)
 
     def subscribe(self, group: str, topics: Sequence[str], **options: Any) -> Subscription:
-        if self._store is None:
+        if self._members is None:
             raise ConfigError(
                 f"{mask(self._url)} keeps no consumer groups: use broker.grouped(store), which keeps them in the "
                 f"consumer's database"
             )
-        return MqttSubscription(self._open_mqtt(), self._store, group, topics, url=self._url, lease_s=self._lease_s, **options)
+        return MqttSubscription(
+            self._open_mqtt(), self._members, group, topics, url=self._url, lease_s=self._lease_s, **options
+        )
 
 
 class MqttBroker(QueueBroker):

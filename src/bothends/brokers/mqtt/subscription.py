@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from typing import Any, cast
 
 from bothends.brokers.contract import Partition, QueueState, StartAt
-from bothends.brokers.log.groups import BackgroundGroups, StoredGroups
 from bothends.brokers.log.log import Member, Records, Topic
+from bothends.brokers.log.memberships import Memberships
 from bothends.brokers.log.refusing import check_claim
 from bothends.brokers.mqtt.connection import wait_for_any
 from bothends.brokers.mqtt.reader import SessionReader
@@ -21,7 +21,6 @@ from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.brokers.time_limit import may_begin
 from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.events import queue_of
-from bothends.stores import Store
 from bothends.telemetry import logs
 
 __all__ = ["MqttSubscription"]
@@ -45,9 +44,6 @@ class _Counts(dict[str, int]):
     def ends(self, topic: str) -> list[tuple[int, int]]:
         return [(0, 0)] * self[topic]
 
-    def close(self) -> None:
-        """Has nothing to close."""
-
 
 class _Arrival(threading.Event):
     """Ends the wait of a poll when a session has something to read. Readers have no threads that could do that."""
@@ -65,13 +61,13 @@ class MqttSubscription(QueueSubscription):
     """A worker that has not polled for ``lease_s`` lets its membership run out."""
 
     def __init__(
-        self, server: MqttServer, store: Store, group: str, topics: Sequence[str], *, lease_s: float, **options: Any
+        self, server: MqttServer, members: Memberships, group: str, topics: Sequence[str], *, lease_s: float, **options: Any
     ) -> None:
         super().__init__(server, group, topics, **options)
         self._mqtt, self._counts, self._woken = server, _Counts(), _Arrival(self._readers)
         self._count_at_s: dict[str, float] = {}
         self._member = Member(group, f"anonymous-{uuid.uuid4().hex}", self._topics, StartAt())
-        self._groups = BackgroundGroups(lambda: StoredGroups(cast(Records, self._counts), store), store.url, at_most_once=False)
+        self._groups = members.seat(at_most_once=False, records=cast(Records, self._counts))
         self._joined, self._lease_s = False, lease_s
 
     def _wanted(self) -> list[Partition]:

@@ -6,7 +6,7 @@ import json
 import time
 import uuid
 import zlib
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 import redis
@@ -119,6 +119,10 @@ class RedisRecords:
 
     def topic(self, name: str) -> Topic | None:
         return _read_topic(name, self._ask("GET", _TOPIC + name))
+
+    def topics(self, names: Collection[str]) -> dict[str, Topic]:
+        texts = self._ask("MGET", *(_TOPIC + name for name in names)) if names else []
+        return {name: found for name, text in zip(names, texts, strict=True) if (found := _read_topic(name, text))}
 
     def create(self, topic: str, partitions: int) -> bool:
         return self._make(topic, None, partitions, self._keep_s)
@@ -439,7 +443,13 @@ class RedisRecords:
         if adopt or not (found := self._ask("HGET", _OWNERS, group)):  # a server without memory refuses even HSETNX
             self._ask("HSET" if adopt else "HSETNX", _OWNERS, group, json.dumps(database))
             found = self._ask("HGET", _OWNERS, group)
-        return read_note(f"the field {group!r} of the hash {_OWNERS!r}", found, DatabaseId) if found else database
+        return _read_owner(group, found) if found else database
+
+    def owners(self, groups: Mapping[str, DatabaseId]) -> dict[str, DatabaseId]:
+        with errors(self._url), self._client.pipeline(transaction=False) as pipe:
+            for group in groups:
+                pipe.execute_command("HGET", _OWNERS, group)  # a user's rights need not include HMGET
+            return {group: _read_owner(group, found) for group, found in zip(groups, pipe.execute(), strict=True) if found}
 
     def disown(self, group: str) -> None:
         self._ask("HDEL", _OWNERS, group)
@@ -479,6 +489,10 @@ def _deleted(partition: Partition, offset: int, extent: Extent) -> PositionLost:
             f"--to {extent.deleted + 1}"
         ),
     )
+
+
+def _read_owner(group: str, text: bytes) -> DatabaseId:
+    return read_note(f"the field {group!r} of the hash {_OWNERS!r}", text, DatabaseId)
 
 
 def _read_topic(name: str, text: bytes | None) -> Topic | None:

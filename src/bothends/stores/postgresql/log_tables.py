@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import json
 import struct
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib.resources import files
 from typing import Any
@@ -14,7 +13,7 @@ from bothends.config.urls import mask
 from bothends.core.risks import Risk
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.stores.faults import fault_of, is_refusal, sqlstate_of
-from bothends.stores.log_tables import LEAP_MIN, Appended, LogPage, LogRow, TopicUnusable
+from bothends.stores.log_tables import LEAP_MIN, Appended, LogPage, LogRow, TopicEnds, TopicUnusable
 from bothends.stores.postgresql.dialect import texts
 from bothends.stores.postgresql.log_connection import Binary, LogConnection, Value
 
@@ -61,6 +60,10 @@ _LEAPS = f"""with recursive walk (number, follows, starts, stops, high) as (
         where w.high - w.stops >= {LEAP_MIN} and r.stops > w.stops)
     select number, follows, starts from walk where starts > follows order by 1, 2"""
 """Goes from segment to segment of each partition, as long as a leap can lie ahead."""
+_TOPICS = """select name, t.*, array(select high from bothends_broker.ends(name) where name = any($2::text[]))
+    from unnest($1::text[]) name, bothends_broker.topic(name) t"""
+_OWNERS = """select name, bothends_broker.owner(name, claimant, false)
+    from unnest($1::text[], $2::text[]) u (name, claimant)"""
 _RISKS = (
     Risk("error", "broker-fsync", "fsync is off, so a crash of the server can lose confirmed events", "set fsync = on"),
     Risk("error", "broker-standby", "this server is a standby, and takes no events", "use the URL of the primary"),
@@ -100,14 +103,22 @@ class PostgresqlLogTables:
     def __init__(self, url: str, time_left: Callable[[float], float]) -> None:
         self._url, self._time_left = url, time_left
         self._connection: LogConnection | None = None
-        self._format_known = self._can_upgrade = self._asked_to_listen = self.listens = False
+        self._format_known = self._can_upgrade = self.listens = False
+
+    @property
+    def is_open(self) -> bool:
+        return self._connection is not None
+
+    def open(self) -> None:
+        with self._connected():
+            pass
 
     @contextmanager
     def _connected(self) -> Iterator[LogConnection]:
         """Closes the connection after any error: an answer may be outstanding, or another server be the primary by now."""
         try:
             # A listener gets the error, since it may have missed notifications.
-            if self._connection is not None and not self._asked_to_listen and self._connection.was_cut():
+            if self._connection is not None and not self.listens and self._connection.was_cut():
                 self.close()
             if self._connection is None:
                 self._connection = LogConnection(self._url)
@@ -179,6 +190,9 @@ class PostgresqlLogTables:
     def topic(self, name: str) -> tuple[str, int, float | None] | None:
         return next(iter(self._call_if_made("select * from bothends_broker.topic($1)", name)), None)
 
+    def topics(self, names: Sequence[str], *, with_ends: Collection[str]) -> dict[str, TopicEnds]:
+        return {name: TopicEnds(*rest) for name, *rest in self._call_if_made(_TOPICS, texts(names), texts(with_ends))}
+
     def create(self, topic: str, partitions: int, keep_s: float | None) -> bool:
         if not self._call_if_made("select from bothends_broker.about()"):
             self._make_tables()
@@ -245,17 +259,17 @@ class PostgresqlLogTables:
         )
         return LogPage._make((*rows[0][5:], [row[:5] for row in rows[1:]])) if rows else None
 
+    def listen(self) -> bool:
+        with self._connected() as connection:
+            # Behind a pooler, LISTEN would stay with a server's session, and its notifications would go to other clients.
+            [(pid,)] = connection.ask("select pg_backend_pid()", (), self._time_left(ANSWER_S))
+            if pid == connection.announced_pid:
+                connection.ask("listen bothends_broker", (), self._time_left(ANSWER_S))
+                self.listens = True
+        return self.listens
+
     def news(self, timeout_s: float) -> set[tuple[str, int]]:
         with self._connected() as connection:
-            if not self._asked_to_listen:
-                # Behind a pooler, LISTEN would stay with a server's session, and its notifications would go to other clients.
-                [(pid,)] = connection.ask("select pg_backend_pid()", (), self._time_left(ANSWER_S))
-                if pid == connection.announced_pid:
-                    connection.ask("listen bothends_broker", (), self._time_left(ANSWER_S))
-                self._asked_to_listen, self.listens = True, pid == connection.announced_pid
-            if not self.listens:
-                time.sleep(timeout_s)
-                return set()
             heard = [payload.partition(" ") for payload in connection.notifications(timeout_s)]
         return {(topic, int(number)) for number, _, topic in heard if number.isdecimal()}
 
@@ -269,11 +283,14 @@ class PostgresqlLogTables:
     def owner(self, group: str, database: str, *, adopt: bool) -> str:
         return str(self._call("select bothends_broker.owner($1, $2, $3)", group, database, adopt)[0][0])
 
+    def owners(self, groups: Mapping[str, str]) -> dict[str, str]:
+        return dict(self._call(_OWNERS, texts(groups), texts(groups.values())))
+
     def disown(self, group: str) -> None:
         self._call_if_made("select from bothends_broker.disown($1)", group)
 
     def close(self) -> None:
         connection, self._connection = self._connection, None
-        self._format_known = self._asked_to_listen = self.listens = False
+        self._format_known = self.listens = False
         if connection is not None:
             connection.close()

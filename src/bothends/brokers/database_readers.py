@@ -1,0 +1,154 @@
+"""Lends the connections on which a process reads a database that serves as a broker: one, and a second while that is busy."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from bothends.brokers.time_limit import may_begin, time_left
+from bothends.config.urls import mask
+from bothends.errors import Blame, PublishError
+from bothends.stores.log_tables import LogTables
+from bothends.telemetry import logs
+
+__all__ = ["ASK_AGAIN_S", "Readers"]
+
+_log = logs.get("brokers")
+
+_MOST = 2
+_WAIT_S = 5.0
+_SECOND_AFTER_S = 0.02
+"""Seconds that a borrower waits before it opens the second connection, which takes longer than most statements."""
+_SURPLUS_S = 5.0
+"""Seconds after which the second connection is closed if nobody has needed it."""
+ASK_AGAIN_S = 10.0
+"""Seconds until a connection that the process can do without is asked for again, after the server has refused it."""
+
+
+@dataclass(eq=False, slots=True)
+class _Waiter:
+    served: threading.Event = field(default_factory=threading.Event)
+    tables: LogTables | None = None
+
+
+class Readers:
+    """Serves borrowers in the order in which they came. None may wait for anything but the server while it has a connection.
+    The connections are closed when their last user is gone."""
+
+    def __init__(self, open_tables: Callable[[], LogTables], url: str) -> None:
+        self._open_tables, self._url = open_tables, url
+        self._lock = threading.Lock()
+        self._users: set[object] = set()
+        self._all: set[LogTables] = set()
+        """Connections that are idle, lent or being opened."""
+        self._to_close: set[LogTables] = set()
+        self._idle: list[tuple[LogTables, float]] = []
+        """Each with the time of its return. The last one is lent first, so that the other can end."""
+        self._waiting: deque[_Waiter] = deque()
+        self._grow_at = -math.inf
+        self._refused = False
+
+    @contextmanager
+    def lent(self, user: object, timeout_s: float | None = None) -> Iterator[LogTables]:
+        """Raises PublishError if none is free within ``timeout_s``, or within the time of the caller's poll."""
+        tables = self._borrow(user, _WAIT_S if timeout_s is None else timeout_s)
+        try:
+            yield tables
+        finally:
+            self._take_back(tables)
+
+    def _borrow(self, user: object, timeout_s: float) -> LogTables:
+        with self._lock:
+            self._users.add(user)
+            if self._idle:
+                return self._idle.pop()[0]
+            if not self._all:
+                self._all.add(tables := self._open_tables())
+                return tables
+            self._waiting.append(waiter := _Waiter())
+        try:
+            self._wait(waiter, time.monotonic() + time_left(timeout_s))
+        except BaseException:
+            if (got := self._stop_waiting(waiter)) is not None:
+                self._take_back(got)
+            raise
+        if (got := self._stop_waiting(waiter)) is not None:
+            if got.is_open or may_begin():  # else connecting would outlast the poll
+                return got
+            self._take_back(got)
+        raise PublishError(
+            f"the broker {mask(self._url)}: earlier requests of this process got no answer in time",
+            blame=Blame.BROKER,
+            reason="unavailable",
+        )
+
+    def _wait(self, waiter: _Waiter, deadline: float) -> None:
+        while (left_s := deadline - time.monotonic()) > 0 and not waiter.served.wait(min(left_s, _SECOND_AFTER_S)):
+            if may_begin():
+                self._grow()
+
+    def _stop_waiting(self, waiter: _Waiter) -> LogTables | None:
+        with self._lock:
+            if waiter.tables is None:
+                self._waiting.remove(waiter)
+            return waiter.tables
+
+    def _grow(self) -> None:
+        """Opens one more connection for whoever has waited longest. If the server refuses it, all go on with the first."""
+        with self._lock:
+            if len(self._all) >= _MOST or time.monotonic() < self._grow_at:
+                return
+            self._all.add(tables := self._open_tables())
+        try:
+            tables.open()
+            self._refused = False
+        except PublishError as error:
+            self._grow_at = time.monotonic() + ASK_AGAIN_S
+            if not self._refused:
+                _log.info("broker_reader_refused", error=error, effect="this process reads the broker on one connection")
+            self._refused = True
+        finally:
+            self._take_back(tables)
+
+    def _take_back(self, tables: LogTables) -> None:
+        with self._lock:
+            if tables in self._to_close:
+                self._to_close.remove(tables)
+                tables.close()
+            if not self._users or (len(self._all) > 1 and not tables.is_open):
+                self._drop(tables)
+            elif self._waiting:
+                waiter = self._waiting.popleft()
+                waiter.tables = tables
+                waiter.served.set()
+            else:
+                self._idle.append((tables, time.monotonic()))
+        self.close_surplus()
+
+    def close_surplus(self) -> None:
+        with self._lock:
+            if len(self._all) > 1 and self._idle and time.monotonic() >= self._idle[0][1] + _SURPLUS_S:
+                self._drop(self._idle.pop(0)[0])
+
+    def _drop(self, tables: LogTables) -> None:
+        self._all.remove(tables)
+        tables.close()
+
+    def release(self, user: object) -> None:
+        """Notes that ``user`` will borrow no more."""
+        with self._lock:
+            self._users.discard(user)
+            while self._idle and not self._users:
+                self._drop(self._idle.pop()[0])
+
+    def close(self) -> None:
+        """Closes each connection as soon as it is free. The next borrower opens another."""
+        with self._lock:
+            while self._idle:
+                self._drop(self._idle.pop()[0])
+            self._to_close |= self._all

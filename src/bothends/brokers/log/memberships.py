@@ -1,0 +1,273 @@
+"""Keeps all members of a process in their groups, with one thread and one connection to the database of the groups.
+
+Each second one statement renews their leases, and returns a digest of each group. A member decides anew which partitions are
+its own only when that digest or its topics have changed. No statement waits long for a row. A member whose statement has failed
+is left out of those that serve all, and tries by itself until it succeeds: its trouble costs no other member's lease.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable, Collection, Sequence
+from typing import Protocol
+
+from bothends.brokers.contract import Partition, StartAt
+from bothends.brokers.log import groups, lookout
+from bothends.brokers.log.groups import GroupsConnection, assignment_of
+from bothends.brokers.log.log import Claim, Records
+from bothends.brokers.log.refusing import fenced
+from bothends.brokers.log.seat import Seat
+from bothends.errors import StoreUnavailable
+from bothends.stores import Store
+from bothends.stores.faults import StoreFault, fault_within, is_refusal
+from bothends.stores.groups import GroupRows, LogPosition, TopicLog
+from bothends.stores.steps import Steps
+from bothends.telemetry import outages
+
+__all__ = ["Memberships"]
+
+_CLOSE_S = 0.5
+_EPOCHS = 1 << 40
+"""More than a partition ever has."""
+
+
+class _Rounds(Protocol):
+    """Is the work of one thread."""
+
+    def due_at(self, seats: Collection[Seat]) -> float:
+        """Returns when the next round is due, by the monotonic clock."""
+
+    def round(self, seats: Sequence[Seat]) -> None: ...
+
+    def close(self) -> None: ...
+
+
+class Memberships:
+    """Runs its two threads while it has members. ``open_records`` opens the broker, unless each seat has its own records."""
+
+    def __init__(self, store: Store, open_records: Callable[[], Records] | None = None) -> None:
+        self.changed = threading.Condition()
+        self.connection = GroupsConnection(store)
+        self._seats: list[Seat] = []
+        self._threads: dict[str, threading.Thread] = {}
+        self._work: dict[str, Callable[[], _Rounds]] = {
+            "bothends-groups": lambda: _Heartbeats(self.changed, self.connection),
+            "bothends-topics": lambda: lookout.Lookout(self.changed, open_records, store.url),
+        }
+
+    @property
+    def rows(self) -> GroupRows:
+        """The step functions for others who use the connection. They wait for locks only while no member needs it."""
+        rows = self.connection.store.groups
+        return rows.impatient() if self._seated() else rows
+
+    def seat(self, *, at_most_once: bool, records: Records | None = None) -> Seat:
+        return Seat(self, at_most_once=at_most_once, records=records)
+
+    def add(self, seat: Seat) -> None:
+        with self.changed:
+            self._seats.append(seat)
+            for name in [name for name in self._work if name not in self._threads]:
+                thread = threading.Thread(target=self._run, args=(name,), name=name, daemon=True)
+                thread.start()
+                self._threads[name] = thread
+            self.changed.notify_all()
+
+    def remove(self, seat: Seat) -> None:
+        """The last member waits a moment for the threads to close their connections."""
+        with self.changed:
+            self._seats = [other for other in self._seats if other is not seat]
+            self.changed.notify_all()
+            self.changed.wait_for(lambda: self._seated() or not self._threads, _CLOSE_S)
+
+    def close(self) -> None:
+        """Closes the connection, unless members need it."""
+        if not self._seated():
+            self.connection.close()
+
+    def _seated(self) -> list[Seat]:
+        return [seat for seat in self._seats if not seat.ended]
+
+    def _run(self, name: str) -> None:
+        while True:
+            try:
+                self._serve(self._work[name]())
+            except Exception as error:
+                for seat in self._seated():
+                    seat.end(error)
+            with self.changed:
+                if not self._seated():  # else one has come while this thread was closing
+                    del self._threads[name]
+                    self.changed.notify_all()
+                    return
+
+    def _serve(self, rounds: _Rounds) -> None:
+        try:
+            while seats := self._when_due(rounds):
+                rounds.round(seats)
+        finally:
+            rounds.close()
+
+    def _when_due(self, rounds: _Rounds) -> list[Seat]:
+        with self.changed:
+            while (seats := self._seated()) and (left_s := rounds.due_at(seats) - time.monotonic()) > 0:
+                self.changed.wait(left_s)
+            return seats
+
+
+class _Heartbeats:
+    """Does what the members ask of the database.
+
+    A failover takes positions and epochs back together with the effects, and what a member has settled in memory would skip
+    records whose effects are gone. So its epochs are shifted whenever the server has changed. That voids its claims, and it
+    begins again at the stored positions. A member with ``at_most_once`` goes on where it was."""
+
+    def __init__(self, changed: threading.Condition, connection: GroupsConnection) -> None:
+        self._changed, self._connection, self._run = changed, connection, connection.run
+        self._rows, self._url = connection.store.groups.impatient(), connection.store.url
+        self._renewed_at = time.monotonic()
+        self._resume_at = -math.inf
+        """After the connection was lost, all members pause, so that thirty do not try thirty times as often."""
+
+    def due_at(self, seats: Collection[Seat]) -> float:
+        turns = [seat.again_at for seat in seats if self._has_work(seat)]
+        return max(self._resume_at, min([self._renew_at(seats), *turns]))
+
+    def _renew_at(self, seats: Collection[Seat]) -> float:
+        wanting = any(seat.answer.wanting and self._is_steady(seat) for seat in seats)
+        return self._renewed_at + (lookout.LOOK_AGAIN_S if wanting else groups.GroupsInRows.beat_s)
+
+    @staticmethod
+    def _is_steady(seat: Seat) -> bool:
+        return seat.joined and seat.logs is not None and seat.failing_since is None and not seat.ended
+
+    def _has_work(self, seat: Seat) -> bool:
+        return not seat.ended and bool(seat.to_store or seat.to_give_up or seat.leaving or self._must_decide(seat))
+
+    def _must_decide(self, seat: Seat) -> bool:
+        before = seat.decided_from
+        return seat.logs is not None and (
+            before is None or before[1:] != (seat.logs, self._connection.failovers) or bool(seat.firsts)
+        )
+
+    def round(self, seats: Sequence[Seat]) -> None:
+        self._serve_all(seats)
+        for seat in sorted(filter(self._has_work, seats), key=lambda seat: seat.again_at):
+            if time.monotonic() >= max(self._resume_at, seat.again_at) and self._has_work(seat):
+                self._try([seat], self._take_turn)
+                self._serve_all(seats)
+
+    def _serve_all(self, seats: Sequence[Seat]) -> None:
+        if time.monotonic() >= max(self._resume_at, self._renew_at(seats)):
+            self._renewed_at = time.monotonic()
+            self._try(list(filter(self._is_steady, seats)), self._renew)
+        if time.monotonic() >= self._resume_at:
+            self._try([seat for seat in seats if seat.to_store and self._is_steady(seat)], self._store)
+
+    def _try(self, seats: Sequence[Seat], work: Callable[[Sequence[Seat]], None]) -> None:
+        began = time.monotonic()
+        try:
+            if seats:
+                work(seats)
+        except StoreUnavailable as error:
+            now, locked = time.monotonic(), fault_within(error) is StoreFault.CONTENTION
+            if not self._connection.is_open:
+                self._resume_at = now + lookout.LOOK_AGAIN_S
+            for seat in seats:
+                seat.decided_from, seat.again_at = None, now + lookout.LOOK_AGAIN_S
+                seat.failing_since = began if seat.failing_since is None else seat.failing_since
+                if not locked or now - seat.failing_since >= groups.LEASE_S:
+                    outages.lost(self._url, f"{seat.member.group} groups", error, refused=is_refusal(error))
+        except Exception as error:
+            for seat in seats:
+                seat.end(error)
+
+    # For all members at once
+
+    def _renew(self, seats: Sequence[Seat]) -> None:
+        began, members = time.monotonic(), [seat.member for seat in seats]
+        renewal = self._run(
+            self._rows.renew({one.group for one in members}, [one.token for one in members], lease_s=groups.LEASE_S)
+        )
+        self._connection.heard_from(renewal.server)
+        for seat in seats:
+            if seat.decided_from == (renewal.digests.get(seat.member.token), seat.logs, self._connection.failovers):
+                seat.answered_at = began
+                outages.back(self._url, f"{seat.member.group} groups")
+            else:
+                seat.decided_from = None
+
+    def _store(self, seats: Sequence[Seat]) -> None:
+        for at_most_once in (True, False):
+            if claims := {seat: seat.to_store for seat in seats if seat.at_most_once is at_most_once}:
+                self._run(self._storing(claims, goes_back=not at_most_once))
+
+    def _storing(self, claims: dict[Seat, dict[Partition, Claim]], *, goes_back: bool) -> Steps[None]:
+        """Looks at the server only when the steps run, since connecting may find another."""
+        rows = {
+            (seat, partition): (seat.member.group, LogPosition(log, partition.number, epoch - self._shift(seat), at))
+            for seat, its in claims.items()
+            for partition, (log, epoch, at) in its.items()
+        }
+        stored = set((yield from self._rows.store_all(list(rows.values()), self._connection.server if goes_back else None)))
+        for seat, its in claims.items():
+            seat.stored(its, {one for one in its if (seat.member.group, *rows[seat, one][1][:3]) in stored})
+
+    def _shift(self, seat: Seat) -> int:
+        return 0 if seat.at_most_once else _EPOCHS * self._connection.failovers
+
+    # For one member
+
+    def _take_turn(self, seats: Sequence[Seat]) -> None:
+        [seat] = seats
+        member = seat.member
+        with self._changed:  # positions are noted before their partitions are given up, and must be stored before
+            has_positions, to_give_up, leaving = bool(seat.to_store), seat.to_give_up, seat.leaving
+        if has_positions:
+            self._store(seats)
+        if to_give_up:
+            self._give_up(seat, to_give_up)
+        if leaving:
+            self._run(self._rows.leave(member.group, member.token))
+            seat.end(None)
+        elif (logs := seat.logs) is not None and self._must_decide(seat):
+            self._decide(seat, logs)
+        seat.failing_since = None
+        outages.back(self._url, f"{member.group} groups")
+
+    def _give_up(self, seat: Seat, partitions: set[Partition]) -> None:
+        given = [(seat.log_of[topic], number) for topic, number in sorted(partitions) if topic in seat.log_of]
+        self._run(self._rows.give_up(seat.member.group, seat.member.token, given))
+        with self._changed:
+            seat.to_give_up, seat.decided_from = seat.to_give_up - partitions, None
+
+    def _decide(self, seat: Seat, logs: list[TopicLog]) -> None:
+        """Renews the member's lease, and takes the partitions that are due to it."""
+        member, rows, began, firsts = seat.member, self._rows, time.monotonic(), seat.firsts
+        if not seat.joined:
+            self._run(rows.join(member.group, member.name, member.token, member.topics))
+            seat.joined = True
+        for log, offsets in firsts.items():
+            self._run(rows.begin(member.group, log.topic, log.log, offsets))
+        failovers, shift = self._connection.failovers, self._shift(seat)  # first, so that they are never newer than the answer
+        share = self._run(rows.beat(member.group, member.name, member.token, logs, member.topics, lease_s=groups.LEASE_S))
+        if share is None:
+            raise fenced(member)
+        # A group that is new to a topic begins as its member declares, else at the first record.
+        to_begin = {
+            log: StartAt() if log.topic in seat.known or self._run(rows.has_read(member.group, log.topic)) else member.start
+            for log in share.missing
+        }
+        seat.log_of |= {topic: log for topic, log, _ in logs}
+        seat.answered(assignment_of(member, logs, share, shift), began)
+        with self._changed:
+            seat.decided_from, seat.firsts, seat.to_begin = (share.digest, logs, failovers), {}, to_begin
+            if to_begin:
+                self._changed.notify_all()
+        if firsts.keys() & to_begin.keys():  # the broker has named too few offsets
+            seat.again_at = time.monotonic() + lookout.LOOK_AGAIN_S
+
+    def close(self) -> None:
+        self._connection.close()

@@ -1,0 +1,151 @@
+"""Holds what a member's poll thread shares with the threads that keep it in its group.
+
+``poll`` never waits for the database: while a poll hangs, the worker replaces no stuck handler and cannot stop. So it uses the
+last answer. If that is older than the member's lease, its partitions may belong to others by now, and it delivers no records.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Container, Sequence
+from dataclasses import replace
+from typing import Protocol
+
+from bothends.brokers.contract import Partition, StartAt
+from bothends.brokers.log import groups
+from bothends.brokers.log.log import Assignment, Claim, Member, Records
+from bothends.brokers.time_limit import time_left
+from bothends.errors import StoreUnavailable
+from bothends.stores.groups import Digest, TopicLog
+
+__all__ = ["Seat"]
+
+_STORED_S = 1.0
+"""Seconds that a poll waits at most until a position is stored, for consumers that must never handle a message twice."""
+_LEAVE_S = 4.0
+
+
+class _Keeper(Protocol):
+    changed: threading.Condition
+
+    def add(self, seat: Seat) -> None: ...
+
+    def remove(self, seat: Seat) -> None: ...
+
+
+class Seat:
+    """Implements ``log.Membership`` for one member. Its methods only note the request; ``Memberships`` carries it out a moment
+    later. With ``at_most_once``, ``store`` waits until the positions are stored. ``records`` answer for this member's topics
+    in place of the broker's. The keeper's ``changed`` guards what several threads change."""
+
+    beat_s = 0.2
+    member: Member
+
+    def __init__(self, keeper: _Keeper, *, at_most_once: bool, records: Records | None = None) -> None:
+        self._keeper, self._changed = keeper, keeper.changed
+        self.at_most_once, self.records = at_most_once, records
+        self._added = False
+        self.ended = False
+        self._error: Exception | None = None
+
+        # What the member wants
+        self.known: Container[str] = ()
+        self.to_store: dict[Partition, Claim] = {}
+        self.to_give_up: set[Partition] = set()
+        self.leaving = False
+
+        # What the broker has said
+        self.logs: list[TopicLog] | None = None
+        """Its topics that exist. None while the broker does not tell, and then its lease runs out."""
+        self.is_owner = False
+        """Whether its group belongs to its database."""
+        self.to_begin: dict[TopicLog, StartAt] = {}
+        self.firsts: dict[TopicLog, dict[int, int]] = {}
+        """The offsets at which the group begins, once they are found for ``to_begin``."""
+
+        # What the database has said
+        self.joined = False
+        self.log_of: dict[str, str] = {}
+        """The id that each topic had when the member last got partitions of it."""
+        self.answer = Assignment({}, [], wanting=True, absent=())
+        self.answered_at: float | None = None
+        self.decided_from: tuple[Digest, list[TopicLog], int] | None = None
+        """The group's digest, the topics and the number of failovers behind ``answer``. None: it must be decided again."""
+        self.failing_since: float | None = None
+        self.again_at = -math.inf
+        self._stored: set[Partition] | None = None
+
+    def join(self, member: Member) -> None:
+        self.member, self._added = member, True
+        self._keeper.add(self)
+
+    def beat(self, member: Member, known: Container[str]) -> Assignment:
+        with self._changed:
+            self.known = known
+            if self._error is not None:
+                raise self._error
+            if self.answered_at is not None and time.monotonic() >= self.answered_at + groups.LEASE_S:
+                raise StoreUnavailable(f"group {member.group!r}: its database has not answered for {groups.LEASE_S:.0f} s")
+            return self.answer
+
+    def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
+        with self._changed:
+            self.to_store = self.to_store | claims
+            self._stored = None
+            self._changed.notify_all()
+            if not self.at_most_once:
+                return set(claims)
+            if not self._changed.wait_for(self._is_stored, time_left(_STORED_S)):
+                raise StoreUnavailable(f"group {group!r}: its positions are not stored yet")
+            return set(claims).intersection(self._stored or ())
+
+    def _is_stored(self) -> bool:
+        return self._stored is not None or self.ended
+
+    def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
+        with self._changed:
+            self.to_give_up = self.to_give_up.union(partitions)
+            self.answer = self._without_given_up(self.answer)
+            self._changed.notify_all()
+
+    def leave(self, member: Member) -> None:
+        if not self._added:
+            return
+        with self._changed:
+            self.leaving = True
+            self._changed.notify_all()
+            if not self._changed.wait_for(lambda: self.ended, _LEAVE_S):
+                raise StoreUnavailable(f"group {member.group!r}: its database does not answer")
+
+    def close(self) -> None:
+        self.end(None)
+        self._keeper.remove(self)
+
+    # For the threads
+
+    def stored(self, claims: dict[Partition, Claim], kept: set[Partition]) -> None:
+        """Notes the answer for ``claims``, which were ``to_store``. If that has grown since, all is stored once more."""
+        with self._changed:
+            if self.to_store is claims:
+                self.to_store, self._stored = {}, kept
+                if self.at_most_once:
+                    self._changed.notify_all()
+
+    def answered(self, answer: Assignment, asked_at: float) -> None:
+        with self._changed:
+            self.answer, self.answered_at = self._without_given_up(answer), asked_at
+
+    def _without_given_up(self, answer: Assignment) -> Assignment:
+        return replace(
+            answer,
+            held={partition: claim for partition, claim in answer.held.items() if partition not in self.to_give_up},
+            surplus=[partition for partition in answer.surplus if partition not in self.to_give_up],
+        )
+
+    def end(self, error: Exception | None) -> None:
+        """The member's next ``beat`` raises ``error``."""
+        with self._changed:
+            self._error, self.ended = self._error or error, True
+            self._changed.notify_all()
