@@ -75,6 +75,7 @@ PASSING = {
     "reply_undeliverable",
     "request_expired",
     "retry_topic_missing",
+    "run_discarded",
     "run_failed",
     "slot_recreated",
     "stopped",

@@ -255,7 +255,7 @@ def test_one_that_does_not_stop_in_time_is_killed(family: Family) -> None:
     family.until(lambda: "running" in family.events())
     family.signal(signal.SIGTERM)
     family.until(lambda: "stopping" in family.events())
-    for _ in range(4):
+    for _ in range(9):  # a second for its handlers, a quarter to roll back, and a second to leave
         family.let_pass(0.25)
     assert exists(family.pids(0)[0])
     family.move_clock(0.25)

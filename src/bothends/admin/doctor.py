@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
+from inspect import signature
 from typing import NamedTuple
 
 from bothends.admin import missing, queues
@@ -113,6 +114,7 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
     for consumer in app.declared(service):
         with _about(found, f"consumer {app.full_name(consumer)}") as risks:
             risks += _of_consumer(consumer, brokers.get(consumer.service.name))
+            risks += _of_stops(consumer, app.settings[consumer.service.name].stop_timeout_s)
             if (its := brokers.get(consumer.service.name)) is not None:
                 risks += queues.risks(consumer, partial(console.group, consumer), its, outage_s)
                 risks += _of_manifest_queues(console, consumer)
@@ -287,6 +289,20 @@ def _of_manifest_queues(console: Console, consumer: Consumer) -> Iterator[Risk]:
                 f"{what}, so it would not notice a lost event",
                 "run `bothends topics create`" if state is None else "`bothends topics resources` shows what it needs",
             )
+
+
+def _of_stops(consumer: Consumer, stop_timeout_s: float) -> Iterator[Risk]:
+    """A default says nothing about how long a handler takes."""
+    default_s = signature(Service.consumer if consumer.schedule is None else Service.job).parameters["timeout_s"].default
+    has_effects = any(handler.effects for handler in consumer.handlers.values())
+    if has_effects and consumer.timeout_s != default_s and consumer.timeout_s > stop_timeout_s:
+        yield Risk(
+            "warning",
+            "stop-timeout",
+            f"a handler with effects=True may take {consumer.timeout_s:g} s, but gets {stop_timeout_s:g} s at a stop, so each "
+            "deployment can cut off a call and leave its outcome unknown",
+            f"set stop_timeout_s to {consumer.timeout_s:g} and let your process manager wait 10 s longer, or lower timeout_s",
+        )
 
 
 def _of_consumer(consumer: Consumer, broker: Broker | None) -> Iterator[Risk]:

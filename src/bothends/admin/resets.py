@@ -8,7 +8,7 @@ from datetime import datetime
 from functools import partial
 from typing import NamedTuple
 
-from bothends.admin.audit import Actor, audit
+from bothends.admin.audit import Actor, Refused, audit
 from bothends.admin.console import Database
 from bothends.admin.consumers import as_carried
 from bothends.admin.records import pages
@@ -150,7 +150,14 @@ def reset(
     database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], actor: Actor, to: StartAt | int
 ) -> None:
     """Sets the positions, and writes the audit row. Events that it skips do not count as missing. Records that it reads
-    again after their position was lost are old copies. ``to`` is the target of the ``moves``."""
+    again after their position was lost are old copies. ``to`` is the target of the ``moves``.
+
+    Raises Refused while a handler runs. Its worker may have left the group, and would commit out of order."""
+    if busy := sorted({run.worker for run in database.ask(database.store.inbox.markers(consumer.id, "")) if run.is_working}):
+        raise Refused(
+            f"a handler of {consumer.name} still runs in {', '.join(busy[:3])} (host:process:start); stop its workers, and "
+            "wait until they have ended"
+        )
     admin, notes = database.store.admin, list[Note]()
     for topic in sorted({move.lag.topic for move in moves}):
         own = [move for move in moves if move.lag.topic == topic]

@@ -150,7 +150,7 @@ class Settings:
     stop_timeout_s: float = _setting(
         float,
         20.0,
-        "How long a stop may take. Messages that are not finished by then are released, and the process ends.",
+        "How long running handlers may take at a stop. The others are then rolled back, and the process ends within 3 s.",
         unit="seconds",
         low=0,
         high=3600,

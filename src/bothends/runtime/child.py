@@ -22,6 +22,7 @@ from typing import Any
 
 from bothends.app import App, load
 from bothends.config.resolving import need_database
+from bothends.core.stopping import whole_stop_s
 from bothends.errors import BothendsError, ConfigError
 from bothends.runtime.assembly import Assembly, prepare
 from bothends.runtime.meter import Meter
@@ -145,7 +146,7 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
                 _log.info("ready", host=socket.gethostname(), **threads.describes, stopped=stopped or None)
             changed.clear()
             await changed.wait()
-        drained = await asyncio.to_thread(threads.stop, task["stop_timeout_s"])
+        drained = await asyncio.to_thread(threads.stop, whole_stop_s(task["stop_timeout_s"]))
         link.say(b"b")  # with the last counts
         error = threads.first_error()
     if isinstance(error, ConfigError):

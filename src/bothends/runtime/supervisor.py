@@ -17,6 +17,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from bothends.core.backoff import Backoff
+from bothends.core.stopping import whole_stop_s
 from bothends.runtime.spawning import Report, SpareProcess, spawn, split
 from bothends.runtime.stand_in import Leased, StandIn
 from bothends.system.deadline import QUIET_S, Page
@@ -345,7 +346,7 @@ class Supervisor:
             _log.info("running", children=len(self._children))
 
     def _begin_stop(self, now: float) -> None:
-        self._stop_by = now + self._stop_timeout_s
+        self._stop_by = now + whole_stop_s(self._stop_timeout_s)
         if not self._wrong_use:
             _log.info("stopping", stop_timeout_s=self._stop_timeout_s)
         self._drop_spares()

@@ -92,6 +92,14 @@ class OpenRun(NamedTuple):
     """True if the worker has not died, or the database has not noticed yet: behind a pooler that takes a lease."""
     lapses: int = 0
     """Crashes that were charged to no message, because this suspect no longer ran alone."""
+    age_s: float = 0.0
+    is_frozen: bool = False
+    """Whether the worker's process exists, but its heartbeats have ended."""
+
+    @property
+    def is_working(self) -> bool:
+        """Whether its run may still be going on."""
+        return self.alive and not self.is_frozen
 
 
 class Lease(NamedTuple):

@@ -55,9 +55,12 @@ def tell(
 
 def tell_discards(shared: SharedState, transaction: HandlerTransaction) -> None:
     """Logs the runs that were thrown away since the last call, in one line for each transaction."""
-    for deliveries, reason, _ in transaction.discards.take():
+    for deliveries, reason, is_routine in transaction.discards.take():
         fields = log_fields(shared.group, deliveries) | {"reason": reason, "effect": _DISCARDED}
-        _log.info("run_discarded", **fields)
+        if is_routine:
+            _log.info("run_discarded", **fields)
+        else:
+            _log.warning("run_discarded", **fields)
 
 
 def _tell_slow(shared: SharedState, seconds: float, delivery: Delivery) -> None:

@@ -23,11 +23,12 @@ from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, 
 from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.core.capacity import Room
+from bothends.core.stopping import rollback_s
 from bothends.errors import Blame, PositionLost, PublishError, StoreUnavailable
 from bothends.events import queue_of
 from bothends.handling.running.middleware import check_middleware
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.delivery import read
+from bothends.handling.transactions.delivery import read_envelope
 from bothends.handling.transactions.pace import Pace
 from bothends.handling.transactions.schemas import without_schema
 from bothends.message import Record
@@ -63,7 +64,8 @@ THREADS = 4
 _PARTITION_AWAY = frozenset({"no_leader", "unknown_partition"})
 """Reasons that blame a topic while one node of the broker restarts."""
 REVOKE_S = 2.0
-"""Seconds for which batches of a revoked partition may still finish."""
+"""Seconds for which a partition is kept for its running batches, so that they can be acknowledged. Slower ones finish without
+it."""
 _IDLE_POLL_S, _BUSY_POLL_S = 0.1, 0.01
 _BACKLOG_S, _BACKLOG_POLL_S = 0.25, 0.05
 """Polls are rarer while handlers have so much to compute: each takes the interpreter from them."""
@@ -120,6 +122,7 @@ class Worker:
         self._exit, self._by_message, self._adopt = exit, by_message, adopt
         self._transaction_s, self._services, self._timed = transaction_s, services, timed
         self._broker_id = ""
+        self._topic_ids: dict[str, str] = {}
         codecs = {event.codec for handler in consumer.handlers.values() for event in chain(handler.event, "up")} - {None}
         self._registry = Registry(registry_url) if "avro" in codecs or (codecs and registry_url) else None
         self._start_at = StartAt()
@@ -147,8 +150,8 @@ class Worker:
         """When the broker's latest refusal counts as over. A member that may not read is still given partitions."""
 
     def run(self, stop: threading.Event, ready: threading.Event, *, stop_timeout_s: float = 20.0) -> None:
-        """Consumes until ``stop`` is set, then commits or releases the messages in flight, at most ``stop_timeout_s``
-        seconds later.
+        """Consumes until ``stop`` is set. Runs that have begun then have ``stop_timeout_s`` seconds to finish. Those that do
+        not are rolled back after that (``core/stopping.py``).
 
         Raises ConfigError for a configuration that can never work, PositionLost if the topic no longer has the stored
         position. Stores any error for ``health`` before it raises it.
@@ -300,6 +303,10 @@ class Worker:
     def _tell_membership(self) -> None:
         if self._subscription is not None:
             topic_ids = self._subscription.topic_ids()
+            if anew := {topic for topic, id in topic_ids.items() if self._topic_ids.get(topic, id) != id}:
+                with self.monitor as in_flight:
+                    in_flight.made_anew(anew)
+            self._topic_ids |= topic_ids
             self._start_at = replace(self._start_at, known=self._start_at.known.union(topic_ids))
             self._maintenance.joined(self._broker_id, topic_ids)
 
@@ -358,15 +365,14 @@ class Worker:
     def _take_in(self, records: list[Record]) -> None:
         if (carried := self._registration.carried) is not None:
             records = list(map(carried.as_then, records))
-        # Not under the lock, since a format's key is user code. One thread keeps the order of each partition without keys.
-        keys = list(map(self._key_of, records)) if self._thread_count > 1 else [None] * len(records)
+        keys = list(map(self._key_of, records))  # not under the lock, since a format's key is user code
         with self.monitor as in_flight:
             in_flight.take_in(records, keys)
 
     def _key_of(self, record: Record) -> DispatchKey | None:
         consumer, key = self._shared.config.consumer, record.key
         if consumer.format is not None and consumer.format.key is not None:
-            message = read(consumer, without_schema(record)).message
+            message = read_envelope(consumer, without_schema(record)).message
             key = key if message is None else message.key
         return None if key is None else (record.origin.topic, queue_key(key))
 
@@ -429,11 +435,10 @@ class Worker:
         gone, until_s = set(partitions), time.monotonic() + REVOKE_S
         with self.monitor as in_flight:
             in_flight.give_up(gone)
-        if not lost:
+        if not lost and self._subscription is not None:
             while self._is_busy(gone) and time.monotonic() < until_s:
                 time.sleep(_BUSY_POLL_S)
-            if self._subscription is not None:
-                self._acknowledge(self._subscription)
+            self._acknowledge(self._subscription)
         with self.monitor as in_flight:
             in_flight.expire(partitions)
 
@@ -464,8 +469,7 @@ class Worker:
 
     def _drain(self, stop_timeout_s: float) -> None:
         """Lets running batches finish. Messages that no thread has begun are left to the other members of the group."""
-        deadline_s = time.monotonic() + stop_timeout_s
-        halt_at_s = deadline_s - min(2.0, stop_timeout_s / 4)
+        halt_at_s, leave_at_s = time.monotonic() + stop_timeout_s, time.monotonic() + REVOKE_S
         with self.monitor as in_flight:
             in_flight.pause("stopping", True)
         while self.consumer.at_most_once and self._is_busy() and time.monotonic() < halt_at_s:
@@ -475,12 +479,20 @@ class Worker:
             in_flight.stop()
         while not self._crew.join(time.monotonic() + 2 * _BUSY_POLL_S) and time.monotonic() < halt_at_s:
             self._keep_membership()
+            if time.monotonic() >= leave_at_s and self._can_finish_outside():
+                self._leave_group()
         with self.monitor as in_flight:
             late = in_flight.halt()
         self._crew.replace(late)
-        self._crew.join(deadline_s)
+        self._crew.join(time.monotonic() + rollback_s(stop_timeout_s))
         self._leave_group()
         self._maintenance.stop(1.0)
+
+    def _can_finish_outside(self) -> bool:
+        """Returns whether the last runs can do without the group, so that other members go on with their partitions' other
+        keys. A queue keeps nothing else from them, and would only deliver the running messages again."""
+        with self.monitor as in_flight:
+            return not isinstance(self._subscription, QueueSubscription) and not in_flight.needs_partitions()
 
     def _keep_membership(self) -> list[Record]:
         """Keeps this worker in the group while the last batches run. Returns records that still come."""

@@ -80,6 +80,12 @@ class ConsumerConfig:
         return self.consumer.timeout_s + self.lease_s
 
     @property
+    def claim_s(self) -> float:
+        """Seconds after which nobody waits for the run of a start marker, even if its worker lives. That is enough for a run
+        that fails behind others, and runs again alone."""
+        return 2 * self.silent_s
+
+    @property
     def retry(self) -> Retry:
         """The consumer's policy. With ``at_most_once`` no message runs a second time."""
         return _NO_RETRY if self.consumer.at_most_once else self.consumer.retry

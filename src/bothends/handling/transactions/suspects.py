@@ -3,19 +3,32 @@
 Each suspect runs exclusively in its process, so that the next death shows which one causes it. So that a slow suspect does
 not stop all other consumers, its exclusive run *lapses* after a few seconds, and a death after that is charged to no message.
 After ``LAPSES_MAX`` such deaths it is exclusive for its whole run.
+
+A death amid hundreds of slow runs must not make them run one by one. So a *crowd* of suspects runs shared, as if each had
+lapsed. After ``LAPSES_MAX`` deaths only a part of it runs at a time. The next death leaves that part as a smaller crowd, and so
+on until few enough are left to run exclusively.
 """
 
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from bothends.stores.inbox_types import OpenRun
+from bothends.stores.inbox_types import LAPSES_MAX, OpenRun
 
-__all__ = ["CrashSuspect", "CrashSuspects", "Name"]
+__all__ = ["CROWD_MIN", "CrashSuspect", "CrashSuspects", "Name", "names_of"]
 
 Name = tuple[str, str]
+CROWD_MIN = 33
+"""So many start markers make a crowd. A batch has one marker, and its messages are quick enough to run one by one."""
+_PARTS = 8
+"""A crowd that has used up its lapses runs in so many parts."""
+
+
+def names_of(run: OpenRun) -> set[Name]:
+    return {(source, id) for source, id in json.loads(run.messages)}
 
 
 @dataclass(slots=True)
@@ -27,9 +40,16 @@ class CrashSuspect:
     lapses: int = 0
     """Deaths that were charged to no message, because it was not exclusive at the time."""
     alone: list[int] = field(default_factory=list)
-    """The start markers of runs in which it was the suspect."""
+    """The start markers that name no other message. Its next one replaces them."""
     shared: dict[int, set[Name]] = field(default_factory=dict)
     """The start markers that it shares with others, each with those of its messages that are not done."""
+    peers: int = 0
+    """The number of start markers with at least as many lapses. It does not fall as these are done, or the last of a crowd
+    would run one by one."""
+
+    @property
+    def is_in_crowd(self) -> bool:
+        return self.peers >= CROWD_MIN and not self.crashes
 
 
 class CrashSuspects:
@@ -38,6 +58,8 @@ class CrashSuspects:
 
     def __init__(self) -> None:
         self._by_name: dict[Name, CrashSuspect] = {}
+        self._running: dict[int, set[Name]] = {}
+        """The suspects of crowds that run now, by their lapses."""
 
     def __len__(self) -> int:
         return len(self._by_name)
@@ -46,17 +68,40 @@ class CrashSuspects:
         """Loads the start markers that were left open. A death is only charged if the message ran exclusively and the
         worker's connection is gone; a worker that still has its connection is alive."""
         by_name: dict[Name, CrashSuspect] = {}
+        markers: Counter[int] = Counter()
         for run in runs:
-            names = {(source, id) for source, id in json.loads(run.messages)}
+            names = names_of(run)
+            lapses = max(0, run.lapses - (run.alive and not run.alone))  # a lapsed run counts a death in advance
+            markers[lapses] += 1
             for name in names:
                 suspect = by_name.setdefault(name, CrashSuspect())
-                if run.alone or run.lapses:  # the marker of a lapsed run counts a death in advance
+                if run.alone or run.lapses or (len(names) == 1 and not run.alive):
                     suspect.alone.append(run.id)
                     suspect.crashes = max(suspect.crashes, run.crashes + (run.alone and not run.alive))
-                    suspect.lapses = max(suspect.lapses, run.lapses - (run.alive and not run.alone))
+                    suspect.lapses = max(suspect.lapses, lapses)
                 else:
                     suspect.shared[run.id] = names
+        for name, suspect in by_name.items():
+            suspect.peers = sum(count for lapses, count in markers.items() if lapses >= suspect.lapses)
+            if (before := self._by_name.get(name)) is not None and before.lapses == suspect.lapses:
+                suspect.peers = max(suspect.peers, before.peers)
         self._by_name = by_name
+
+    def enter(self, name: Name, suspect: CrashSuspect) -> bool:
+        """Returns whether a suspect of a crowd may run now. It then must ``leave``."""
+        if suspect.lapses < LAPSES_MAX:
+            return True
+        running = self._running.setdefault(suspect.lapses, set())
+        running.add(name)  # first, so that two threads never take the last place
+        if len(running) <= -(-suspect.peers // _PARTS):
+            return True
+        running.discard(name)
+        return False
+
+    def leave(self, name: Name) -> None:
+        """Ends the run of a suspect. May be repeated."""
+        for running in list(self._running.values()):
+            running.discard(name)
 
     def get(self, name: Name) -> CrashSuspect | None:
         return self._by_name.get(name) if self._by_name else None

@@ -78,6 +78,7 @@ _log = logs.get("worker")
 _LAPSES_TRIES = 100
 """Tries to store a suspect's lapses while another writer has SQLite's file. After them its next crash counts from zero."""
 _TURN_AGAIN = Backoff(0.001, 0.02)
+_CROWD_AGAIN = Backoff(0.02, 0.5)
 
 
 class HandlerTransaction(ABC):
@@ -119,6 +120,7 @@ class HandlerTransaction(ABC):
         A single culprit is charged, unless it may have waited for another message's pipelined write. From now on each
         message has a transaction of its own, so that the next timeout cannot undo the storing of this one."""
         self._most = 1
+        self.config.suspects.leave(culprits[0].name)
         if not self._pipelined:
             self._blame(culprits, error)
         self.discards.rolled_back("a handler of its transaction has run longer than timeout_s")
@@ -163,10 +165,8 @@ class HandlerTransaction(ABC):
     def _isolate(self, part: Sequence[Delivery], suspect: CrashSuspect) -> Commands[None]:
         """Waits for a suspect's turn, and commits a start marker that says whether it is exclusive."""
         yield from self._unmark_start()  # only before a run: the marker also shows whether a COMMIT without an answer landed
-        whole, tries = suspect.lapses >= LAPSES_MAX, 0
-        while (turn := (yield Exclusive(whole))) is Turn.WAIT:
-            yield from _pause_unbegun(_TURN_AGAIN.after(tries := tries + 1))
-        alone = turn is Turn.EXCLUSIVE
+        whole = suspect.lapses >= LAPSES_MAX
+        alone = (yield from self._turn(part[0], suspect, whole=whole)) is Turn.EXCLUSIVE
         yield from self._mark_start(part, alone=alone)
         assert self.run is not None
         if lapses := suspect.lapses + (not alone):
@@ -176,6 +176,18 @@ class HandlerTransaction(ABC):
                 yield from _pause_unbegun(_TURN_AGAIN.after(tries))
         if alone and not whole:
             yield Lapse(self.run, lapses + 1)
+
+    def _turn(self, delivery: Delivery, suspect: CrashSuspect, *, whole: bool) -> Commands[Turn]:
+        """Waits until a suspect may run."""
+        tries = 0
+        if suspect.is_in_crowd:
+            while not self.config.suspects.enter(delivery.name, suspect):
+                yield from _pause_unbegun(_CROWD_AGAIN.after(tries := tries + 1, self.config.random()))
+            return Turn.SHARED
+        turn: Turn
+        while (turn := (yield Exclusive(whole))) is Turn.WAIT:
+            yield from _pause_unbegun(_TURN_AGAIN.after(tries := tries + 1))
+        return turn
 
     def _unmark_start(self) -> Commands[None]:
         if self.run is not None:
@@ -430,6 +442,9 @@ class HandlerTransaction(ABC):
             yield Control.ROLLBACK
             self._unattributed(part, unattributed.error)
             self.discards.rolled_back("its transaction has failed at its end")
+        finally:
+            if suspect is not None:
+                self.config.suspects.leave(head.name)
         if suspect is not None:
             yield Control.SHARED
             if head.outcome is not None:

@@ -231,9 +231,6 @@ class InboxSteps(ParkingSteps):
             runs=self._texts.values(runs),
         )
 
-    _connected = "false"
-    """Whether the connection that wrote the marker ``r`` is open. Without a server all workers are on this host."""
-
     def open_runs(self, consumer: int, worker: str) -> Steps[list[OpenRun]]:
         """Alone. Returns up to 10,000 markers of other workers that are neither closed nor voided. Deletes markers that say
         nothing any more: those whose messages are all in the inbox and not parked, except markers with ``alone``, and those
@@ -259,16 +256,24 @@ class InboxSteps(ParkingSteps):
             worker=worker,
             week_s=7 * 86_400.0,
         )
+        return (yield from self.markers(consumer, worker))
+
+    def markers(self, consumer: int, worker: str) -> Steps[list[OpenRun]]:
+        """Like ``open_runs``, but deletes nothing. Of too many it returns the newest, among which are those of running work."""
         result = yield self._texts.sql(
-            f"select r.id, r.worker, r.messages, r.alone, r.crashes, r.lapses, {self._connected} from {{s}}.runs r "
-            f"where r.consumer = :consumer and r.worker <> :worker and not r.voided order by r.id limit {_OPEN_RUNS_MAX}",
+            f"select r.id, r.worker, r.messages, r.alone, r.crashes, r.lapses, {{age:opened}}, {self._connected} "
+            "from {s}.runs r where r.consumer = :consumer and r.worker <> :worker and not r.voided "
+            f"order by r.id desc limit {_OPEN_RUNS_MAX}",
             consumer=consumer,
             worker=worker,
         )
+        # Of another host only the connection is known, which may stay open longer than the process.
+        here = {name: lives(name) for name in {row[1] for row in result.rows}}
         found = []
-        for id, name, messages, alone, crashes, lapses, connected in result.rows:
-            here = lives(name)  # of another host only the connection is known, which may stay open longer than the process
-            found.append(OpenRun(id, name, messages, bool(alone), crashes, bool(connected if here is None else here), lapses))
+        for id, name, messages, alone, crashes, lapses, age_s, connected in reversed(result.rows):
+            alive = bool(connected if here[name] is None else here[name])
+            is_frozen = alive and connected is not None and not connected
+            found.append(OpenRun(id, name, messages, bool(alone), crashes, alive, lapses, float(age_s), is_frozen))
         return found
 
     # The handler transaction

@@ -72,6 +72,8 @@ class ParkingSteps(ABC):
         "(lease_until is null or lease_until < {leaseclock} or lease_until > {lease:twice_s})"
     )
     """The condition for a key that can be leased."""
+    _connected = "null"
+    """Whether the worker of the start marker ``r`` lives. Without a server only its host knows, which all workers share."""
 
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
@@ -91,17 +93,27 @@ class ParkingSteps(ABC):
         belongs to another message. A message that was redriven from a dead letter (``dead_letter``) opens that one again.
         Copies of one record that conflicts or cannot be decoded make one dead letter."""
 
-    def lease_due(self, consumer: int, worker: str, *, lease_s: float, most: int) -> Steps[list[Lease]]:
+    def lease_due(self, consumer: int, worker: str, *, lease_s: float, most: int, claim_s: float = 0.0) -> Steps[list[Lease]]:
         """Alone. Leases up to ``most`` keys that are due and that no other process has a lease on, the longest waiting first.
         A lease that ends later than possible was written before the clock was set back, and has ended. Called several times a
         second, so it must not wait for a lock while nothing is due.
 
+        A lease that has run out, as when the database stalled, stays with a live worker that has begun the key's first message
+        less than ``claim_s`` seconds ago. That run may still commit.
+
         A key's first epoch is the time in microseconds, so that it differs from those of an earlier row of the same key."""
+        is_claimed = (
+            "exists (select 1 from {s}.runs r where r.consumer = q.consumer and r.worker = q.worker and not r.voided and "
+            f"r.opened > {{ago:claim_s}} and {self._connected} and exists (select 1 from {{pairs:r.messages}} m "
+            "where (m.source, m.id) = (select p.source, p.id from {s}.parked p where p.consumer = q.consumer and "
+            "p.topic = q.topic and p.keyed = q.keyed and p.key = q.key order by p.position limit 1)))"
+        )
         result = yield self._texts.sql(
             "update {s}.blocked_keys as b set worker = :worker, lease_until = {lease:lease_s}, "
             "epoch = case when b.epoch = 0 then cast({unix} * 1000000 as bigint) else b.epoch + 1 end "
             "from (with chosen as materialized ("  # or PostgreSQL may choose again for each row, and exceed the limit
-            f"select topic as t, keyed as w, key as k from {{s}}.blocked_keys where {self._due} order by next_at "
+            f"select topic as t, keyed as w, key as k from {{s}}.blocked_keys q where {self._due} "
+            f"and (lease_until is null or not {is_claimed}) order by next_at "
             f"limit {most:d} {{skip}}) select * from chosen) due "  # a generic plan takes a parameter for a tenth of the table
             "where b.consumer = :consumer and b.topic = due.t and b.keyed = due.w and b.key = due.k "
             "returning topic, keyed, key, state, epoch",
@@ -109,6 +121,7 @@ class ParkingSteps(ABC):
             worker=worker,
             lease_s=float(lease_s),
             twice_s=2.0 * lease_s,
+            claim_s=float(claim_s),
             **self._texts.lease_clock(),
         )
         return [

@@ -241,7 +241,7 @@ class SqliteInbox(InboxSteps):
                 params,
             )
 
-    def lease_due(self, consumer: int, worker: str, *, lease_s: float, most: int) -> Steps[list[Lease]]:
+    def lease_due(self, consumer: int, worker: str, *, lease_s: float, most: int, claim_s: float = 0.0) -> Steps[list[Lease]]:
         """Reads first, since an update takes the file's write lock even if it finds no row."""
         found = yield self._texts.sql(
             f"select 1 from {{s}}.blocked_keys where {self._due} limit 1",
@@ -249,7 +249,9 @@ class SqliteInbox(InboxSteps):
             twice_s=2 * lease_s,
             **self._texts.lease_clock(),
         )
-        return (yield from super().lease_due(consumer, worker, lease_s=lease_s, most=most)) if found.rows else []
+        return (
+            (yield from super().lease_due(consumer, worker, lease_s=lease_s, most=most, claim_s=claim_s)) if found.rows else []
+        )
 
     def renew(self, consumer: int, leases: Sequence[Lease], *, lease_s: float) -> Steps[None]:
         for lease in leases:

@@ -1,0 +1,75 @@
+"""Reads the start markers of other workers, and tells claims from crash suspects.
+
+A *claim* is the marker of a run that may still commit. This worker holds its messages back, with their keys, until the marker
+goes. If the other worker dies or freezes instead, or the marker gets too old, its messages are crash suspects. Claims only
+save work: without them the inbox would still admit one run.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Sequence
+
+from bothends.handling.transactions.suspects import names_of
+from bothends.stores.inbox_types import OpenRun
+from bothends.stores.steps import Steps
+from bothends.worker.shared_state import SharedState
+
+__all__ = ["Claims"]
+
+_LOOK_S = 0.25
+"""Seconds between two looks at the markers while a record is held back."""
+_LOOK_SHARE = 20
+"""Those looks take at most a twentieth of the time."""
+
+
+class Claims:
+    """Belongs to the thread that does the worker's maintenance."""
+
+    def __init__(self, shared: SharedState) -> None:
+        self._config, self._monitor = shared.config, shared.monitor
+        self._ends_at: dict[int, float] = {}
+        """For each marker of a working process, when it stops being a claim (monotonic seconds)."""
+        self._suspected: set[int] = set()
+        """The markers whose messages were loaded as suspects."""
+        self._look_at = -math.inf
+
+    def is_due(self) -> bool:
+        """Returns whether ``look`` has work: after an assignment, and while a record waits for another worker."""
+        with self._monitor as in_flight:
+            return in_flight.unchecked() is not None or (time.monotonic() >= self._look_at and in_flight.waits_for_others())
+
+    def look(self) -> Steps[bool]:
+        """Alone. Returns whether it has let the messages of a new assignment run."""
+        config, began = self._config, time.monotonic()
+        with self._monitor as in_flight:
+            assignment = in_flight.unchecked()
+        if assignment is None:
+            runs = yield from config.store.inbox.markers(config.number, config.worker)
+        else:
+            runs = yield from config.open_runs()
+        claims = self._claims_among(runs)
+        suspected = {run.id for run in runs} - {run.id for run in claims}
+        if assignment is not None or not suspected <= self._suspected:  # before their records go on
+            config.suspects.load(run for run in runs if run.id in suspected)
+            self._suspected = suspected
+        names = {name for run in claims for name in names_of(run) if name[1]}
+        with self._monitor as in_flight:
+            in_flight.claimed(names)
+            if assignment is not None:
+                in_flight.checked(assignment)
+        ended = time.monotonic()
+        self._look_at = ended + (_LOOK_S if assignment is not None else max(_LOOK_S, _LOOK_SHARE * (ended - began)))
+        return assignment is not None
+
+    def _claims_among(self, runs: Sequence[OpenRun]) -> list[OpenRun]:
+        """A claim ends by this process's clock, which no jump of the database's prolongs. It also ends by the marker's age,
+        which does not begin again for each new reader."""
+        consumer, most_s, now = self._config.consumer, self._config.claim_s, time.monotonic()
+        if not consumer.inbox or consumer.at_most_once:  # no run outlasts its partition, or none is repeated
+            return []
+        self._ends_at = {
+            run.id: self._ends_at.get(run.id, now + most_s - max(0.0, run.age_s)) for run in runs if run.is_working
+        }
+        return [run for run in runs if now < self._ends_at.get(run.id, now)]
