@@ -2,6 +2,7 @@
 
 import asyncio
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from urllib.parse import urlsplit
 
@@ -372,3 +373,53 @@ def test_behind_a_pooler_a_worker_lives_until_its_heartbeats_have_expired(desk, 
     assert alive()
     desk.expire()
     assert (alive(), desk.activity(pid) is not None) == (False, True), "the server process outlives its client"
+
+
+@pytest.mark.needs("pgbouncer")
+@pytest.mark.parametrize("frozen", [False, True])
+def test_behind_a_pooler_a_transaction_is_ended_whatever_its_handler_has_set(desk, pooled, frozen):
+    url = pooled(desk.url, size=3, opened=3)
+    handler, session, _ = desk.opened(url=url, begin=False)
+    bystander, stays, _ = desk.opened(url=url)
+    handler.begin()
+    [(pid,)] = handler.execute(Sql("select pg_backend_pid()")).rows
+    handler.execute(Sql("set application_name = 'mine'"))
+    watcher = desk.connect(url=url)
+    if frozen:
+        assert run(desk.steps.expire([one for one in desk.beats() if one.session == session]), watcher) == 1
+    else:
+        run(desk.steps.end(session), watcher)
+    desk.ends(pid)
+    assert (desk.names(), lives(bystander)) == ({stays}, True)
+
+
+@pytest.mark.needs("pgbouncer")
+@pytest.mark.parametrize("ending", ["commit", "rollback", "rollback after an error"])
+def test_behind_a_pooler_a_server_process_is_not_given_back_while_somebody_may_end_it(desk, pooled, ending):
+    handler, session, pid = desk.opened(url=pooled(desk.url, size=1))
+    watcher = desk.connect(desk.role())  # may not end it, so the test can look at the moment before the signal
+    watcher.begin()
+    run(desk.steps.end(session), watcher)
+    if ending == "rollback after an error":
+        with pytest.raises(psycopg.errors.DivisionByZero):
+            handler.execute(Sql("select 1 / 0"))
+    with ThreadPoolExecutor(1) as thread:
+        ended = thread.submit(getattr(handler, ending.split()[0]))
+        try:
+            until(lambda: ended.done() or desk.activity(pid) == ("advisory",))
+            assert not ended.done()
+            assert (desk.expire(), desk.names()) == (0, {session}), "a transaction that is ending is left alone"
+        finally:
+            watcher.rollback()
+        ended.result(HANG_S)
+    assert lives(handler)
+
+
+@pytest.mark.needs("pgbouncer")
+def test_behind_a_pooler_a_frozen_worker_of_the_last_release_is_ended(desk, pooled):
+    handler = desk.connect(url=(url := pooled(desk.url, size=1, mode="session")))
+    handler.execute(Sql("set application_name = 'bothends session 0123'"))
+    run(desk.steps.renew(["bothends session 0123"], LEASE_S), handler)
+    handler.begin()
+    run(open_store(url).inbox.admit(1, [Entry("s", "m", b"h")], lock_timeout_ms=None, lease_s=HANG_S), handler)
+    assert desk.expire() == 1

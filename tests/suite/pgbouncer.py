@@ -2,8 +2,11 @@
 
 import os
 import subprocess
+import threading
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
@@ -12,18 +15,28 @@ from tests.ports import reserved_port
 from tests.suite.services import VARIABLES
 
 
+def on_each_session(url: str, count: int, query: str) -> list[Any]:
+    """Returns the first row that each of ``count`` sessions behind a pooler answers."""
+    import psycopg
+
+    with ExitStack() as stack:  # each transaction keeps its session until all have answered
+        return [stack.enter_context(psycopg.connect(url)).execute(query.encode()).fetchone() for _ in range(count)]
+
+
 @pytest.fixture
 def pooled() -> Iterator[Callable[..., str]]:
-    """Returns a function that gives a database's URL through a new pooler in transaction mode, with ``size`` connections to the
-    server. Mark the test ``needs("pgbouncer")``."""
+    """Returns a function that gives a database's URL through a new pooler with ``size`` connections to the server. Those that
+    are open take turns, so that state that is left in a session shows. ``opened`` of them are open from the start. Mark the
+    test ``needs("pgbouncer")``."""
     from tests.acceptance.servers import Server, servers  # it imports the demo, which most runs do not need
 
-    def start(url: str, *, size: int) -> str:
+    def start(url: str, *, size: int, opened: int = 0, mode: str = "transaction") -> str:
         server, folder, port = urlsplit(url), stack.enter_context(servers()), stack.enter_context(reserved_port())
         (folder / "pool.ini").write_text(
             f"[databases]\n* = host={server.hostname} port={server.port} user={server.username}\n[pgbouncer]\nauth_type = any\n"
-            f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = transaction\n"
-            f"default_pool_size = {size}\n"
+            f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = {mode}\n"
+            f"default_pool_size = {size}\nserver_round_robin = 1\nmax_client_conn = 500\n"
+            "log_connections = 0\nlog_disconnections = 0\nlog_pooler_errors = 0\nlog_stats = 0\n"
         )
         pooler = stack.enter_context(
             subprocess.Popen(
@@ -35,7 +48,13 @@ def pooled() -> Iterator[Callable[..., str]]:
         )
         stack.callback(pooler.kill)
         assert any("process up" in line for line in pooler.stderr or ())
-        return server._replace(netloc=f"shop@127.0.0.1:{port}").geturl()
+        reader = threading.Thread(target=deque, args=(pooler.stderr, 0))  # a full pipe would stop the pooler
+        reader.start()
+        stack.callback(reader.join)
+        stack.callback(pooler.kill)
+        through = server._replace(netloc=f"shop@127.0.0.1:{port}").geturl()
+        on_each_session(through, opened, "select 1")
+        return through
 
     with ExitStack() as stack:
         yield start

@@ -35,6 +35,7 @@ ALLOWS = (
     ("another session is making the slot", "end the transactions that it waits for, or wait"),
     ("waits for open transactions", "end long transactions (pg_stat_activity), or wait"),
     ("WAL budget", "see that the broker takes events as fast as they come, or raise wal_budget_mb"),
+    ("leads to a pooler", "start `bothends relay` with the server's own URL as its database_url"),
 )
 """The fix for each reason why a relay polls, by a part of the reason's text."""
 

@@ -16,6 +16,7 @@ __all__ = [
     "LEAD",
     "MEGABYTE",
     "ON_THE_WAY",
+    "POOLED",
     "SEAM",
     "SERVER_MIN",
     "STANDS_BY",
@@ -36,6 +37,7 @@ AGAIN = Backoff(0.2, 30.0)
 
 BEGINS, TAKES_OVER, STANDS_BY = "about to switch to the WAL", "takes over the slot", "another relay reads the log"
 SEAM, LEAD = "publishing older rows before it reads the WAL", "the relay that is to read the log still polls"
+POOLED = "the URL leads to a pooler, which has refused the replication connection"
 ON_THE_WAY = frozenset({"", BEGINS, TAKES_OVER, STANDS_BY, SEAM, LEAD})
 """Reasons for polling that are no problem: this relay will soon read the log, or another one does."""
 

@@ -49,7 +49,17 @@ def open_database(url: str) -> Connection:
         return lite
     import psycopg
 
-    return psycopg.connect(url, connect_timeout=5, autocommit=True)
+    from bothends.stores.postgresql.pooler import is_made_up
+
+    db = psycopg.connect(url, connect_timeout=5, autocommit=True)
+    try:
+        [(pid,)] = db.execute("select pg_backend_pid()").fetchall()
+    except BaseException:
+        db.close()
+        raise
+    if is_made_up(db, pid):  # a pooler may lose prepared statements
+        db.prepare_threshold = None
+    return db
 
 
 class Shop:

@@ -26,6 +26,7 @@ from bothends.relay.retries import ASK_S, Retries
 from bothends.relay.settings import RelaySettings
 from bothends.stores import Store
 from bothends.stores.common.leases import Survey
+from bothends.stores.connection import is_pooled
 from bothends.stores.contract import RelaySteps
 from bothends.stores.refusals import Refusals
 from bothends.stores.restores import Restore
@@ -97,7 +98,7 @@ class RelayLease:
         if replicate is not None:
             from bothends.relay.wal.log import WalSource
 
-            self._source = WalSource(self._pipeline, replicate, observe)
+            self._source = WalSource(self._pipeline, replicate, observe, pooled=is_pooled(executor))
         self._watch_leftover: Callable[[float], None] = lambda now: None
         if steps.dialect.has_log and settings.source != "wal":
             from bothends.relay.wal.log import Leftover

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 from bothends.errors import Blame, BothendsError
 from bothends.stores.steps import Result, Sql
 
-__all__ = ["AsyncConnection", "CommitRefused", "Connection", "NoAnswer", "PipelineGivenUp", "TransactionIs"]
+__all__ = ["AsyncConnection", "CommitRefused", "Connection", "NoAnswer", "PipelineGivenUp", "TransactionIs", "is_pooled"]
 
 
 class TransactionIs(enum.Enum):
@@ -100,3 +100,9 @@ class AsyncConnection(Protocol):
     def usable(self) -> bool: ...
 
     async def close(self) -> None: ...
+
+
+def is_pooled(connection: object) -> bool:
+    """Returns whether a pooler stands between the server and a connection of a store, or a relay's executor. It may then give
+    each transaction another session. Asks nobody."""
+    return getattr(connection, "pooler", None) is not None

@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from bothends.core.relaying import EVERY_LANE
 from bothends.core.snapshots import Snapshot, covers
-from bothends.core.sources import AGAIN, BEGINS, LEAD, SEAM, STANDS_BY, TAKES_OVER, Facts, Plan, over_budget, plan
+from bothends.core.sources import AGAIN, BEGINS, LEAD, POOLED, SEAM, STANDS_BY, TAKES_OVER, Facts, Plan, over_budget, plan
 from bothends.errors import ConfigError
 from bothends.relay.events import Observe, SourceChanged
 from bothends.relay.pipeline import FencedOff, Pipeline
@@ -64,8 +64,11 @@ class WalSource(Polling):
     """Reads the log, and polls the table whenever the log cannot be read. With ``relay_source="message"`` it does both at the
     same time: events exist only in the log then, so what a slot loses is lost, and is reported."""
 
-    def __init__(self, pipeline: Pipeline, replicate: Callable[[], Replication], observe: Observe) -> None:
+    def __init__(
+        self, pipeline: Pipeline, replicate: Callable[[], Replication], observe: Observe, *, pooled: bool = False
+    ) -> None:
         super().__init__(pipeline)
+        self._pooled = pooled
         self._me, self._run, self._replicate, self._observe = pipeline.me, pipeline.run, replicate, observe
         source = self._settings.source
         self._messages = source == "message"
@@ -271,11 +274,14 @@ class WalSource(Polling):
         self._slot = self._kept_slot if self._keeps else f"{self._kept_slot}_{self._me}"
         facts = self._run(slots.facts(self._slot, self._family))
         todo = plan(facts._replace(may_replicate=True), keeps=self._keeps, messages=self._messages)
-        if todo.action != "poll" and not facts.may_replicate:
+        if todo.action != "poll" and (self._pooled or not facts.may_replicate):
             try:
-                self._replicate().close()  # managed servers give the right by a role instead, as RDS by rds_replication
+                # Managed servers give the right by a role instead, as RDS by rds_replication. Some poolers pass it on.
+                self._replicate().close()
             except ReplicationFailed as refused:
                 todo = plan(facts, keeps=self._keeps, messages=self._messages)
+                if self._pooled:
+                    todo = Plan("poll", f"{POOLED}: {' '.join(str(refused).split())}")
                 _log.debug("log_not_read", reason=todo.reason, error=refused)
         if todo.action == "resume" and self._distrusted:
             todo = todo._replace(action="recreate", reason=self._distrusted)

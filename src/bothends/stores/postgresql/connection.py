@@ -8,8 +8,10 @@ from __future__ import annotations
 import asyncio
 import re
 import shlex
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
+from operator import call
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl
 
@@ -18,15 +20,16 @@ from bothends.config.urls import mask, normal_database, parts_of
 from bothends.errors import ConfigError, MissingExtra, StoreUnavailable
 from bothends.stores.connection import CommitRefused
 from bothends.stores.guard import Guard
-from bothends.stores.postgresql.dialect import put_right
+from bothends.stores.postgresql.dialect import POSTGRESQL, put_right, wrong_settings
 from bothends.stores.postgresql.encoding import codec_of, fitted, restored
-from bothends.stores.steps import Result, Sql, numbered, run, run_async
+from bothends.stores.postgresql.pooler import KEPT_FOR_CLIENTS, RESET_ALL, Bound, Pooler, is_made_up
+from bothends.stores.steps import Calls, Result, Sql, Steps, drive, drive_async, numbered, run, run_async
 
 try:
     import psycopg
     from psycopg import generators
     from psycopg.abc import AdaptContext
-    from psycopg.adapt import AdaptersMap, Transformer
+    from psycopg.adapt import AdaptersMap, PyFormat, Transformer
     from psycopg.pq import ExecStatus, Format, TransactionStatus
     from psycopg.rows import tuple_row
 except ImportError as error:  # pragma: no cover - the extras are installed in our tests
@@ -46,6 +49,7 @@ __all__ = [
     "ending_with_client",
     "login",
     "result_of",
+    "together",
 ]
 
 CONNECT_TIMEOUT_S = 5
@@ -57,6 +61,7 @@ _KEEPALIVES = {"keepalives_idle": 5, "keepalives_interval": 2, "keepalives_count
 _NO_DATABASE = re.compile(r'database "(.+?)" does not exist')
 # Names the isolation level, since a role may have another default: each statement must see what was committed before it.
 BEGIN, COMMIT = Sql("begin isolation level read committed"), Sql("commit")
+_READ_ONLY = Sql("set transaction read only")
 _GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
 _REST_S = 1.0
 """Seconds for which a rollback waits for a statement that another task still runs."""
@@ -159,6 +164,45 @@ def as_text(value: str | int | float | bytes | None) -> bytes | None:
     return text
 
 
+def together(driver: Any, statements: Sequence[Sql | Bound], codec: str | None = None) -> Generator[Any, Any, list[Any]]:
+    """Sends statements in one round trip, and returns libpq's results in order. If a statement fails, the later ones do not
+    run; the earlier ones have run. Parameters of an ``Sql`` are text, numbers, bytes or None.
+
+    This is a generator for the driver's ``wait``, which knows how to wait. No statement is prepared under a name: psycopg
+    deallocates every name after a rollback, also after one to a handler's savepoint."""
+    written: list[tuple[Any, ...]] = []
+    for statement in statements:
+        if isinstance(statement, Bound):
+            written.append(statement)
+        else:
+            text, values = numbered(fitted(statement, codec))
+            written.append((text.encode(), [as_text(value) for value in values]))
+    pgconn = driver.pgconn
+    answers: list[Any] = []
+    pgconn.enter_pipeline_mode()
+    try:
+        for arguments in written:
+            pgconn.send_query_params(*arguments)
+        pgconn.pipeline_sync()
+        yield from generators.send(pgconn)
+        meanwhile = driver.meanwhile if isinstance(driver, Guard) else None
+        while meanwhile is not None and _is_busy(pgconn) and meanwhile():
+            pass
+        for _ in statements:
+            answers.append((yield from generators.fetch_many(pgconn))[-1])
+        yield from generators.fetch_many(pgconn)  # the end of the pipeline
+    except psycopg.OperationalError:
+        # A server that ends the connection gives its reason first, as the answer to the statement that it did not run.
+        why = next((answer for answer in answers if answer.status not in _GOOD), None)
+        if why is None:
+            raise
+        raise psycopg.errors.error_from_result(why) from None
+    finally:
+        if pgconn.status == psycopg.pq.ConnStatus.OK:
+            pgconn.exit_pipeline_mode()
+    return answers
+
+
 class _Context(NamedTuple):
     """Reads values with the adapters of the time when the connection was opened, whatever a handler registers later."""
 
@@ -173,6 +217,11 @@ class _Base:
     pipeline mode, which psycopg builds on, halves the cost."""
 
     driver: Any
+    pooler: Pooler | None = None
+    """Set if a pooler stands between this connection and the server."""
+    # Each of these returns a coroutine on an asynchronous connection.
+    _at_once: Callable[..., Any]
+    rollback: Callable[[], Any]
 
     def __init__(self, driver: psycopg.Connection[Any] | psycopg.AsyncConnection[Any]) -> None:
         self.driver = driver
@@ -185,39 +234,69 @@ class _Base:
     def usable(self) -> bool:
         return not (self.driver.closed or self.driver.broken)
 
-    def _together(self, statements: Sequence[Sql]) -> Generator[Any, Any, list[Result]]:
-        """Returns the results, in order. If a statement fails, the later ones do not run, and its error is raised; the earlier
-        ones have run. Parameters are text, numbers, bytes or None.
+    def set_up(self, *, ends_with_client: bool = False) -> Steps[None]:
+        """Runs on the new connection. Notices a pooler, and corrects the role's settings."""
+        driver = self.driver
+        pid, corrections = yield from wrong_settings()
+        if not is_made_up(driver, pid):
+            yield from put_right(corrections)
+            if ends_with_client:
+                yield Sql(ending_with_client(pid))
+            return
+        kept = {name: value for name in KEPT_FOR_CLIENTS if (value := driver.info.parameter_status(name)) is not None}
+        self.pooler = Pooler(driver, corrections, kept)
+        if corrections:
+            yield Sql("select 1")  # fails if the role may not make them
 
-        This is a generator for the driver's ``wait``, which knows how to wait. No statement is prepared under a name: psycopg
-        deallocates every name after a rollback, also after one to a handler's savepoint."""
-        written = []
-        for statement in statements:
-            text, values = numbered(fitted(statement, self._codec))
-            written.append((text.encode(), [as_text(value) for value in values]))
-        pgconn = self.driver.pgconn
-        answers: list[Any] = []
-        pgconn.enter_pipeline_mode()
+    def _beginning(self) -> list[Sql | Bound]:
+        return [BEGIN] if self.pooler is None else [BEGIN, *self.pooler.after_begin()]
+
+    def _committing(self, checks: Sequence[Sql]) -> tuple[list[Sql], int]:
+        """Returns the statements that commit, and the place of COMMIT among them. Raises CommitRefused."""
+        _check(self.driver.info.transaction_status)
+        if self.pooler is None:
+            return [*checks, COMMIT], len(checks)
+        before = [*self.pooler.before_commit(occupied=self._is_occupied()), *checks]
+        return [*before, COMMIT, *self.pooler.after_commit()], len(before)
+
+    def _rolling_back(self) -> str:
+        return "rollback" if self.pooler is None else self.pooler.rollback(occupied=self._is_occupied())
+
+    def _is_occupied(self) -> bool:
+        return isinstance(self.driver, Guard) and self.driver.occupied
+
+    def _ended(self) -> None:
+        """Notes that the statements of ``_committing`` or ``_rolling_back`` have run."""
+        if self.pooler is not None and self._is_occupied():
+            self.driver.occupied = False
+
+    def _with_state(self, pooler: Pooler, statement: Sql) -> Calls[Result] | None:
+        """Returns the calls that run a statement together with the session's state, or None if it needs none."""
+        if statement in POSTGRESQL.begin_reading:
+            return self._answer_among([*self._beginning(), _READ_ONLY], 0)
+        if statement is RESET_ALL:
+            return self._answer_among([statement, *pooler.after_reset()], 0)
+        if not pooler.corrections or self.in_transaction():
+            return None
+        text, params = numbered(fitted(statement, self._codec))
+        dumper = Transformer(self.driver)
+        values = dumper.dump_sequence(params, [PyFormat.AUTO] * len(params))
+        bound = Bound(text.encode(), values, dumper.types, dumper.formats, getattr(self.driver, "results", Format.TEXT))
+        return self._answer_among([BEGIN, *pooler.corrections, bound, COMMIT], -2)
+
+    def _answer_among(self, statements: Sequence[Sql | Bound], place: int) -> Calls[Result]:
+        """Returns the result of one of the statements. If they fail, a transaction that they have begun is rolled back."""
         try:
-            for query, values in written:
-                pgconn.send_query_params(query, values)
-            pgconn.pipeline_sync()
-            yield from generators.send(pgconn)
-            meanwhile = self.driver.meanwhile if isinstance(self.driver, Guard) else None
-            while meanwhile is not None and _is_busy(pgconn) and meanwhile():
-                pass
-            for _ in statements:
-                answers.append((yield from generators.fetch_many(pgconn))[-1])
-            yield from generators.fetch_many(pgconn)  # the end of the pipeline
-        except psycopg.OperationalError:
-            # A server that ends the connection gives its reason first, as the answer to the statement that it did not run.
-            why = next((answer for answer in answers if answer.status not in _GOOD), None)
-            if why is None:
-                raise
-            raise psycopg.errors.error_from_result(why) from None
-        finally:
-            if pgconn.status == psycopg.pq.ConnStatus.OK:
-                pgconn.exit_pipeline_mode()
+            results: list[Result] = yield partial(self._at_once, *statements)
+        except (Exception, asyncio.CancelledError):
+            if statements[0] is BEGIN:
+                yield self.rollback
+            raise
+        return results[place]
+
+    def _together(self, statements: Sequence[Sql | Bound]) -> Generator[Any, Any, list[Result]]:
+        """Returns the results of ``together``. Raises the error of the first statement that has failed."""
+        answers = yield from together(self.driver, statements, self._codec)
         return [restored(result_of(self._context, answer), self._codec) for answer in answers]
 
 
@@ -228,31 +307,37 @@ class PostgresqlConnection(_Base):
         self._cursor.format = getattr(driver, "results", Format.TEXT)
 
     def execute(self, statement: Sql, /) -> Result:
+        if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
+            return drive(calls, call)
         cursor = self._cursor
         cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = cursor.fetchall() if cursor.rownumber is not None else []
         return restored(Result(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
-    def _at_once(self, *statements: Sql) -> list[Result]:
+    def _at_once(self, *statements: Sql | Bound) -> list[Result]:
         with self.driver.lock:
             found: list[Result] = self.driver.wait(self._together(statements))
         return found
 
     def begin(self) -> None:
-        self._cursor.execute(BEGIN.text)
+        if self.pooler is None:
+            self._cursor.execute(BEGIN.text)
+        else:
+            self._at_once(*self._beginning())
 
     def begin_with(self, first: Sql, /) -> Result:
-        return self._at_once(BEGIN, first)[1]
+        return self._at_once(*self._beginning(), first)[-1]
 
     def commit(self) -> None:
-        self._commit(COMMIT)
+        self._commit()
 
     def commit_with(self, check: Sql, /) -> None:
-        self._commit(check, COMMIT)
+        self._commit(check)
 
-    def _commit(self, *statements: Sql) -> None:
-        _check(self.driver.info.transaction_status)
-        _check_tag(self._at_once(*statements)[-1].tag)
+    def _commit(self, *checks: Sql) -> None:
+        statements, place = self._committing(checks)
+        _check_tag(self._at_once(*statements)[place].tag)
+        self._ended()
 
     def rollback(self) -> None:
         if self.driver.closed or not self.in_transaction():
@@ -261,7 +346,8 @@ class PostgresqlConnection(_Base):
             self.driver.close()
             return
         try:
-            self._cursor.execute("rollback")
+            self._cursor.execute(self._rolling_back())
+            self._ended()
         except psycopg.OperationalError:
             self.driver.close()  # the connection is lost: the server rolls back by itself
 
@@ -278,31 +364,37 @@ class PostgresqlAsyncConnection(_Base):
         self._cursor = psycopg.AsyncRawCursor(driver, row_factory=tuple_row)
 
     async def execute(self, statement: Sql, /) -> Result:
+        if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
+            return await drive_async(calls, call)
         cursor = self._cursor
         await cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = await cursor.fetchall() if cursor.rownumber is not None else []
         return restored(Result(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
-    async def _at_once(self, *statements: Sql) -> list[Result]:
+    async def _at_once(self, *statements: Sql | Bound) -> list[Result]:
         async with self.driver.lock:
             found: list[Result] = await self.driver.wait(self._together(statements))
         return found
 
     async def begin(self) -> None:
-        await self._cursor.execute(BEGIN.text)
+        if self.pooler is None:
+            await self._cursor.execute(BEGIN.text)
+        else:
+            await self._at_once(*self._beginning())
 
     async def begin_with(self, first: Sql, /) -> Result:
-        return (await self._at_once(BEGIN, first))[1]
+        return (await self._at_once(*self._beginning(), first))[-1]
 
     async def commit(self) -> None:
-        await self._commit(COMMIT)
+        await self._commit()
 
     async def commit_with(self, check: Sql, /) -> None:
-        await self._commit(check, COMMIT)
+        await self._commit(check)
 
-    async def _commit(self, *statements: Sql) -> None:
-        _check(self.driver.info.transaction_status)
-        _check_tag((await self._at_once(*statements))[-1].tag)
+    async def _commit(self, *checks: Sql) -> None:
+        statements, place = self._committing(checks)
+        _check_tag((await self._at_once(*statements))[place].tag)
+        self._ended()
 
     async def rollback(self) -> None:
         if self.driver.pgconn.transaction_status == TransactionStatus.ACTIVE:
@@ -317,7 +409,8 @@ class PostgresqlAsyncConnection(_Base):
             await self.driver.close()
             return
         try:
-            await self._cursor.execute("rollback")
+            await self._cursor.execute(self._rolling_back())
+            self._ended()
         except psycopg.OperationalError:
             await self.driver.close()
 
@@ -352,9 +445,7 @@ def connect(
         driver = (factory or psycopg.Connection).connect(dsn(url), **_arguments(url, name, factory), **options, **login(url))
         connection = PostgresqlConnection(driver)
         try:
-            run(put_right(), connection)
-            if ends_with_client:
-                connection.execute(Sql(ending_with_client(driver.pgconn.backend_pid)))
+            run(connection.set_up(ends_with_client=ends_with_client), connection)
         except BaseException:
             connection.close()
             raise
@@ -373,7 +464,7 @@ async def connect_async(
         driver = await (factory or psycopg.AsyncConnection).connect(dsn(url), **_arguments(url, name, factory), **password)
         connection = PostgresqlAsyncConnection(driver)
         try:
-            await run_async(put_right(), connection)
+            await run_async(connection.set_up(), connection)
         except BaseException:
             await connection.close()
             raise
@@ -386,6 +477,8 @@ def _unavailable(error: psycopg.OperationalError) -> StoreUnavailable:
     hint = "is it up, and does `bothends config` show the right URL?"
     if missing := _NO_DATABASE.search(said):  # libpq gives no SQLSTATE (3D000) when a connection is refused
         hint = f"create it (`createdb {shlex.quote(missing[1])}`), or set the right URL (`bothends config` shows it)"
+    elif "unsupported startup parameter" in said:
+        hint = "the pooler passes no options on: take them out of the URL or Django's OPTIONS, and run `alter role ... set ...`"
     return StoreUnavailable(f"PostgreSQL cannot be used: {said}; {hint}")
 
 

@@ -13,7 +13,7 @@ from bothends.stores.postgresql.risks import objects
 from bothends.stores.postgresql.wal.slots import SlotSteps
 from bothends.stores.steps import Result, Sql, Steps
 
-__all__ = ["POSTGRESQL", "PostgresqlAdmin", "booleans", "byteas", "put_right", "texts"]
+__all__ = ["POSTGRESQL", "PostgresqlAdmin", "booleans", "byteas", "put_right", "texts", "wrong_settings"]
 
 POSTGRESQL = Dialect(
     name="postgresql",
@@ -190,8 +190,15 @@ def _need_text() -> Steps[None]:
         )
 
 
-def put_right() -> Steps[None]:
-    """Sets two session settings that a role or a database may have changed. Raises ConfigError if the server is too old.
+def put_right(corrections: Sequence[str]) -> Steps[None]:
+    """Makes the corrections of ``wrong_settings`` for the session."""
+    for correction in corrections:
+        yield Sql(f"set {correction}", rows=False)
+
+
+def wrong_settings() -> Steps[tuple[int, list[str]]]:
+    """Returns the id of the server's process, and corrections for two settings that a role or a database may have changed,
+    each as ``name = value``. Raises ConfigError if the server is too old.
 
     With ``session_replication_role = replica`` no trigger and no foreign key works. These free the lanes of dead relays, put
     held rows in order, and refuse a handler's COMMIT. READ COMMITTED is needed so that a statement that has waited for another
@@ -199,17 +206,19 @@ def put_right() -> Steps[None]:
     """
     found = yield Sql(
         "select current_setting('session_replication_role'), current_setting('default_transaction_isolation'), "
-        "current_setting('server_version_num')::int"
+        "current_setting('server_version_num')::int, pg_backend_pid()"
     )
-    ((triggers, isolation, version),) = found.rows
+    ((triggers, isolation, version, pid),) = found.rows
     if version < SERVER_MIN:
         raise ConfigError(
             f"the server is PostgreSQL {version // 10_000}, and bothends needs {SERVER_MIN // 10_000} or newer; upgrade it"
         )
+    corrections = []
     if triggers == "replica":
-        yield Sql("set session_replication_role = origin", rows=False)
+        corrections.append("session_replication_role = origin")
     if isolation != "read committed":
-        yield Sql("set default_transaction_isolation = 'read committed'", rows=False)
+        corrections.append("default_transaction_isolation = 'read committed'")
+    return pid, corrections
 
 
 # Arrays as PostgreSQL text. The driver's own conversion of lists costs more than the statement itself: a batch of a hundred

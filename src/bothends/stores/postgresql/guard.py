@@ -24,6 +24,8 @@ from psycopg.pq import ConnStatus, TransactionStatus
 from bothends.stores.connection import NoAnswer, PipelineGivenUp, TransactionIs
 from bothends.stores.faults import StoreFault, fault_of, is_cancelled_twice
 from bothends.stores.guard import Guard, Phase, flushes
+from bothends.stores.postgresql.orm_settings import recording
+from bothends.stores.postgresql.pooler import Pooler, pooler_of
 
 if TYPE_CHECKING:
     from bothends.stores.postgresql.pipeline import Pipeline
@@ -53,10 +55,19 @@ def _text_of(sending: Any) -> str | None:
     frame = getattr(sending, "gi_frame", None)
     known: dict[str, Any] = frame.f_locals if frame is not None else {}
     query: Any = known.get("query")
+    sender = known.get("self")
+    if getattr(sender, "withhold", False):  # a server cursor, which adds these words later
+        return f"with hold {_as_text(query) or ''}"
     if isinstance(query, str):
         return query
-    if isinstance(known.get("self"), psycopg.Pipeline | psycopg.AsyncPipeline):
+    if isinstance(sender, psycopg.Pipeline | psycopg.AsyncPipeline):
         return ""  # a pipeline sends no statement of its own, and none can be sent while it begins
+    return _as_text(query)
+
+
+def _as_text(query: Any) -> str | None:
+    if isinstance(query, str):
+        return query
     if isinstance(query, bytes):
         return query.decode(errors="replace")
     if hasattr(query, "as_string"):
@@ -208,6 +219,15 @@ class _Psycopg(Guard):
         self._note(error := psycopg.OperationalError(*silence.args))
         return error
 
+    def _behind(self, pooler: Pooler, sending: Any) -> Any:
+        """Watches what users' code leaves in the session outside a handler's transaction: within ``ctx.reading()``, and while
+        an ORM sets the connection up. Returns the generator to wait for."""
+        if self.phase is Phase.OUTSIDE:
+            self.occupied = self.occupied or _leaves((_text_of(sending) or "")[:_READ_CHARS])[1]
+        elif self.phase is Phase.FREE and self.pgconn.transaction_status == _IDLE and not self.pgconn.pipeline_status:
+            return recording(self, pooler, sending, alters=_leaves((_text_of(sending) or "")[:_READ_CHARS])[0])
+        return sending
+
     def _must_write(self, sending: Any) -> bool:
         if self.phase is not Phase.HANDLER:
             return False
@@ -255,6 +275,8 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
                 self.write()
             finally:
                 self.lock.acquire()
+        if (pooler := pooler_of(self)) is not None:
+            gen = self._behind(pooler, gen)
         return self._wait(gen, *arguments, **options)
 
     def _wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
@@ -306,6 +328,8 @@ class GuardedAsyncPsycopg(_Psycopg, psycopg.AsyncConnection[Any]):
                 await self.write()
             finally:
                 await self.lock.acquire()
+        if (pooler := pooler_of(self)) is not None:
+            gen = self._behind(pooler, gen)
         return await self._wait(gen, *arguments, **options)
 
     async def _wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:

@@ -15,7 +15,8 @@ from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.parking import LETTER, MESSAGE, PARKED, message_values
 from bothends.stores.faults import sqlstate_of
 from bothends.stores.inbox_types import WAITING_MAX, Admitted, Consumed, Entry, Lease, StartMarkerGone
-from bothends.stores.postgresql.dialect import PostgresqlAdmin, booleans, byteas, put_right, texts
+from bothends.stores.postgresql.dialect import PostgresqlAdmin, booleans, byteas, put_right, texts, wrong_settings
+from bothends.stores.postgresql.pooler import AS_NEW
 from bothends.stores.postgresql.sessions import LIVE_WORKERS
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
 from bothends.stores.steps import Sql, Steps
@@ -27,7 +28,6 @@ WORKER_LIVES = f"""case when r.by_sessions then r.worker in ({LIVE_WORKERS}) els
     and a.backend_start <= r.opened) end"""
 """Whether the worker of the start marker ``r`` lives. A worker of 0.2.0 or earlier keeps the connection that wrote it."""
 _START_MARKER_GONE = "BE002"
-_AS_NEW = ("reset session authorization", "reset role", "reset all", "discard temp")
 _GIVEN = (
     f"given as (select * from unnest({', '.join(f':{name}::{kind}[]' for name, kind in MESSAGE.items())}) with ordinality "
     f"as g ({', '.join(MESSAGE)}, number))"
@@ -123,9 +123,10 @@ class PostgresqlInbox(InboxSteps):
         temporary tables."""
         if first is None:  # the rollback has undone the settings
             return True
-        for text in _AS_NEW:
-            yield Sql(text, rows=False)
-        yield from put_right()
+        for statement in AS_NEW:
+            _ = yield statement
+        _, corrections = yield from wrong_settings()  # none behind a pooler: the connection makes them after RESET ALL
+        yield from put_right(corrections)
         yield Sql(self._admit, {**first.params, "sources": texts(()), "ids": texts(()), "hashes": byteas(())})
         return True
 

@@ -2,7 +2,8 @@
 
 The database must get the same statements in the same order as without a pipeline. So parameters are converted at once, and
 the writes are sent before any other statement. Only statements that psycopg has prepared may wait: they are known to be valid,
-and need no planning. The connection is in libpq's pipeline mode only while they are sent.
+and need no planning. Behind a pooler nothing is prepared, and all may wait. The connection is in libpq's pipeline mode only
+while they are sent.
 
 If a handler reads the result of a collected write, the transaction is rolled back and runs again without a pipeline.
 """
@@ -22,6 +23,7 @@ from psycopg.adapt import AdaptersMap, Transformer
 from psycopg.pq import ConnStatus, ExecStatus, TransactionStatus
 
 from bothends.stores.connection import PipelineGivenUp
+from bothends.stores.postgresql.pooler import pooler_of
 from bothends.telemetry import logs
 
 __all__ = ["BYTES_MAX", "WRITES_MAX", "Pipeline", "UnsentCursor"]
@@ -31,6 +33,8 @@ WRITES_MAX, BYTES_MAX = 1_000, 1024 * 1024
 _PIECE_BYTES, _WRITE_BYTES, _VALUE_BYTES = 8_000, 48, 6
 """Bytes between two syncs, and the most that the protocol adds to a write and to a value. libpq sends by itself from 8 kB
 on, but the server's idle timeout only starts at a sync. Without one, a process that freezes there would keep its locks."""
+_PARSE_BYTES, _TYPE_BYTES = 9, 4
+"""What the protocol adds to a write and to a value if the statement is not prepared."""
 _TEXTS_MAX = 1_000
 """Most SQL texts in each of a pipeline's two caches."""
 _PREPARED, _FAILED, _OPEN = Prepare.YES, ExecStatus.FATAL_ERROR, TransactionStatus.INTRANS
@@ -41,8 +45,9 @@ class Pipeline:
     """The writes that wait on one guarded connection."""
 
     def __init__(self, connection: Any, adapters: AdaptersMap) -> None:
-        self.writes: deque[tuple[bytes, list[bytes | None], Any, int]] = deque()
-        """Of each: the name of its prepared statement, its parameters, their formats, and its bytes."""
+        self.writes: deque[tuple[tuple[Any, ...], int]] = deque()
+        """Of each: the arguments with which libpq sends it, and its bytes."""
+        self._pooled = pooler_of(connection) is not None
         self._connection, self._transformer = connection, Transformer(SimpleNamespace(adapters=adapters, connection=connection))
         self._bytes = 0
         self._queries: dict[str, PostgresQuery] = {}
@@ -69,9 +74,15 @@ class Pipeline:
             copied = None if value is None else bytes(value)  # a handler may change its bytearray
             values.append(copied)
             size += len(copied or b"")
-        if prepared is not _PREPARED or size > BYTES_MAX:
+        arguments: tuple[Any, ...] = (name, values, query.formats)
+        if self._pooled:
+            arguments = (query.query, values, query.types, query.formats)
+            size += len(query.query) + _PARSE_BYTES + _TYPE_BYTES * len(values)
+        elif prepared is not _PREPARED:
             return None
-        self.writes.append((name, values, query.formats, size - self._bytes + _WRITE_BYTES + _VALUE_BYTES * len(values)))
+        if size > BYTES_MAX:
+            return None
+        self.writes.append((arguments, size - self._bytes + _WRITE_BYTES + _VALUE_BYTES * len(values)))
         self._bytes = size
         return UnsentCursor(self, text)
 
@@ -92,13 +103,14 @@ class Pipeline:
         pgconn, failed, syncs, piece = self._connection.pgconn, None, 1, 0
         writes, self._bytes = [self.writes.popleft() for _ in range(len(self.writes))], 0
         _log.debug("pipeline_sent", writes=len(writes))
+        send = pgconn.send_query_params if self._pooled else pgconn.send_query_prepared
         pgconn.enter_pipeline_mode()
         try:
-            for name, values, formats, size in writes:
+            for arguments, size in writes:
                 if (piece := piece + size) > _PIECE_BYTES:
                     pgconn.pipeline_sync()
                     syncs, piece = syncs + 1, size
-                pgconn.send_query_prepared(name, values, formats)
+                send(*arguments)
             pgconn.pipeline_sync()
             yield from generators.send(pgconn)
             for _ in range(len(writes) + syncs):

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from functools import cached_property, partial
+from concurrent.futures import Future
+from functools import partial
 from typing import Any, Self
 
 import psycopg
@@ -15,6 +16,7 @@ from psycopg.types.string import ByteaBinaryLoader
 from bothends.stores.connection import Connection
 from bothends.stores.postgresql.connection import as_text, result_of
 from bothends.stores.postgresql.encoding import codec_of, fitted
+from bothends.stores.postgresql.pooler import pooler_of
 from bothends.stores.steps import Result, Sql, numbered
 
 __all__ = ["RelayConnection", "RelayExecutor"]
@@ -49,14 +51,18 @@ class RelayExecutor:
         self._connection, self._driver = connection, connection.driver
         self._codec = codec_of(self._driver.info.parameter_status("server_encoding") or "UTF8")
         self._asked: deque[_Question] = deque()
+        self.pooler = pooler_of(self._driver)
 
     def execute(self, statement: Sql, /) -> Result:
         self._receive_all()
         return self._connection.execute(statement)
 
     def ask(self, statement: Sql, /) -> Callable[[], Result]:
-        if self._asked and self._is_pooled:
+        if self.pooler is not None:
+            # It may give the server to another client at the first answer, amid the next statement.
             self._receive_all()
+            if self.pooler.corrections:
+                return self._run_now(statement)
         text, values = numbered(fitted(statement, self._codec))
         params = [value if isinstance(value, bytes) else as_text(value) for value in values]
         formats = [Format.BINARY if isinstance(value, bytes) else Format.TEXT for value in values]
@@ -69,11 +75,14 @@ class RelayExecutor:
         self._driver.wait(generators.send(pgconn))
         return partial(self._answer, question)
 
-    @cached_property
-    def _is_pooled(self) -> bool:
-        """A pooler makes up the process id of the login. It may give the server to another client at the first answer, although
-        a part of the next statement has gone there."""
-        return bool(self.execute(Sql("select pg_backend_pid()")).rows[0][0] != self._driver.info.backend_pid)
+    def _run_now(self, statement: Sql) -> Callable[[], Result]:
+        """Runs a statement that cannot be sent ahead. Its error too is kept for the answer."""
+        answer: Future[Result] = Future()
+        try:
+            answer.set_result(self._connection.execute(statement))
+        except psycopg.Error as error:
+            answer.set_exception(error)
+        return answer.result
 
     def _receive_all(self) -> None:
         while self._asked:

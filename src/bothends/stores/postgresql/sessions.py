@@ -1,26 +1,25 @@
 """Keeps the heartbeats of handlers' connections on PostgreSQL, and ends sessions with ``pg_terminate_backend``.
 
 A session is named ``<pid>@<start>``, since the server uses a pid again. Behind a pooler that server process may serve a
-stranger next, so the session gets a random ``application_name`` instead, which the pooler moves along with the client.
-PgBouncer leaves that name in place for a client without one, so it counts only together with the locks of an admission.
+stranger next, so the session is named after an advisory lock that each of its transactions holds (``Pooler.take_name``).
+
+A session that cannot see its own start has a random ``application_name`` instead, and so has a worker of 0.2.0 behind a
+pooler. PgBouncer leaves that in place for a client without one, so it counts only together with the locks of an admission.
 """
 
 from __future__ import annotations
 
 import secrets
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, cast
 
 from bothends.core.liveness import Heartbeat
 from bothends.core.risks import Risk
 from bothends.stores.common.sessions import HEARTBEATS_MAX, Session, SessionSteps
 from bothends.stores.faults import sqlstate_of
 from bothends.stores.postgresql.dialect import PostgresqlAdmin, texts
+from bothends.stores.postgresql.pooler import pooler_of
 from bothends.stores.steps import Sql, Steps
 from bothends.system.processes import this_process
-
-if TYPE_CHECKING:
-    import psycopg
 
 __all__ = ["LIVE_WORKERS", "PostgresqlSessions"]
 
@@ -41,12 +40,19 @@ _COMMITTING = """(
 _ADMITTED = """2 = (
     select count(distinct relation) from pg_locks
     where pid = a.pid and relation in ('{s}.inbox'::regclass, '{s}.blocked_keys'::regclass))"""
+_IS_FREE = "pg_try_advisory_xact_lock(substring(name from '^lock ([0-9]+)$')::bigint + 1) is not false"
+"""Locks the gate of a session behind a pooler. False if its transaction is ending, or somebody else is ending it."""
+_HOLDERS = """
+    select 'lock ' || (classid::bigint << 32 | objid::bigint) as name, pid from pg_locks
+    where locktype = 'advisory' and objsubid = 1 and granted and (select count(*) from due where name like 'lock %') > 0"""
+"""The last condition reads all of ``due`` before pg_locks, so the gates are locked first."""
 _SESSIONS = f"""
+    with holders as materialized ({_HOLDERS})
     select d.name, a.pid, a.usesysid, a.backend_start is null as hidden, {_MAY_END} as may_end,
-           {_IN_TRANSACTION} as in_transaction, {_COMMITTING} as committing
+           d.name like 'lock %' or {_IN_TRANSACTION} as in_transaction, {_COMMITTING} as committing
     from due d join pg_stat_activity a on a.datname = current_database() and (
         d.name = {_NAME} or a.backend_start is null and d.name like a.pid || '@%'
-        or d.name = a.application_name and {_ADMITTED})
+        or (d.name, a.pid) in (select * from holders) or d.name = a.application_name and {_ADMITTED})
     where {_AS_LOGIN}"""
 """The server processes that the names in ``due`` stand for, or may stand for if they are hidden from this role."""
 LIVE_WORKERS = f"""
@@ -55,14 +61,16 @@ LIVE_WORKERS = f"""
 """The workers that have a heartbeat on an open connection. Behind a pooler the server cannot tell whether a connection is
 open, so there a worker lives until its heartbeats have expired."""
 _END = f"""
-    with due as (select cast(:name as text) as name), found as materialized ({_SESSIONS}),
-    stays as (select name from found where hidden or not may_end or not :allowed),
+    with due as materialized (select name, {_IS_FREE} as is_free from cast(:name as text) name),
+    found as materialized ({_SESSIONS}),
+    stays as (select name from found where hidden or not may_end or not :allowed union select name from due where not is_free),
     deleted as (delete from {{s}}.sessions where name = :name and not exists (select from stays))
     select count(*) filter (where TERMINATE) from found where not exists (select from stays)"""
 _EXPIRE = f"""
-    with due as materialized (
+    with still as materialized (
         select name from {{s}}.sessions where (name, beat) in (select * from unnest(:names::text[], :beats::text[]::bigint[]))
         for update skip locked),
+    due as materialized (select name from still where {_IS_FREE}),
     found as materialized ({_SESSIONS}),
     stays as (select name from found where hidden or committing or in_transaction and not (may_end and :allowed)),
     deleted as (delete from {{s}}.sessions where name in (select name from due except select name from stays) returning name),
@@ -97,10 +105,13 @@ class PostgresqlSessions(SessionSteps):
         return PostgresqlSessions(self._texts, worker)
 
     def open(self, driver: object, lease_s: float) -> Steps[Session | None]:
-        announced = cast("psycopg.BaseConnection[Any]", driver).info.backend_pid  # a pooler makes one up
-        found = yield Sql(f"select a.pid, {_NAME} from pg_stat_activity a where a.pid = pg_backend_pid() and {_AS_LOGIN}")
-        [(pid, name)] = found.rows
-        if pid != announced or name is None:
+        name: str | None
+        if (pooler := pooler_of(driver)) is not None:
+            name = pooler.take_name()
+        else:
+            found = yield Sql(f"select {_NAME} from pg_stat_activity a where a.pid = pg_backend_pid() and {_AS_LOGIN}")
+            [(name,)] = found.rows
+        if name is None:
             name = f"bothends session {secrets.token_hex(12)}"
             yield Sql(f"set application_name = '{name}'", rows=False)
         yield from self.renew([Session(name)], lease_s)

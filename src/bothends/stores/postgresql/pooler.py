@@ -1,0 +1,140 @@
+"""Carries a connection's session state through a pooler, which may give each transaction another server process.
+
+What a direct connection sets once is set at each BEGIN here, and nothing stays behind for the pooler's next client. A pooler
+lends a server process until the server says that it is ready, which is after the last statement of a query or a pipeline. So
+statements that follow a COMMIT or ROLLBACK in the same round trip still reach the same process.
+
+A pooler in session mode cannot be told from one in transaction mode, and is treated the same. No driver is imported here.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from bothends.errors import ConfigError
+from bothends.stores.dialect import dollar_quote
+from bothends.stores.steps import Sql
+
+__all__ = ["AS_NEW", "KEPT_FOR_CLIENTS", "RESET_ALL", "Bound", "Pooler", "is_made_up", "pooler_of"]
+
+RESET_ALL = Sql("reset all", rows=False)
+AS_NEW = (
+    Sql("reset session authorization", rows=False),
+    Sql("reset role", rows=False),
+    RESET_ALL,
+    Sql("discard temp", rows=False),
+)
+"""Takes back a session's settings, and drops its temporary tables."""
+KEPT_FOR_CLIENTS = ("client_encoding", "DateStyle", "TimeZone", "standard_conforming_strings", "application_name")
+"""The settings that PgBouncer keeps for each client. It sets them with SET, so RESET ALL loses them."""
+
+_ATTRIBUTE = "_bothends_pooler"
+_SETUP_MAX = 100
+_KEY_BITS = 58
+_HOLD_UNTIL_THE_END = """
+    select case when objsubid = 1 and mode = 'ShareLock' then pg_advisory_xact_lock_shared(classid::int8 << 32 | objid::int8)
+                when objsubid = 1 then pg_advisory_xact_lock(classid::int8 << 32 | objid::int8)
+                when mode = 'ShareLock' then pg_advisory_xact_lock_shared(classid::int4, objid::int4)
+                else pg_advisory_xact_lock(classid::int4, objid::int4) end
+    from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()"""
+"""Takes the session's advisory locks for the transaction too, so that they protect its writes until these are committed."""
+_VACATE = (
+    "select pg_advisory_unlock_all()",
+    "close all",
+    "unlisten *",
+    # Statements that a pooler has prepared for its clients must stay.
+    "do $$ declare one text; begin for one in select name from pg_prepared_statements where from_sql loop "
+    "execute 'deallocate ' || quote_ident(one); end loop; end $$",
+)
+
+
+class Bound(NamedTuple):
+    """A statement with its parameters, as libpq takes them."""
+
+    text: bytes
+    values: Sequence[Any] | None = None
+    types: Sequence[int] | None = None
+    formats: Sequence[Any] | None = None
+    result_format: int = 0
+
+
+def is_made_up(driver: Any, server_pid: int) -> bool:
+    """Returns whether a pooler stands between psycopg's connection and the server process that has answered it. A pooler makes
+    up the process id that it announces at login."""
+    return bool(driver.pgconn.backend_pid != server_pid)
+
+
+def pooler_of(driver: object) -> Pooler | None:
+    """Returns the state of a driver's connection that bothends has opened, or None if it leads directly to the server."""
+    found: Pooler | None = getattr(driver, _ATTRIBUTE, None)
+    return found
+
+
+class Pooler:
+    """The session state of one connection behind a pooler. It belongs to the connection's owner.
+
+    ``corrections`` are settings of the role or the database that bothends must override, each as ``name = value``. ``kept``
+    has the values of ``KEPT_FOR_CLIENTS``."""
+
+    def __init__(self, driver: Any, corrections: Sequence[str], kept: Mapping[str, str]) -> None:
+        self.corrections = [Sql(f"set local {one}", rows=False) for one in corrections]
+        self.setup: list[Bound] = []
+        """The settings that an ORM has made when it took the connection."""
+        calls = ", ".join(f"set_config('{name}', :v{number}, false)" for number, name in enumerate(kept))
+        self._keep = Sql(f"select {calls}", {f"v{number}": value for number, value in enumerate(kept.values())})
+        self._key: int | None = None
+        driver.prepare_threshold = None
+        setattr(driver, _ATTRIBUTE, self)
+
+    def take_name(self) -> str:
+        """Returns a new name for the session: ``lock KEY``. Each later transaction holds the advisory lock KEY.
+
+        KEY + 1 is its gate. Each transaction passes the gate before the server process goes back to the pooler. So whoever
+        locks the gate, and then finds KEY held, can end that process without ever ending another client's transaction."""
+        self._key = 2 * secrets.randbits(_KEY_BITS)
+        return f"lock {self._key}"
+
+    def add_setup(self, statement: Bound) -> None:
+        """Repeats a statement at each BEGIN, and takes its settings back at each COMMIT. Raises ConfigError for too many."""
+        if b";" in statement.text and not statement.values:  # a pipeline takes one statement at a time
+            body = f"begin execute {_quoted(statement.text.decode())}; end"
+            statement = Bound(f"do {_quoted(body)}".encode())
+        if statement in self.setup:
+            return
+        if len(self.setup) >= _SETUP_MAX:
+            raise ConfigError(
+                f"the application changes more than {_SETUP_MAX} settings on a new connection, and behind a pooler each "
+                "transaction would repeat them; give them to the role instead: alter role ... set ..."
+            )
+        self.setup.append(statement)
+
+    def after_begin(self) -> list[Sql | Bound]:
+        named = [] if self._key is None else [Sql(f"select pg_advisory_xact_lock({self._key})")]
+        return [*named, *self.corrections, *self.setup]
+
+    def after_reset(self) -> list[Sql]:
+        """Returns what must follow RESET ALL in a transaction."""
+        return [self._keep, *self.corrections]
+
+    def before_commit(self, *, occupied: bool) -> list[Sql]:
+        """``occupied`` is as in ``Guard``. What a rollback would not undo is undone here, since the COMMIT may fail."""
+        texts = [_HOLD_UNTIL_THE_END, *_VACATE] if occupied else []
+        return [Sql(text, rows=False) for text in (*texts, *self._gate())]
+
+    def after_commit(self) -> list[Sql]:
+        """The ORM's settings last through the COMMIT, for deferred triggers. If it fails, they are rolled back."""
+        return [*AS_NEW, self._keep] if self.setup else []
+
+    def rollback(self, *, occupied: bool) -> str:
+        """Returns one query of several statements. A transaction that has failed accepts none before its ROLLBACK."""
+        return "; ".join(["rollback", *self._gate(), *(_VACATE if occupied else ())])
+
+    def _gate(self) -> list[str]:
+        return [] if self._key is None else [f"select pg_advisory_xact_lock_shared({self._key + 1})"]
+
+
+def _quoted(text: str) -> str:
+    quote = dollar_quote(f"{text}$")
+    return f"{quote}{text}{quote}"

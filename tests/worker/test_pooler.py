@@ -1,0 +1,228 @@
+"""Handlers behind PgBouncer, whose sessions take turns: they find what they find without it, and leave nothing to others."""
+
+import asyncio
+from contextlib import ExitStack, closing
+
+import psycopg
+import pytest
+from sqlalchemy import Engine, event, text
+from sqlalchemy.orm import sessionmaker
+
+from bothends import Service
+from bothends.errors import StoreUnavailable
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.batch import Batch
+from bothends.stores import open_store
+from bothends.stores.connection import is_pooled
+from bothends.stores.postgresql.pipeline import Pipeline
+from bothends.stores.steps import Sql
+from tests.suite.pgbouncer import on_each_session
+from tests.worker.conftest import Desk, Placed, prepared
+
+pytestmark = pytest.mark.needs("postgresql", "pgbouncer")
+
+SESSIONS = 3
+STATE = """
+    select coalesce(current_setting('app.tenant', true), ''), current_user::text, current_setting('search_path'),
+           current_setting('default_transaction_isolation'), current_setting('session_replication_role'),
+           (select count(*) from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()),
+           (select count(*) from pg_prepared_statements), (select count(*) from pg_cursors where is_holdable),
+           (select count(*) from pg_listening_channels()), to_regclass('pg_temp.scratch')::text"""
+LEFT = {
+    "a setting": "set app.tenant = 'blue'",
+    "a role": "set role pg_read_all_data",
+    "a lock": "select pg_advisory_lock(-7), pg_advisory_lock_shared(-1, 2)",
+    "a prepared statement": "prepare mine as select 1",
+    "a cursor": "declare mine cursor with hold for select 1",
+    "a listener": "listen news",
+    "a temporary table": "create temp table scratch (n int)",
+}
+
+
+@pytest.fixture
+def behind(pooled):
+    """Returns a function that makes a desk behind a new pooler. Afterwards each session must be as a new one."""
+
+    def desk_for(url, mode="transaction"):
+        through = pooled(url, size=SESSIONS, opened=SESSIONS, mode=mode)
+        as_new = on_each_session(through, SESSIONS, STATE)
+        checks.append(lambda: on_each_session(through, SESSIONS, STATE) == as_new)
+        return stack.enter_context(closing(Desk(open_store(through))))
+
+    checks = []
+    with ExitStack() as stack:
+        yield desk_for
+    assert all(check() for check in checks), "something was left in a session"
+
+
+@pytest.fixture
+def desk(behind, pg_store):
+    return behind(pg_store.url)
+
+
+def one_by_one(desk, count):
+    """Delivers each message in a transaction of its own, all on one connection."""
+    with closing(desk.runner()) as runner:
+        return [desk.deliver(desk.record(f"m{n}", f"o{n}"), runner=runner)[0] for n in range(count)]
+
+
+def test_a_pooler_is_noticed(desk, pg_store):
+    with closing(pg_store.connect()) as direct:
+        assert (is_pooled(desk.connection), is_pooled(direct)) == (True, False)
+
+
+@pytest.mark.parametrize("mode", ["transaction", "session"])
+def test_statements_that_repeat_are_not_prepared(behind, pg_store, mode):
+    desk = behind(pg_store.url, mode)
+
+    def handler(event, ctx):
+        desk.note(ctx)
+        ctx.connection.execute("select %s::int", [1], prepare=True)
+
+    assert one_by_one(desk.declare(handler), 8) == ["processed"] * 8
+
+
+def test_pipelined_writes_are_sent_together(desk, monkeypatch):
+    sent, sending = [], Pipeline.sending
+    monkeypatch.setattr(Pipeline, "sending", lambda self: sent.append(len(self.writes)) or sending(self))
+    desk.consumer.handle(Placed, pipeline=True)(lambda event, ctx: [desk.note(ctx) for _ in range(100)])
+    assert desk.deliver(desk.record("a"), desk.record("b")) == ["processed"] * 2
+    assert desk.effects() == ["a"] * 100 + ["b"] * 100
+    assert sent[0] >= 100
+
+
+@pytest.mark.parametrize("ending", ["returns", "raises", "fails a statement"])
+def test_what_a_handler_leaves_reaches_no_other_client(desk, ending):
+    def handler(event, ctx):
+        ctx.connection.execute(LEFT[event.order])
+        if ending == "fails a statement":
+            ctx.connection.execute("select 1 / 0")
+        assert ending == "returns"
+
+    desk.declare(handler)
+    as_new = on_each_session(desk.store.url, SESSIONS, STATE)
+    with closing(desk.runner()) as runner:
+        for what in LEFT:
+            assert desk.deliver(desk.record(what, what), runner=runner) == ["processed" if ending == "returns" else "parked"]
+            assert on_each_session(desk.store.url, SESSIONS, STATE) == as_new, what
+
+
+def test_nor_what_a_coroutine_leaves(desk):
+    async def handler(event, ctx):
+        await ctx.connection.execute(LEFT[event.order.rstrip("!")])
+        assert "!" not in event.order
+
+    async def deliver(deliveries):
+        runner = AsyncRunner(desk.config)
+        try:
+            for delivery in deliveries:
+                await runner.drive(Batch(runner.config, [delivery]).commands())
+        finally:
+            await runner.close()
+
+    desk.declare(handler).config  # noqa: B018 - registers the consumer outside the loop
+    deliveries = desk.read(*(desk.record(what + mark, what + mark) for what in LEFT for mark in ("", "!")))
+    asyncio.run(deliver(deliveries))
+    assert [one.outcome.value for one in deliveries] == ["processed", "parked"] * len(LEFT)
+
+
+def test_nor_a_server_cursor_with_hold(desk):
+    kept = []
+    desk.declare(lambda event, ctx: kept.append(ctx.connection.cursor("mine", withhold=True).execute("select 1")))
+    assert one_by_one(desk, 1) == ["processed"]
+    kept.pop().close()
+
+
+def test_nor_what_is_left_while_reading(desk):
+    def handler(event, ctx):
+        with ctx.reading() as db:
+            db.execute(LEFT["a lock"])
+            with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+                db.execute("delete from log")
+
+    assert one_by_one(desk.declare(handler, effects=True), 1) == ["processed"]
+
+
+def test_a_handlers_session_lock_lasts_through_the_commit_and_ends_if_that_fails(pg_database, behind):
+    prepared(pg_database)
+    desk = behind(pg_database)
+    desk.sql(
+        "create function refuse() returns trigger language plpgsql as $$ begin raise 'locks: %', (select string_agg("
+        "mode || ' ' || classid || ' ' || objid, ', ' order by mode) from pg_locks where locktype = 'advisory' "
+        "and pid = pg_backend_pid()); end $$"
+    )
+    desk.sql("create constraint trigger late after insert on log initially deferred for each row execute function refuse()")
+    desk.declare(lambda event, ctx: (desk.note(ctx), ctx.connection.execute(LEFT["a lock"])))
+    assert one_by_one(desk, 1) == ["parked"]
+    [(error,)] = desk.rows("error", "parked")
+    assert "locks: ExclusiveLock 4294967295 4294967289, ShareLock 4294967295 2" in error
+
+
+def test_a_reset_keeps_the_connections_encoding_and_name(latin1_database, behind):
+    prepared(latin1_database)
+    desk, found = behind(latin1_database), []
+
+    def handler(event, ctx):
+        found.append(
+            ctx.connection.execute("select current_setting('client_encoding'), current_setting('application_name')").fetchone()
+        )
+        ctx.connection.execute("set local app.tenant = 'blue'")
+
+    assert one_by_one(desk.declare(handler), 2) == ["processed"] * 2
+    assert found[0] == found[1]
+    assert found[0][0] == "UTF8"
+
+
+def test_the_databases_settings_are_corrected_for_our_statements_only(pg_database, behind):
+    prepared(pg_database)
+    with psycopg.connect(pg_database, autocommit=True) as db:
+        for setting in ("default_transaction_isolation = serializable", "session_replication_role = replica"):
+            db.execute(f"alter database {db.info.dbname} set {setting}")
+    desk, found = behind(pg_database), []
+    ask = "select current_setting('transaction_isolation'), current_setting('session_replication_role')"
+
+    def handler(event, ctx):
+        found.append(ctx.connection.execute(ask).fetchone())
+        ctx.connection.execute("set local app.tenant = 'blue'")
+
+    def reading(event, ctx):
+        with ctx.reading() as db:
+            found.append(db.execute(ask).fetchone())
+
+    assert desk.declare(handler).deliver(desk.record("a"), desk.record("b")) == ["processed"] * 2
+    assert one_by_one(desk.declare(reading, effects=True), 1) == ["processed"]
+    with pytest.raises(psycopg.errors.DivisionByZero):
+        desk.sql("select 1 / :n", n=0)
+    found += [desk.sql(ask)[0] for _ in range(SESSIONS)]
+    with closing(desk.store.connect(factory=desk.store.relay.connection_factory)) as connection:
+        executor = desk.store.relay.executor(connection)
+        failing = executor.ask(Sql("select 1 / 0"))
+        found += executor.ask(Sql(ask))().rows
+        with pytest.raises(psycopg.errors.DivisionByZero):
+            failing()
+    assert found == [("read committed", "origin")] * 7
+
+
+def test_settings_that_an_orm_makes_at_connecting_hold_in_each_transaction(desk):
+    found = []
+
+    def connected(driver, _record):
+        driver.execute("set app.tenant = 'a;b'; set search_path = public, bothends")
+        driver.execute("select set_config('app.region', %s, false)", ["north :x"])
+        found.append(driver.execute("show search_path").fetchone()[0])
+
+    def handler(event, ctx):
+        found.append(ctx.session.scalar(text("select current_setting('app.tenant') || current_setting('app.region')")))
+
+    desk.service = Service(desk.service.name, session_factory=sessionmaker())
+    event.listen(Engine, "connect", connected)
+    try:
+        assert one_by_one(desk.declare(handler), SESSIONS) == ["processed"] * SESSIONS
+    finally:
+        event.remove(Engine, "connect", connected)
+    assert found == ["public, bothends"] + ["a;bnorth :x"] * SESSIONS
+
+
+def test_options_in_the_url_are_explained(desk):
+    with pytest.raises(StoreUnavailable, match=r"passes no options on.*alter role"):
+        open_store(f"{desk.store.url}?options=-c%20role%3Dshop").connect()
