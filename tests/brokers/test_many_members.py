@@ -31,6 +31,7 @@ from tests.brokers.patience import LONG_S, returned
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.conftest import fresh_database
 from tests.stores.conftest import prepared
+from tests.suite.pgbouncer import on_each_session
 from tests.waiting import HANG_S, until
 
 pytestmark = pytest.mark.usefixtures("patient")
@@ -333,15 +334,52 @@ def test_in_an_outage_one_thread_tries_for_all(url: str, nowhere: str, monkeypat
 
 
 @pytest.mark.needs("pgbouncer")
-def test_behind_a_pooler_members_leave_nothing_in_a_session(url: str, sent: list[str], pooled: Callable[..., str]) -> None:
-    with Process(through := pooled(url, size=1), url, sent) as process:
+@pytest.mark.parametrize("mode", ["transaction", "session"])
+def test_behind_a_pooler_members_poll_the_ends_and_leave_nothing_in_a_session(
+    url: str, sent: list[str], pooled: Callable[..., str], mode: str
+) -> None:
+    through = pooled(url, size=6, mode=mode)
+    with Process(through, url, sent) as process:
         topic = process.topic()
         readers = [process.reader(topic) for _ in range(3)]
         process.until(lambda: all(reader.held for reader in readers))
-        until(lambda: "read" not in process.beats(2))
-        process.beats(6)
+        until(lambda: process.beats(6).keys() <= {"renewal", "look", "owners"})
         publish(process.broker, numbered(topic, 0, 1))
         for reader in readers:
             reader.ack(reader.read(1))
-    assert sql(through, "select pg_listening_channels()") == []
-    assert sql(through, "show lock_timeout") == [("0",)]
+    state = (
+        "select array(select pg_listening_channels()), array(select name from pg_prepared_statements), "
+        "current_setting('lock_timeout')"
+    )
+    assert on_each_session(through, 6, state) == [([], [], "0")] * 6
+
+
+@pytest.mark.parametrize("cause", ["a record", "the caller", "another member"])
+def test_a_member_rests_until_it_is_needed(process: Process, cause: str) -> None:
+    reader, needed, asked = process.reader(topic := process.topic(2)), threading.Event(), threading.Event()
+    subscription: Any = reader.subscription
+    process.settle()
+
+    def rests() -> bool:
+        reader.poll(timeout_s=0.0)
+        return bool(subscription.rest(LONG_S, lambda: asked.set() or needed.is_set()) and asked.is_set())
+
+    with ThreadPoolExecutor(1) as pool:
+        resting = pool.submit(until, rests)
+        assert asked.wait(HANG_S)
+        if cause == "a record":
+            publish(process.broker, numbered(topic, 0, 1))
+        elif cause == "the caller":
+            needed.set()
+        else:
+            process.reader(topic, member_of(reader).group).poll()
+        assert resting.result(HANG_S)
+
+
+def test_a_member_does_not_rest_before_its_positions_are_stored(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.brokers.log.subscription.STORE_EVERY_S", LONG_S)
+    reader = process.reader(topic := process.topic())
+    publish(process.broker, numbered(topic, 0, 1))
+    reader.ack(reader.read(1))
+    assert reader.poll(timeout_s=0.0) == []
+    assert not reader.subscription.rest(0.0, bool)  # type: ignore[attr-defined]

@@ -21,7 +21,7 @@ from redis.retry import Retry
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.brokers.log.log import LEASE_S
-from bothends.brokers.redis import RedisBroker
+from bothends.brokers.redis import RedisBroker, RedisRecords
 from bothends.brokers.redis.client import ANSWER_S
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
@@ -116,6 +116,21 @@ def test_what_was_confirmed_survives_a_kill_and_idle_members_go_on(
     publish(broker, numbered("t", 30, 40))
     assert values(reader.read(40)) == [b"%d" % n for n in range(40)]
     reader.close()
+
+
+def test_a_poll_asks_once_for_all_quiet_partitions_also_if_it_does_not_wait(
+    broker: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bothends.brokers.redis.records._LOOK_ALL_S", LONG_S)
+    broker.create_topic("wide", 4)
+    with closing(Reader(broker, "g", "wide")) as reader:
+        reader.ready(4)
+        until(lambda: reader.poll() == [] and len(reader.subscription._records._quiet) == 4)
+        with monkeypatch.context() as patch:
+            patch.setattr(RedisRecords, "_range", lambda *_: pytest.fail("a quiet partition is read"))
+            assert [reader.poll(timeout_s=0.0) for _ in range(3)] == [[], [], []]
+        publish(broker, numbered("wide", 0, 1))
+        assert values(reader.poll(timeout_s=0.0)) == [b"0"]
 
 
 def test_a_server_that_freezes_keeps_nobody_waiting_and_gets_everything_later(

@@ -63,8 +63,9 @@ class Confirmed:
 
 
 class DatabaseRecords:
-    """Implements ``log.Records`` and ``LooksUpMany``, for one thread at a time. It appends on ``tables``, which are its own,
-    and borrows one of the ``readers`` for all else. With ``writes``, ``ping`` asks whether the server takes events."""
+    """Implements ``log.Records``, ``LooksUpMany`` and ``Wakes``, for one thread at a time. It appends on ``tables``, which
+    are its own, and borrows one of the ``readers`` for all else. With ``writes``, ``ping`` asks whether the server takes
+    events."""
 
     def __init__(
         self,
@@ -237,6 +238,10 @@ class DatabaseRecords:
     def wait(self, version: int, timeout_s: float) -> None:
         if self._quiet is not None:
             self._quiet.news.wait(timeout_s)
+
+    def wake(self) -> None:
+        if (quiet := self._quiet) is not None:
+            quiet.news.set()
 
     # Names of groups
 

@@ -33,6 +33,8 @@ READ_WHOLE = {
 READ_WHOLE_IF_GENERIC = r"limit p_most \+ 1|k.lease_until is not null"
 """A generic plan may read all keys that wait: in ``inbox_admit``, which only a migration can change, and, until the table has
 statistics, to renew leases."""
+OF_MEMBERS = ("with renewed as (update", "bothends_broker.ends(name)", "bothends_broker.owner(name")
+"""Parts of the statements that all members of a process send together. The application must live long enough for them."""
 
 
 @contextmanager
@@ -75,6 +77,8 @@ def too_costly(shop, monkeypatch, *excused, source="poll", **settings):
     worst = {one.text: one for one in sorted(reads, key=lambda one: (one.rows, one.steps))}
     unread = [table for table in filling.ROWS if not any(re.search(rf"[._]{table}\b", text) for text in worst)]
     assert unread == ["redrive_letters"], "only a redrive reads those"
+    if shop.store.dialect.has_server:
+        assert [part for part in OF_MEMBERS if not any(part in text for text in worst)] == []
     excuse = re.compile("|".join([*READ_WHOLE, *excused]))
     costly = [one for one in reads if one.blocks > BLOCKS_MAX or one.rows > ROWS_MAX or one.steps > STEPS_MAX]
     return "\n".join(str(worst[text]) for text in {one.text for one in costly} if not excuse.search(text))
@@ -86,6 +90,7 @@ def test_on_postgresql(on_postgresql, monkeypatch, statistics, plans, source):
     if statistics:
         on_postgresql.sql("analyze")
     excused = [READ_WHOLE_IF_GENERIC] * (plans != "auto")
+    monkeypatch.setattr("bothends.brokers.log.groups.OWNER_EVERY_S", 0.0)
     found = too_costly(on_postgresql, monkeypatch, *excused, source=source, plan_cache_mode=plans)
     assert not found, f"these statements read too much:\n{found}"
 

@@ -34,6 +34,7 @@ __all__ = [
     "Membership",
     "Records",
     "Topic",
+    "Wakes",
     "first_offsets",
     "since",
     "topics_of",
@@ -164,6 +165,15 @@ class LooksUpMany(Protocol):
 
     def owners(self, groups: Mapping[str, DatabaseId]) -> dict[str, DatabaseId]:
         """Does what ``owner`` does, for each group. May leave out groups that belong to no database."""
+        ...
+
+
+@runtime_checkable
+class Wakes(Protocol):
+    """May be implemented by ``Records`` whose ``wait`` costs nothing, so that idle members can rest."""
+
+    def wake(self) -> None:
+        """Ends the present ``wait``, or the next one before ``version`` is called. Any thread may call it."""
         ...
 
 

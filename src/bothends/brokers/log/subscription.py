@@ -9,8 +9,9 @@ from itertools import groupby
 from operator import itemgetter
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.log.log import Claim, Member, Membership, Records
+from bothends.brokers.log.log import Assignment, Claim, Member, Membership, Records, Wakes
 from bothends.brokers.log.refusing import ends_member
+from bothends.brokers.log.seat import Seat
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.config.urls import mask
 from bothends.core.ordering import OffsetTracker
@@ -94,13 +95,30 @@ class LogSubscription(OffsetSubscription):
         self._unreadable: dict[Partition, PublishError] = {}
         """Partitions that refused their latest read. The outage lasts while there is one, however well the others go."""
         self._beat_at = 0.0
+        self._assignment: Assignment | None = None
+        self._caught_up_at: int | None = None
+        """The version of the records, if the latest poll has asked each partition and found nothing."""
+        self._wake = records.wake if isinstance(records, Wakes) else None
         self._joined = False
 
     def poll(self, max_records: int, timeout_s: float) -> list[Record]:
         if self._closed:
             raise RuntimeError("this subscription is closed")
+        self._caught_up_at = None
         with poll_limit(timeout_s) as deadline:
             return self._poll(max_records, deadline)
+
+    def rest(self, most_s: float, is_needed: Callable[[], bool]) -> bool:
+        """Sleeps after an empty poll, until the next one may have something to do, or ``is_needed`` is true. Another thread
+        asks that ten times a second. Returns False at once if this member cannot rest."""
+        seat, version = self._groups, self._caught_up_at
+        if self._wake is None or version is None or not isinstance(seat, Seat) or self._due(self._offsets):
+            return False
+        self._caught_up_at = None
+        with seat.resting(self._assignment, is_needed, self._wake):
+            self._records.wait(version, most_s)
+        self._beat_at = 0.0
+        return True
 
     def _poll(self, max_records: int, deadline: float) -> list[Record]:
         while True:
@@ -116,6 +134,12 @@ class LogSubscription(OffsetSubscription):
                 else:
                     outages.back(self._url, self._group)
                 if records or time.monotonic() >= deadline:
+                    if (
+                        not (records or self._paused or self._unreadable)
+                        and min(max_records, self._offsets.room)
+                        and may_begin()
+                    ):
+                        self._caught_up_at = version
                     return records
                 now = time.monotonic()
                 self._records.wait(version, min(deadline - now, max(self._beat_at - now, pause_s)))
@@ -168,7 +192,7 @@ class LogSubscription(OffsetSubscription):
             if not self._joined:
                 self._groups.join(self._member)
                 self._joined = True
-            assignment = self._groups.beat(self._member, self._known)
+            assignment = self._assignment = self._groups.beat(self._member, self._known)
         except PublishError as error:
             if error.reason == "fenced":
                 self._drop(list(self._offsets))
@@ -244,6 +268,7 @@ class LogSubscription(OffsetSubscription):
         return {partition: self._claims[partition]._replace(position=offset) for partition, offset in positions.items()}
 
     def rewind(self, position: RecordPosition) -> None:
+        self._caught_up_at = None
         self._offsets.rewind(Partition(position.topic, position.partition), position.offset)
 
     def topic_ids(self) -> dict[str, str]:

@@ -65,7 +65,7 @@ class RedisRecords:
         self._ended: dict[Partition, int] = {}
         """Partitions without new records since the last call of ``version``, each with its end."""
         self._quiet: dict[Partition, int] = {}
-        """Partitions that still had no new records when ``wait`` returned."""
+        """Partitions that still had no new records when the server was last asked."""
         self._waited, self._look_all_at = False, 0.0
         self._page, self._together_bytes = 10, _TOGETHER_BYTES
         self._expire_at: dict[Partition, float] = {}
@@ -376,9 +376,11 @@ class RedisRecords:
 
     def version(self) -> int:
         self._ended.clear()
-        if not self._waited or time.monotonic() >= self._look_all_at:  # a stream may have been deleted, or cut short
+        if time.monotonic() >= self._look_all_at:  # a stream may have been deleted, or cut short
             self._quiet = {}
             self._look_all_at = time.monotonic() + _LOOK_ALL_S
+        elif self._quiet and not self._waited:
+            self._ask_for_news(self._quiet)
         self._waited = False
         return 0  # ``wait`` knows from the offsets whether something is new
 
@@ -386,18 +388,15 @@ class RedisRecords:
         if not self._ended:
             time.sleep(timeout_s)
             return
-        streams = [f"{topic}:{number}" for topic, number in self._ended]
-        found = self._ask(
-            "XREAD",
-            "COUNT",
-            1,
-            "BLOCK",
-            max(1, int(min(timeout_s, _BLOCK_S) * 1000)),
-            "STREAMS",
-            *streams,
-            *(id_of(offset - 1) for offset in self._ended.values()),
-        )
-        self._quiet, self._waited = {} if found else dict(self._ended), True
+        self._ask_for_news(self._ended, "BLOCK", max(1, int(min(timeout_s, _BLOCK_S) * 1000)))
+        self._waited = True
+
+    def _ask_for_news(self, ends: dict[Partition, int], *blocking: str | int) -> None:
+        """Makes these partitions the quiet ones, unless one of them has a record behind its end."""
+        self._quiet = {}
+        streams, ids = map(stream_of, ends), (id_of(offset - 1) for offset in ends.values())
+        if not self._ask("XREAD", "COUNT", 1, *blocking, "STREAMS", *streams, *ids):
+            self._quiet = dict(ends)
 
     # Retention
 

@@ -1,0 +1,47 @@
+"""Wakes resting poll threads when they are needed. One thread asks for all, which costs less than each waking up to ask."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+__all__ = ["Alarm"]
+
+_ASK_EVERY_S = 0.1
+
+
+class Alarm:
+    """Has a thread while somebody rests."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._resting: dict[Callable[[], bool], Callable[[], None]] = {}
+        self._runs = False
+
+    @contextmanager
+    def set(self, is_needed: Callable[[], bool], wake: Callable[[], None]) -> Iterator[None]:
+        """Calls ``wake`` once ``is_needed`` is true, until the block ends. Neither may wait."""
+        with self._lock:
+            if not self._runs:
+                threading.Thread(target=self._run, name="bothends-alarm", daemon=True).start()
+                self._runs = True
+            self._resting[is_needed] = wake
+        try:
+            yield
+        finally:
+            with self._lock:
+                del self._resting[is_needed]
+
+    def _run(self) -> None:
+        while True:
+            time.sleep(_ASK_EVERY_S)
+            with self._lock:
+                resting = list(self._resting.items())
+                if not resting:
+                    self._runs = False
+                    return
+            for is_needed, wake in resting:
+                if is_needed():
+                    wake()
