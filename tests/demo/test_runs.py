@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -195,6 +196,16 @@ def test_everything_on_the_other_brokers(request: pytest.FixtureRequest, tmp_pat
         request.getfixturevalue(broker),
         folder=tmp_path,
     )
+    assert_good(result, 150)
+    assert result["kills"] >= 5
+    assert result["acks_lost"] >= 3, result["problems"]
+    assert result["outages"] == 2
+
+
+@pytest.mark.needs("pgbouncer")
+def test_everything_behind_a_pooler(tmp_path: Path, pg_database: str, pooled: Callable[..., str]) -> None:
+    url = pooled(pg_database, size=30, opened=8)
+    result = demo("--events", "150", "--seed", "13", "--faults", "all", "--database", url, "--broker", url, folder=tmp_path)
     assert_good(result, 150)
     assert result["kills"] >= 5
     assert result["acks_lost"] >= 3, result["problems"]

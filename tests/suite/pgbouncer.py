@@ -14,6 +14,14 @@ import pytest
 from tests.ports import reserved_port
 from tests.suite.services import VARIABLES
 
+SESSION_STATE = """
+    select coalesce(current_setting('app.tenant', true), ''), current_user::text, current_setting('search_path'),
+           current_setting('default_transaction_isolation'), current_setting('session_replication_role'),
+           (select count(*) from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()),
+           (select count(*) from pg_prepared_statements), (select count(*) from pg_cursors where is_holdable),
+           (select count(*) from pg_listening_channels()), to_regclass('pg_temp.scratch')::text"""
+"""Asks for what a client may have left in a session."""
+
 
 def on_each_session(url: str, count: int, query: str) -> list[Any]:
     """Returns the first row that each of ``count`` sessions behind a pooler answers."""

@@ -16,18 +16,12 @@ from bothends.stores import open_store
 from bothends.stores.connection import is_pooled
 from bothends.stores.postgresql.pipeline import Pipeline
 from bothends.stores.steps import Sql
-from tests.suite.pgbouncer import on_each_session
+from tests.suite.pgbouncer import SESSION_STATE, on_each_session
 from tests.worker.conftest import Desk, Placed, prepared
 
 pytestmark = pytest.mark.needs("postgresql", "pgbouncer")
 
 SESSIONS = 3
-STATE = """
-    select coalesce(current_setting('app.tenant', true), ''), current_user::text, current_setting('search_path'),
-           current_setting('default_transaction_isolation'), current_setting('session_replication_role'),
-           (select count(*) from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()),
-           (select count(*) from pg_prepared_statements), (select count(*) from pg_cursors where is_holdable),
-           (select count(*) from pg_listening_channels()), to_regclass('pg_temp.scratch')::text"""
 LEFT = {
     "a setting": "set app.tenant = 'blue'",
     "a role": "set role pg_read_all_data",
@@ -45,8 +39,8 @@ def behind(pooled):
 
     def desk_for(url, mode="transaction"):
         through = pooled(url, size=SESSIONS, opened=SESSIONS, mode=mode)
-        as_new = on_each_session(through, SESSIONS, STATE)
-        checks.append(lambda: on_each_session(through, SESSIONS, STATE) == as_new)
+        as_new = on_each_session(through, SESSIONS, SESSION_STATE)
+        checks.append(lambda: on_each_session(through, SESSIONS, SESSION_STATE) == as_new)
         return stack.enter_context(closing(Desk(open_store(through))))
 
     checks = []
@@ -100,11 +94,11 @@ def test_what_a_handler_leaves_reaches_no_other_client(desk, ending):
         assert ending == "returns"
 
     desk.declare(handler)
-    as_new = on_each_session(desk.store.url, SESSIONS, STATE)
+    as_new = on_each_session(desk.store.url, SESSIONS, SESSION_STATE)
     with closing(desk.runner()) as runner:
         for what in LEFT:
             assert desk.deliver(desk.record(what, what), runner=runner) == ["processed" if ending == "returns" else "parked"]
-            assert on_each_session(desk.store.url, SESSIONS, STATE) == as_new, what
+            assert on_each_session(desk.store.url, SESSIONS, SESSION_STATE) == as_new, what
 
 
 def test_nor_what_a_coroutine_leaves(desk):

@@ -11,6 +11,7 @@ import psycopg
 from psycopg.pq import ExecStatus, Format
 
 from bothends.config.urls import parts_of
+from bothends.stores.connection import is_pooled
 from bothends.stores.postgresql.connection import UNANSWERED, as_text, connect, result_of
 
 __all__ = ["Binary", "LogConnection", "Value"]
@@ -38,10 +39,10 @@ class LogConnection:
     def __init__(self, url: str) -> None:
         if "connect_timeout" not in (query := parts_of(url)[3]):
             url = f"{url.removesuffix('?')}{'&' if query else '?'}connect_timeout={_CONNECT_S}"
-        self._driver: psycopg.Connection[Any] = connect(url, name="bothends broker", options=UNANSWERED).driver
+        connection = connect(url, name="bothends broker", options=UNANSWERED)
+        self._driver: psycopg.Connection[Any] = connection.driver
         self._pgconn = self._driver.pgconn
-        self.announced_pid = self._pgconn.backend_pid
-        """The process id that the server named at login. A pooler makes one up."""
+        self.pooled = is_pooled(connection)
         self.warnings: list[str] = []
         """What the server has warned of during the latest statement, about its wait for a standby."""
         self.notices: set[str | None] = set()

@@ -262,8 +262,7 @@ class PostgresqlLogTables:
     def listen(self) -> bool:
         with self._connected() as connection:
             # Behind a pooler, LISTEN would stay with a server's session, and its notifications would go to other clients.
-            [(pid,)] = connection.ask("select pg_backend_pid()", (), self._time_left(ANSWER_S))
-            if pid == connection.announced_pid:
+            if not connection.pooled:
                 connection.ask("listen bothends_broker", (), self._time_left(ANSWER_S))
                 self.listens = True
         return self.listens

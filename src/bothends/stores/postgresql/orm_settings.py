@@ -16,6 +16,8 @@ from bothends.stores.steps import Sql
 __all__ = ["recording"]
 
 _OURS = (psycopg.RawCursor, psycopg.AsyncRawCursor)
+_MERGING = (psycopg.ClientCursor, psycopg.AsyncClientCursor)
+"""These write the parameters into the text."""
 
 
 def recording(driver: Any, pooler: Pooler, sending: Any, *, alters: bool) -> Any:
@@ -34,14 +36,19 @@ def _in_a_transaction(driver: Any, pooler: Pooler, sending: Any, altering: Any) 
         yield from _run(driver, BEGIN, *pooler.corrections, *pooler.setup)
         yield from sending
         if altering is not None:
-            sent = altering._query
-            values = [None if value is None else bytes(value) for value in sent.params or ()]
-            pooler.add_setup(Bound(sent.query, values or None, sent.types or None, sent.formats or None))
+            pooler.add_setup(_sent_by(altering))
         yield from _run(driver, COMMIT, *pooler.after_commit())
     except Exception:
         if driver.pgconn.status == ConnStatus.OK and driver.pgconn.transaction_status != TransactionStatus.ACTIVE:
             yield from _run(driver, Sql("rollback"))
         raise
+
+
+def _sent_by(cursor: Any) -> Bound:
+    sent = cursor._query
+    if not sent.params or isinstance(cursor, _MERGING):
+        return Bound(sent.query)
+    return Bound(sent.query, [None if value is None else bytes(value) for value in sent.params], sent.types, sent.formats)
 
 
 def _run(driver: Any, *statements: Sql | Bound) -> Generator[Any, Any, None]:

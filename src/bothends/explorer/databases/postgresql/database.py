@@ -67,7 +67,7 @@ class PostgresqlDatabase(Anchored):
     def opened(self) -> Iterator[PostgresqlDatabase]:
         try:
             self._scratch.settle()
-            with self._seam.installed():
+            with self._scratch.blaming_a_pooler(), self._seam.installed():
                 try:
                     self._connect()
                     self._set_up()

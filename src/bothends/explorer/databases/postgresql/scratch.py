@@ -18,6 +18,7 @@ from psycopg.pq import ExecStatus
 from bothends.config.urls import mask
 from bothends.errors import ConfigError, StoreUnavailable
 from bothends.stores.postgresql.connection import CONNECT_TIMEOUT_S, dsn
+from bothends.stores.postgresql.pooler import is_made_up
 
 __all__ = ["PREFIX", "Scratch", "abandon_all", "in_database"]
 
@@ -69,8 +70,10 @@ class Scratch:
         self.name = f"{PREFIX}{token}"
         self.url = in_database(url, self.name)
         self._server = self._connect(url)
+        self._pooled = False
         _OPEN.append(self)
         try:
+            self._pooled = is_made_up(self._server, int(self._order("select pg_backend_pid()")[0]))
             self._sweep()
             self._create(self.name, "template0")
         except BaseException:
@@ -118,6 +121,20 @@ class Scratch:
         if found.status not in _GOOD:
             raise psycopg.errors.error_from_result(found)
         return [(found.get_value(row, 0) or b"").decode() for row in range(found.ntuples)]
+
+    @contextlib.contextmanager
+    def blaming_a_pooler(self) -> Iterator[None]:
+        """Explains a failure behind a pooler. That may not know the scratch database, and keeps connections to it open, with
+        which it cannot be copied. A proxy that does neither looks the same, and works."""
+        try:
+            yield
+        except (StoreUnavailable, psycopg.Error) as error:
+            if not self._pooled:
+                raise
+            raise ConfigError(
+                "the explorer copies a database of its own and ends its sessions, which fails behind a connection pooler; give "
+                "--database with the URL of a server itself, such as one for tests (database= in Python)"
+            ) from error
 
     def settle(self) -> None:
         """Sets the options of every connection to the scratch database.

@@ -1,0 +1,57 @@
+"""Django's handlers behind PgBouncer, whose sessions take turns."""
+
+from contextlib import closing
+
+import pytest
+
+from tests.django.project import Project, database_of
+from tests.suite.pgbouncer import SESSION_STATE, on_each_session
+
+pytestmark = pytest.mark.needs("postgresql", "pgbouncer")
+
+SESSIONS, ORDERS = 8, 12
+HANDLERS = """
+from django.db import connection
+from django.db.backends.signals import connection_created
+from bothends.django import service
+from shop.events import OrderPlaced
+from shop.models import Effect
+
+def connected(connection, **_):
+    if hasattr(connection, "bothends_driver"):  # what Django's own connections set is the project's matter
+        connection.cursor().execute("set app.tenant = %s", ["blue"])
+
+connection_created.connect(connected)
+
+def found():
+    with connection.cursor() as cursor:
+        return cursor.execute("select current_setting('TimeZone') || ' ' || current_setting('app.tenant')").fetchone()[0]
+
+@service.consumer("plain").handle(OrderPlaced, effects=True)
+def plain(placed, ctx):
+    with ctx.reading():
+        read = found()
+    ctx.begin()
+    Effect.objects.create(name=f"{read}, {found()}")
+    list(Effect.objects.iterator())
+    if int(placed.order) % 3 == 0:
+        connection.cursor().execute("set time zone 'Asia/Tokyo'; set app.tenant = 'red'")
+"""
+
+
+def test_each_transaction_has_the_projects_settings_and_leaves_none(tmp_path, pg_database, pooled):
+    url = pooled(pg_database, size=SESSIONS, opened=SESSIONS)
+    as_new = on_each_session(url, SESSIONS, SESSION_STATE)
+    with closing(Project(tmp_path, pg_database)) as project:
+        project.settings(f"DATABASES['default'] = {database_of(url) | {'TIME_ZONE': 'America/Lima'}!r}")
+        project.write("shop/handlers.py", HANDLERS)
+        project.python(f"""
+            from django.core.management import call_command
+            call_command("migrate", run_syncdb=True)
+            with transaction.atomic():
+                outbox.add_many([OrderPlaced(str(number)) for number in range({ORDERS})])
+        """)
+        project.start("bothends", "run", BOTHENDS_PARTITIONS="1")
+        project.until(lambda: len(project.sql("select id from shop_effect")) == ORDERS)
+    assert project.sql("select distinct name from shop_effect") == [("America/Lima blue, America/Lima blue",)]
+    assert on_each_session(url, SESSIONS, SESSION_STATE) == as_new

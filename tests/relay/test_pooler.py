@@ -1,0 +1,27 @@
+"""A relay behind PgBouncer 1.18, which passes no replication connection on."""
+
+import pytest
+
+from bothends.admin.health import ALLOWS
+from bothends.core.sources import POOLED
+from bothends.relay.events import SourceChanged
+from bothends.stores import open_store
+from bothends.stores.postgresql import PostgresqlStore
+
+pytestmark = pytest.mark.needs("postgresql", "pgbouncer")
+
+
+@pytest.mark.parametrize("source", ["auto", "wal", "message"])
+def test_it_polls_and_says_why_once(pooled, pg_log, rig_of, monkeypatch, source):
+    tries, replicate = [], PostgresqlStore.replicate
+    monkeypatch.setattr(PostgresqlStore, "replicate", lambda store, name: tries.append(name) or replicate(store, name=name))
+    rig = rig_of(open_store(pooled(pg_log.store.url, size=3, opened=3)), source)
+    rig.broker.create_topic("t", 1)
+    running = rig.start()
+    rig.add("t", b"k", b"1", b"2")
+    rig.until(lambda: len(tries) > 2 and rig.bodies("t") == [b"1", b"2"])
+    running.stop()
+    [said] = [one for one in running.saw(SourceChanged) if POOLED in one.reason]
+    assert (said, said.source) == (running.saw(SourceChanged)[-1], "poll")
+    assert "server's own URL" in next(fix for part, fix in ALLOWS if part in said.reason)
+    assert rig.sql("select pubname from pg_publication") == []
