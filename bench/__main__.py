@@ -25,7 +25,11 @@ NAMES = (
     "peers",
     "latency",
     "consumers",
+    "footprint",
+    "waiting",
+    "rolling",
     "worker",
+    "baseline",
     "enqueue",
     "brokers",
     "embedded",
@@ -104,7 +108,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--json", type=Path, metavar="FILE", help="write all reports, as one array, to FILE")
     parser.add_argument("--rounds", type=int, metavar="N", help="rounds of each bench (default: what it needs)")
     parser.add_argument("--only", metavar="NAMES", help="of the bench `peers` or `brokers`: these, separated by commas")
-    parser.add_argument("--against", metavar="COMMIT", help="of `worker` or `brokers`: also measure the worker of this commit")
+    parser.add_argument("--against", metavar="COMMIT", help="of `worker`, `brokers` or `baseline`: the commit to compare with")
     parser.add_argument("--page", action="store_true", help="measure nothing: make plots and page from bench/results")
     parser.add_argument("--no-page", action="store_true", help="keep the results, but leave plots and page as they are")
     options = parser.parse_args(arguments)
@@ -115,8 +119,8 @@ def main(arguments: list[str] | None = None) -> int:
     only = options.only.split(",") if options.only else []
     if only and options.names not in (["peers"], ["brokers"]):
         parser.error("--only goes with the one name peers, or brokers")
-    if options.against and options.names not in (["worker"], ["brokers"]):
-        parser.error("--against goes with the one name worker, or brokers")
+    if options.against and options.names not in (["worker"], ["brokers"], ["baseline"]):
+        parser.error("--against goes with the one name worker, brokers or baseline")
     names = [] if options.page else options.names or NAMES
     kept = not (options.quick or only or options.against)
     results: dict[str, dict[str, Any] | None] = {}

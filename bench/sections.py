@@ -60,6 +60,8 @@ The other relays have the settings that were fastest in trials. Unless noted: US
 SETTINGS
 """
 
+_PEERS = {"procrastinate": "procrastinate {procrastinate}", "pgqueuer": "pgqueuer {pgqueuer}"}
+
 SECTIONS = {
     "consumers": """\
 ## Consumers, beside task queues
@@ -96,6 +98,88 @@ With a handler that also waits 20 ms, the defaults reach {waiting_bothends_per_s
 pgqueuer takes batches of 100, or 500 without an ORM; procrastinate runs eight jobs at once and deletes finished ones. Both
 have uvloop, asyncpg in the handler without an ORM, and eight threads for a synchronous ORM. pgqueuer's own queue uses asyncpg,
 procrastinate's psycopg. Celery has the solo pool, late acknowledgements and no results.
+""",
+    "footprint": """\
+## Footprint and idle cost
+
+One worker with default settings and up to ten topics, and PostgreSQL as the broker unless Kafka is named. It is watched for
+{seconds} s while idle. In the burst each consumer gets {burst} messages, whose handlers wait {wait_ms} ms and insert a row. A
+proxy counts connections and statements. Threads, memory and processor time include the supervisor. A task queue has a task for
+each consumer, runs four at once for each, and has a pool of up to eight connections.
+
+| | Consumers | Connections, idle / burst | Threads | Memory, MB | Idle: statements a minute | Idle: CPU, ms a minute |
+|---|---|---|---|---|---|---|
+"""
+    + "".join(
+        f"| {name} | {consumers} | "
+        + (
+            "{X_idle_connections} / {X_burst_connections} | {X_idle_threads} / {X_burst_threads} | "
+            "{X_idle_memory_mb} / {X_burst_memory_mb} | {X_idle_statements_per_min} | {X_idle_cpu_ms_per_min} |\n"
+        ).replace("X", f"{row}_{consumers}")
+        for consumers in (1, 5, 30)
+        for row, name in {"bothends": "bothends", "kafka": "bothends on Kafka", **_PEERS}.items()
+    )
+    + "".join(
+        f"| {name} | – | "
+        + (
+            "{X_connections} / – | {X_threads} / – | {X_memory_mb} / – | {X_statements_per_min} | {X_cpu_ms_per_min} |\n"
+        ).replace("X", f"relay_{source}_idle")
+        for source, name in {"wal": "a relay that reads the log", "poll": "a relay that polls"}.items()
+    ),
+    "waiting": """\
+## Handlers that wait
+
+One worker may run {calls} coroutines at once, each of which waits {call_s} s outside and then inserts a row. For bothends
+they have `effects=True`. The table has the most at any moment, in {rounds} rounds.
+
+| | Calls in flight | Connections | Threads | Memory, MB |
+|---|---|---|---|---|
+"""
+    + "".join(
+        f"| {name} | " + "{X_calls:spread} | {X_connections:spread} | {X_threads:spread} | {X_mb} |\n".replace("X", row)
+        for row, name in {"bothends": "bothends", **_PEERS}.items()
+    )
+    + """
+A handler that waits within its transaction keeps a connection, so the setting `connections` limits how many of these finish.
+Here {consumers} consumers each get {messages} messages, whose handlers wait {wait_ms} ms. The task queues run four at once for
+each consumer, and hold no transaction while they wait.
+
+| | Events/s |
+|---|---|
+| bothends, defaults | {budget_default_per_s:spread} |
+| bothends, `connections=32` | {budget_32_per_s:spread} |
+| bothends, `connections=120` | {budget_120_per_s:spread} |
+"""
+    + "".join(f"| {name} | {{{row}_per_s:spread}} |\n" for row, name in _PEERS.items()),
+    "rolling": """\
+## A rolling deployment
+
+A worker has {messages} messages, whose handlers take {handler_s} s, and runs four at once. Every {step_s} s, in turn, a new
+worker starts or the older one gets SIGTERM. Each handler notes its begin in a file, so a run that is rolled back counts.
+
+| | Runs begun again | Workers started | Seconds until all are done |
+|---|---|---|---|
+"""
+    + "".join(
+        f"| {name} | " + "{X_again:spread} | {X_started} | {X_s} |\n".replace("X", row)
+        for row, name in {
+            "transaction": "bothends",
+            "call": "bothends, `effects=True`",
+            "kafka": "bothends on Kafka",
+            **_PEERS,
+        }.items()
+    ),
+    "baseline": """\
+## Against an older commit
+
+One consumer with default settings inserts a row for each event. PostgreSQL is the broker, and the relay reads the log. The two
+commits take turns, in {rounds} rounds. `make bench-baseline ARGS="--against COMMIT"` compares with another commit.
+
+| | This code | `{against}` | Round by round |
+|---|---|---|---|
+| the worker's CPU per event of a backlog, µs | {now_cpu_us:spread} | {before_cpu_us:spread} | {cpu_ratio:spread} times |
+| median from COMMIT to the handler, at {rate_per_s} events/s, ms | {now_p50_ms:spread} | {before_p50_ms:spread} | \
+{later_ms:spread} later |
 """,
     "latency": """\
 ## Latency

@@ -18,6 +18,7 @@ from bench.backlog import rates
 from bench.children import Sample, child
 from bench.kill import KINDS, LEFT
 from bench.peers.rounds import Sizes
+from bench.replicas.wire import wire
 from bench.sections import SECTIONS
 from bench.shop import BODY, backlog, publish, records, sales
 from tests.waiting import HANG_S, until
@@ -175,6 +176,10 @@ GOALS = {
     "upgrade": [],
     "brokers": [0.6] * 10 + [1.5] * 3,
     "check": [30, 30],
+    "footprint": [6, 600, 16] * 2,
+    "waiting": [1000, 16, 30],
+    "rolling": [0] * 3,
+    "baseline": [1.1, 1.0],
 }
 SMALLER: dict[str, dict[str, Any]] = {
     "idempotency": {"TRANSACTIONS": 3, "REQUESTS": 3},
@@ -192,6 +197,10 @@ SMALLER: dict[str, dict[str, Any]] = {
     "upgrade": {},
     "brokers": {},
     "check": {},
+    "footprint": {},
+    "waiting": {},
+    "rolling": {},
+    "baseline": {"COMMIT": "HEAD"},
     "dashboard": {"INBOX_QUICK": 1_000},
     "embedded": {"EVENTS_QUICK": 120, "ALONE_QUICK": 20},
     "peers": {"QUICK": Sizes(backlog=200, live=100, seconds=0.4, warm_seconds=0.1)},
@@ -223,7 +232,9 @@ def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pyte
         assert set(found["figures"]) == FIGURES[name]
     elif name == "growth":
         assert {f"{what}_{size}_us" for what in ("add", "relay", "handle") for size in (0, 200)} <= set(found["figures"])
-    if name in SECTIONS and name not in ("worker", "kill"):  # these two ran with fewer kinds than their tables have
+    if name in ("footprint", "waiting", "rolling"):  # without the peers' rows
+        assert "\n| bothends | " in page._filled(SECTIONS[name], found)
+    elif name in SECTIONS and name not in ("worker", "kill"):  # these two ran with fewer kinds than their tables have
         assert page._filled(SECTIONS[name], found).count("\n") == SECTIONS[name].count("\n")
     for row in found["series"].get("points", []):
         assert len(row) == len(found["series"]["columns"])
@@ -265,6 +276,18 @@ def test_the_bare_insert_writes_the_row_that_add_writes() -> None:
         kinds["add"](connection)
         inserted, added = connection.execute("select to_jsonb(o) - array['seq', 'xid', 'id', 'time'] from bothends.outbox o")
     assert inserted == added
+
+
+def test_the_wire_counts_what_reaches_the_server(pg_database: str) -> None:
+    with wire(pg_database) as counted:
+        with psycopg.connect(counted.url) as first, psycopg.connect(counted.url, autocommit=True) as second:
+            first.execute("select %s", ["x" * 200_000])
+            first.commit()
+            for _ in range(3):
+                second.execute("select %s + 1", [1], prepare=True)
+        until(lambda: counted.connections == 0)
+    assert counted.statements == {"BEGIN": 1, "select $1": 1, "COMMIT": 1, "select $1 + 1": 3}
+    assert (counted.most, counted.opened) == (2, 2)
 
 
 def test_windows_have_equal_numbers_of_events() -> None:

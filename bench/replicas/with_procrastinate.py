@@ -1,0 +1,34 @@
+"""procrastinate: one worker with a task for each consumer, and a pool of up to eight. Verbs: install, add FIRST COUNT, work."""
+
+from __future__ import annotations
+
+import sys
+
+import procrastinate
+import uvloop
+
+from bench.replicas.shape import database, given, say_ready, wait_outside
+
+
+async def main(verb: str, first: int = 0, count: int = 0) -> None:
+    shape = given()
+    app = procrastinate.App(connector=procrastinate.PsycopgConnector(conninfo=database(), min_size=1, max_size=8))
+
+    async def run(consumer: int, id: int) -> None:
+        began = await wait_outside(consumer, id, shape.wait_s)
+        await app.connector.execute_query_async("insert into done values (%(c)s, %(id)s, %(at)s)", c=consumer, id=id, at=began)
+
+    tasks = [app.task(name=f"c{number}", queue=f"c{number}")(run) for number in range(shape.consumers)]
+    async with app.open_async():
+        if verb == "install":
+            await app.schema_manager.apply_schema_async()
+        elif verb == "add":
+            for number, task in enumerate(tasks):
+                await task.batch_defer_async(*({"consumer": number, "id": id} for id in range(first, first + count)))
+        else:
+            say_ready()
+            await app.run_worker_async(concurrency=shape.at_once, delete_jobs="always")
+
+
+if __name__ == "__main__":
+    uvloop.run(main(sys.argv[1], *map(int, sys.argv[2:])))
