@@ -113,7 +113,7 @@ class HeldSteps(ABC):
         return self.fenced(me, [Change(text, params)])
 
     def work(self, lanes: int) -> Steps[HeldWork]:
-        """Returns the held and delayed work of these lanes. Called four times a second, so it must be cheap."""
+        """Returns the held and delayed work of these lanes. Called up to four times a second, so it must be cheap."""
         # ORDER BY makes PostgreSQL use the small index, whatever its statistics say.
         found = yield self._texts.sql(
             f"select 0, cast(l.lane as float) from {{s}}.relay_lanes l where {_of_lanes('l')} and "
