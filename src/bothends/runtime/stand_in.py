@@ -73,7 +73,7 @@ class StandIn:
 
         connection: Connection | None = None
         has_warned = False
-        while self._renews:
+        while self._is_wanted():
             next_at = time.monotonic() + database.lease_s / 4
             try:
                 store = _prepare(database)
@@ -81,7 +81,7 @@ class StandIn:
                 run(renew_all(store, database.worker, database.lease_s), connection)
             except Exception as error:
                 # On SQLite the handler's transaction may hold the file. Then nobody can take a lease either.
-                if self._renews and not has_warned and fault_of(error) is not StoreFault.CONTENTION:
+                if self._is_wanted() and not has_warned and fault_of(error) is not StoreFault.CONTENTION:
                     has_warned = True
                     self._warn(error)
                 if connection is not None:
@@ -91,6 +91,9 @@ class StandIn:
                 self._changed.wait_for(lambda: not self._renews, next_at - time.monotonic())
         if connection is not None:
             connection.close()
+
+    def _is_wanted(self) -> bool:
+        return self._renews
 
     def _connect(self, store: Store, lease_s: float) -> Connection:
         from bothends.stores.guard import guard_of
