@@ -181,7 +181,8 @@ def test_a_notification_during_a_read_is_not_missed(process: Process, monkeypatc
     assert values(records.read(*asked)) == [b"0"]
 
 
-def test_a_topic_without_its_table_stops_no_other(pg_database: str, sent: list[str]) -> None:
+def test_a_topic_without_its_table_stops_no_other(pg_database: str, sent: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.brokers.database_readers._MOST", 1)
     with Process(prepared(pg_database), pg_database, sent) as process:
         with closing(open_broker(f"{pg_database}?retention_days=0")) as endless:
             endless.create_topic("broken", 1)
@@ -190,6 +191,7 @@ def test_a_topic_without_its_table_stops_no_other(pg_database: str, sent: list[s
         process.settle()
         sql(pg_database, f"drop table {tables_of(pg_database, 'broken')[0]}")
         process.beats(3)
+        assert set(process.beats(2)) <= {"renewal", "look", "owners", "read"}, "no connection is opened again"
         seen = process.seen(healthy)
         publish(process.broker, numbered(topic, 0, 1))
         process.until(lambda: healthy.records and process.seen(healthy) > seen)
@@ -360,9 +362,14 @@ def test_a_member_rests_until_it_is_needed(process: Process, cause: str) -> None
     subscription: Any = reader.subscription
     process.settle()
 
+    def is_needed() -> bool:
+        if threading.current_thread().name == "bothends-alarm":
+            asked.set()
+        return needed.is_set()
+
     def rests() -> bool:
         reader.poll(timeout_s=0.0)
-        return bool(subscription.rest(LONG_S, lambda: asked.set() or needed.is_set()) and asked.is_set())
+        return bool(subscription.rest(LONG_S, is_needed) and asked.is_set())
 
     with ThreadPoolExecutor(1) as pool:
         resting = pool.submit(until, rests)

@@ -110,9 +110,9 @@ class LogSubscription(OffsetSubscription):
 
     def rest(self, most_s: float, is_needed: Callable[[], bool]) -> bool:
         """Sleeps after an empty poll, until the next one may have something to do, or ``is_needed`` is true. Another thread
-        asks that ten times a second. Returns False at once if this member cannot rest."""
+        asks that ten times a second. Returns False at once if this member cannot rest, or is needed."""
         seat, version = self._groups, self._caught_up_at
-        if self._wake is None or version is None or not isinstance(seat, Seat) or self._due(self._offsets):
+        if self._wake is None or version is None or not isinstance(seat, Seat) or self._due(self._offsets) or is_needed():
             return False
         self._caught_up_at = None
         with seat.resting(self._assignment, is_needed, self._wake):

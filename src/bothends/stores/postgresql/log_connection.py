@@ -8,15 +8,17 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import psycopg
-from psycopg.pq import ExecStatus, Format
+from psycopg.pq import DiagnosticField, ExecStatus, Format
 
 from bothends.config.urls import parts_of
 from bothends.stores.connection import is_pooled
 from bothends.stores.postgresql.connection import UNANSWERED, as_text, connect, result_of
 
-__all__ = ["Binary", "LogConnection", "Value"]
+__all__ = ["OF_A_TOPIC", "Binary", "LogConnection", "Value"]
 
 _CONNECT_S = 3
+OF_A_TOPIC = ("BE001", "BE002")
+"""The topic is missing, or its table is."""
 
 
 class Binary(NamedTuple):
@@ -34,7 +36,8 @@ def _is_about_standby(notice: psycopg.errors.Diagnostic) -> bool:
 
 
 class LogConnection:
-    """Raises the driver's errors, after which it must be closed. Prepares no statement, so that it works behind a pooler."""
+    """Raises the driver's errors, after which it must be closed, unless they are ``OF_A_TOPIC``. Prepares no statement, so that
+    it works behind a pooler."""
 
     def __init__(self, url: str) -> None:
         if "connect_timeout" not in (query := parts_of(url)[3]):
@@ -73,14 +76,17 @@ class LogConnection:
     def _answer(self, timeout_s: float) -> list[Any]:
         pgconn, deadline = self._pgconn, time.monotonic() + timeout_s
         rows: list[Any] = []
+        refusal = None
         while True:
             while (sending := pgconn.flush()) or pgconn.is_busy():
                 if not self._ready(deadline - time.monotonic(), sending=bool(sending)):
                     raise psycopg.OperationalError(f"no answer within {timeout_s:.1f} s")
                 pgconn.consume_input()
             if (result := pgconn.get_result()) is None:
-                return rows
-            if result.status != ExecStatus.COMMAND_OK:
+                return rows if refusal is None else list(result_of(self._driver, refusal).rows)
+            if (result.error_field(DiagnosticField.SQLSTATE) or b"").decode() in OF_A_TOPIC:
+                refusal = result  # it is raised when the server is ready for the next statement
+            elif result.status != ExecStatus.COMMAND_OK:
                 rows = list(result_of(self._driver, result).rows)
 
     def _ready(self, timeout_s: float, *, sending: bool = False) -> bool:

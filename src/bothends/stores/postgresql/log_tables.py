@@ -15,7 +15,7 @@ from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.stores.faults import fault_of, is_refusal, sqlstate_of
 from bothends.stores.log_tables import LEAP_MIN, Appended, LogPage, LogRow, TopicEnds, TopicUnusable
 from bothends.stores.postgresql.dialect import texts
-from bothends.stores.postgresql.log_connection import Binary, LogConnection, Value
+from bothends.stores.postgresql.log_connection import OF_A_TOPIC, Binary, LogConnection, Value
 
 __all__ = ["FORMAT", "PostgresqlLogTables"]
 
@@ -115,7 +115,8 @@ class PostgresqlLogTables:
 
     @contextmanager
     def _connected(self) -> Iterator[LogConnection]:
-        """Closes the connection after any error: an answer may be outstanding, or another server be the primary by now."""
+        """Closes the connection after an error: an answer may be outstanding, or another server be the primary by now. One
+        topic's trouble does not cost the readers of others their connection."""
         try:
             # A listener gets the error, since it may have missed notifications.
             if self._connection is not None and not self.listens and self._connection.was_cut():
@@ -124,14 +125,15 @@ class PostgresqlLogTables:
                 self._connection = LogConnection(self._url)
             yield self._connection
         except BaseException as error:
-            self.close()
+            if sqlstate_of(error) not in OF_A_TOPIC:
+                self.close()
             if isinstance(error, StoreUnavailable) or fault_of(error) is not None:
                 raise self._explained(error) from error
             raise
 
     def _explained(self, error: Any) -> PublishError:
         code, said = sqlstate_of(error) or "", str(error).partition("\n")[0]
-        if code in ("BE001", "BE002"):
+        if code in OF_A_TOPIC:
             topic = error.diag.message_detail
             reason, act = (
                 ("unknown_topic", "create it")
