@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from bothends.core import lending
 from bothends.errors import Blame
 from bothends.relay.fetching import Blocked
 from bothends.relay.lease import RelayLease
@@ -23,7 +24,7 @@ from bothends.worker.dispatcher import Dispatcher
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
 from tests.models.grounds import Ground
 
-__all__ = ["OF_HISTORIES", "OF_RELAYS", "OF_RESENDS", "OF_WORKERS"]
+__all__ = ["OF_HISTORIES", "OF_LOANS", "OF_RELAYS", "OF_RESENDS", "OF_WORKERS"]
 
 
 def _never(plain: Any) -> Any:
@@ -43,6 +44,16 @@ def _without(trigger: str) -> Any:
         return connect
 
     return replace
+
+
+def _kept(plain: Any) -> Any:
+    """A loan that has ended can be given back."""
+
+    def write_off(self: Any, loan: Any, now_s: float) -> None:
+        plain(self, loan, now_s)
+        loan.state = lending.State.LENT
+
+    return write_off
 
 
 def _charging_anybody(plain: Any) -> Any:
@@ -130,6 +141,12 @@ OF_RESENDS = [
         lambda plain: lambda self, event, place: islice(plain(self, event, place), 1),
     ),
     Mutant("a manifest is not added to the outbox", Lister, "_add", lambda plain: lambda self, topic: None),
+]
+
+OF_LOANS = [
+    Mutant("a lost connection is lent again", lending.Lending, "write_off", _kept),
+    Mutant("no consumer gets an extra connection", lending, "STARVED_S", lambda plain: 1e9),
+    Mutant("surplus connections stay", lending, "IDLE_S", lambda plain: 1e9),
 ]
 
 OF_WORKERS = [

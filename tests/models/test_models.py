@@ -7,6 +7,7 @@ from hypothesis.stateful import run_state_machine_as_test
 from tests.conftest import fresh_database
 from tests.models.grounds import PostgresqlGround
 from tests.models.in_flight import Threads
+from tests.models.lending import Loans
 from tests.models.relays import Relays, RelaysOnPostgresql
 from tests.models.resends import Resends
 from tests.models.running import settings_for
@@ -15,6 +16,10 @@ from tests.models.workers import Workers
 
 def test_each_message_in_flight_has_one_thread() -> None:
     run_state_machine_as_test(Threads, settings=settings_for(100))
+
+
+def test_each_connection_has_one_borrower_and_none_starves() -> None:
+    run_state_machine_as_test(Loans, settings=settings_for(100))
 
 
 def test_several_relays_keep_the_promises() -> None:

@@ -11,7 +11,8 @@ import pytest
 from hypothesis.stateful import run_state_machine_as_test
 
 from tests.explorer.mutants import Mutant
-from tests.models.mutants import OF_RELAYS, OF_RESENDS, OF_WORKERS
+from tests.models.lending import Loans
+from tests.models.mutants import OF_LOANS, OF_RELAYS, OF_RESENDS, OF_WORKERS
 from tests.models.relays import Relays
 from tests.models.resends import Resends
 from tests.models.running import settings_for
@@ -22,7 +23,7 @@ from tests.models.workers import Workers
     ("machine", "mutant"),
     [
         (machine, mutant)
-        for machine, some in ((Relays, OF_RELAYS), (Resends, OF_RESENDS), (Workers, OF_WORKERS))
+        for machine, some in ((Relays, OF_RELAYS), (Resends, OF_RESENDS), (Workers, OF_WORKERS), (Loans, OF_LOANS))
         for mutant in some
     ],
     ids=lambda value: str(value) if isinstance(value, Mutant) else value.__name__,

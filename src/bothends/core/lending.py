@@ -1,0 +1,276 @@
+"""Decides which handler gets which of a process's connections. This is a pure state machine: it has no lock, reads no clock and
+never waits.
+
+    ask ─▶ waiting ─▶ lent ─▶ give_back ─▶ idle ─▶ lent again, or closed
+                       └────▶ write_off: the borrower has closed it, or was abandoned with it
+
+A loan may come without a connection, and its borrower then opens one. Connections of all kinds (for plain functions, for
+coroutines, for an ORM) share one count, so an idle one is closed to make room for another kind.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections import deque
+from collections.abc import Hashable, Iterator
+from dataclasses import dataclass, field
+from typing import Generic, NamedTuple, TypeVar
+
+from bothends.core.backoff import Backoff
+
+__all__ = ["IDLE_S", "OTHER_CONNECTIONS", "SHARED", "STARVED_S", "Budget", "Lending", "Loan", "Need", "State", "budget"]
+
+L = TypeVar("L")
+
+SHARED = 8
+"""Connections that the handlers of a process share, unless the setting ``connections`` gives another number."""
+OTHER_CONNECTIONS = 10
+"""Most connections of a worker process with a relay, besides those of its handlers."""
+STARVED_S = 1.0
+"""Seconds in which no shared connection has come back, after which a consumer that holds none gets an extra one."""
+IDLE_S = 30.0
+"""Seconds after which an idle connection is closed, unless it is the last of its kind."""
+_HELD_S, _SWAP_S = 0.25, 0.375
+"""Seconds by which a consumer's turn is put off: for each connection that it holds, and if one would have to be opened for it
+while one of another kind is idle. So the kinds do not take turns at closing each other's connections."""
+_REFUSED_AGAIN = Backoff(1.0, 60.0)
+
+
+class Budget(NamedTuple):
+    """Limits the loans. ``shared`` are given at once, up to ``with_extras`` to consumers that would starve, and ``most``
+    together with those of ``Need.OWN``."""
+
+    shared: int
+    with_extras: float
+    most: float
+
+
+def budget(setting: int | None, limit: float) -> Budget:
+    """Returns the budget for the setting ``connections``. Without one, it leaves room below ``limit``, the connections that
+    the role may have: half of them, unless ``concurrency`` asks for more."""
+    if setting is not None:
+        return Budget(setting, setting, setting)
+    most = max(1, limit - OTHER_CONNECTIONS)
+    half = most if math.isinf(most) else max(1, most // 2)
+    return Budget(int(min(SHARED, half)), half, most)
+
+
+class Need(enum.IntEnum):
+    """Says what a loan is for. A consumer's loans are given in this order."""
+
+    OWN = 0
+    """A transaction of a consumer whose ``concurrency`` was given. It does not count among the shared loans."""
+    FINISH = 1
+    """Work whose handler has begun."""
+    BEGIN = 2
+
+
+class State(enum.Enum):
+    WAITING = "waiting"
+    LENT = "lent"
+    OVER = "over"
+
+
+@dataclass(eq=False, slots=True)
+class Loan(Generic[L]):
+    """Only ``Lending`` changes this."""
+
+    consumer: Hashable
+    kind: Hashable
+    need: Need
+    asked_s: float
+    state: State = State.WAITING
+    connection: L | None = None
+    """None if the borrower must open one."""
+    idle_s: float = 0.0
+    """For how long the connection was idle before this loan."""
+
+
+@dataclass(eq=False, slots=True)
+class _Account(Generic[L]):
+    """The loans of one consumer that has any."""
+
+    waiting: tuple[deque[Loan[L]], ...] = field(default_factory=lambda: (deque(), deque(), deque()))
+    """By ``Need``."""
+    holds: int = 0
+    served_s: float = -math.inf
+
+
+class _Idle(NamedTuple, Generic[L]):
+    connection: L
+    kind: Hashable
+    since_s: float
+
+
+class Lending(Generic[L]):
+    """After each call the caller must wake the borrowers of ``granted``, close ``closing``, and empty both. Times are seconds
+    of one monotonic clock."""
+
+    def __init__(self, limits: Budget) -> None:
+        self.budget = limits
+        self.granted: list[Loan[L]] = []
+        self.closing: list[L] = []
+        self._accounts: dict[Hashable, _Account[L]] = {}
+        self._waiting = 0
+        self._lent: set[Loan[L]] = set()
+        self._shared = 0
+        """How many of ``_lent`` are shared ones."""
+        self._idle: list[_Idle[L]] = []
+        """The oldest comes first."""
+        self._moved_s = -math.inf
+        """When a shared loan last began or ended."""
+        self.ceiling = math.inf
+        """Most connections since the server has refused one, until ``_ceiling_until_s``."""
+        self._ceiling_until_s = 0.0
+        self._refusals = 0
+
+    def __len__(self) -> int:
+        """Returns the number of connections that are open, or being opened."""
+        return len(self._lent) + len(self._idle)
+
+    def connections(self) -> list[L]:
+        return [one.connection for one in self._idle] + [loan.connection for loan in self._lent if loan.connection is not None]
+
+    def longest_waits(self, now_s: float) -> dict[Hashable, float]:
+        """Returns for each consumer that waits the seconds for which its oldest request has."""
+        return {
+            consumer: now_s - min(loans[0].asked_s for loans in account.waiting if loans)
+            for consumer, account in self._accounts.items()
+            if any(account.waiting)
+        }
+
+    # Borrowers
+
+    def ask(self, consumer: Hashable, kind: Hashable, need: Need, now_s: float) -> Loan[L]:
+        loan = Loan[L](consumer, kind, need, now_s)
+        self._queue(loan).append(loan)
+        self._grant(now_s)
+        return loan
+
+    def opened(self, loan: Loan[L], connection: L, now_s: float) -> None:
+        """Notes the connection that the borrower has opened."""
+        loan.connection = connection
+        if math.isinf(self.ceiling) and now_s > self._ceiling_until_s + _REFUSED_AGAIN.after(self._refusals):
+            self._refusals = 0
+        self._grant(now_s)
+
+    def refused(self, loan: Loan[L], now_s: float) -> bool:
+        """Notes that the borrower could not open a connection. Returns True if the loan waits again, because others are open.
+        One of them is then given up for a while, so that other clients can connect. If none is, that is an outage."""
+        count = len(self.connections())
+        if loan.state is not State.LENT or not count:
+            self.write_off(loan, now_s)
+            return False
+        if math.isinf(self.ceiling):
+            self._refusals += 1
+            self._ceiling_until_s = now_s + _REFUSED_AGAIN.after(self._refusals)
+        self.ceiling = min(self.ceiling, max(1, count - 1))
+        self._end(loan, now_s)
+        loan.state = State.WAITING
+        self._queue(loan).appendleft(loan)
+        self._grant(now_s)
+        return True
+
+    def give_back(self, loan: Loan[L], now_s: float) -> None:
+        """Ends a loan, or its wait. Its connection must be as it was lent. May be repeated."""
+        if loan.state is State.LENT and loan.connection is not None:
+            self._idle.append(_Idle(loan.connection, loan.kind, now_s))
+        self.write_off(loan, now_s)
+
+    def write_off(self, loan: Loan[L], now_s: float) -> None:
+        """Ends a loan, or its wait. Its connection is never lent again, and its borrower closes it. May be repeated."""
+        if loan.state is not State.OVER:
+            self._end(loan, now_s)
+            if not self:  # it was an outage, or the limit is not reached any longer
+                self.ceiling, self._refusals = math.inf, 0
+            self._grant(now_s)
+
+    # The host
+
+    def tick(self, now_s: float) -> None:
+        """Closes connections that have been idle for long, and gives extra ones. Must be called about once a second."""
+        if now_s >= self._ceiling_until_s:
+            self.ceiling = math.inf
+        self._grant(now_s)
+        last = {one.kind: one for one in self._idle}
+        for one in [one for one in self._idle if now_s - one.since_s >= IDLE_S and last[one.kind] is not one]:
+            self._close(one)
+
+    def close_idle(self) -> None:
+        while self._idle:
+            self._close(self._idle[0])
+
+    # Granting
+
+    def _queue(self, loan: Loan[L]) -> deque[Loan[L]]:
+        """Counts the loan as waiting, and returns the queue to which it must be added."""
+        self._waiting += 1
+        if (account := self._accounts.get(loan.consumer)) is None:
+            account = self._accounts[loan.consumer] = _Account()
+        return account.waiting[loan.need]
+
+    def _end(self, loan: Loan[L], now_s: float) -> None:
+        account = self._accounts[loan.consumer]
+        if loan.state is State.WAITING:
+            account.waiting[loan.need].remove(loan)
+            self._waiting -= 1
+        else:
+            self._lent.remove(loan)
+            account.holds -= 1
+            if loan.need is not Need.OWN:
+                self._shared, self._moved_s = self._shared - 1, now_s
+        loan.state = State.OVER
+        if not account.holds and not any(account.waiting):
+            del self._accounts[loan.consumer]
+
+    def _grant(self, now_s: float) -> None:
+        most = min(self.budget.most, self.ceiling)
+        while self._waiting and len(self._lent) < most:
+            if (best := min(self._candidates(now_s), key=_turn_of, default=None)) is None:
+                break
+            self._lend(best[1], most, now_s)
+        while self._idle and len(self) > most:
+            self._close(self._idle[0])
+
+    def _candidates(self, now_s: float) -> Iterator[tuple[float, Loan[L]]]:
+        """Yields each consumer's next loan, if the budget allows it, with the time of its turn."""
+        idle_kinds = {one.kind for one in self._idle}
+        for account in self._accounts.values():
+            own, finishing, beginning = account.waiting
+            if not (loans := own or finishing or beginning):
+                continue
+            loan = loans[0]
+            if loan.need is not Need.OWN and self._shared >= self.budget.shared:
+                is_starved = now_s - max(self._moved_s, loan.asked_s) >= STARVED_S
+                if account.holds or self._shared >= self.budget.with_extras or not (is_starved or loan.kind in idle_kinds):
+                    continue
+            swaps = bool(idle_kinds) and loan.kind not in idle_kinds
+            yield max(loan.asked_s, account.served_s) + account.holds * _HELD_S + swaps * _SWAP_S, loan
+
+    def _lend(self, loan: Loan[L], most: float, now_s: float) -> None:
+        account = self._accounts[loan.consumer]
+        account.waiting[loan.need].popleft()
+        self._waiting -= 1
+        if (idle := next((one for one in reversed(self._idle) if one.kind == loan.kind), None)) is not None:
+            self._forget(idle)  # the newest, so that the others can grow old
+            loan.connection, loan.idle_s = idle.connection, now_s - idle.since_s
+        elif self._idle and len(self) >= min(most, self.budget.shared + len(self._lent) - self._shared):
+            self._close(self._idle[0])
+        loan.state = State.LENT
+        self._lent.add(loan)
+        account.holds, account.served_s = account.holds + 1, now_s
+        if loan.need is not Need.OWN:
+            self._shared, self._moved_s = self._shared + 1, now_s
+        self.granted.append(loan)
+
+    def _forget(self, idle: _Idle[L]) -> None:
+        self._idle = [one for one in self._idle if one is not idle]
+
+    def _close(self, idle: _Idle[L]) -> None:
+        self._forget(idle)
+        self.closing.append(idle.connection)
+
+
+def _turn_of(candidate: tuple[float, object]) -> float:
+    return candidate[0]
