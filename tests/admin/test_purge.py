@@ -81,13 +81,13 @@ def test_the_window_is_counted_from_activity_before_the_grace_period(shelf: Shel
 
 @pytest.mark.usefixtures("patient")
 def test_several_purge_at_once(shelf: Shelf, store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    batches, plain = [], module.in_transaction
+    batches, plain = [], module._batch
 
     def counted(*arguments: object) -> int:
         batches.append(count := plain(*arguments))
         return count
 
-    monkeypatch.setattr(module, "in_transaction", counted)
+    monkeypatch.setattr(module, "_batch", counted)
     fill(shelf, 6000, age_s=8 * DAY_S)
     fill(shelf, 1, age_s=400, prefix="busy")
     consumer, results, errors = shelf.consumer(), [], []
@@ -117,13 +117,13 @@ def test_several_purge_at_once(shelf: Shelf, store: Store, monkeypatch: pytest.M
 def test_batches_grow_while_they_are_quick_and_shrink_when_they_are_slow(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
     fill(shelf, 1500, age_s=8 * DAY_S)
     fill(shelf, 1, age_s=400, prefix="busy")
-    batches, plain = [], module.in_transaction
+    batches, plain = [], module._batch
 
     def counted(*arguments: object) -> int:
         batches.append(count := plain(*arguments))
         return count
 
-    monkeypatch.setattr(module, "in_transaction", counted)
+    monkeypatch.setattr(module, "_batch", counted)
     monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: 0.5 * max(0, len(batches) - 1)))
     assert purge(shelf, DAY_S).longest_s == 0.5
     assert batches[:5] == [200, 400, 200, 100, 50]

@@ -27,7 +27,7 @@ from bothends.stores import Store
 from bothends.stores.common import inbox
 from bothends.stores.sqlite import connection as sqlite_connection
 from bothends.stores.steps import Result, Sql
-from bothends.worker import database_clock, handler_thread, isolation, maintenance, monitor
+from bothends.worker import chores, database_clock, handler_thread, host_connections, isolation, monitor, pulse
 from bothends.worker import worker as member
 
 BUSY_S = 5.0
@@ -183,7 +183,9 @@ class Simulation:
             (time, "thread_time", lambda: self._computing * self.clock.passed_s),
             (sqlite_connection, "BUSY_TIMEOUT_MS", 0),  # ``SimulatedConnection`` waits
             (handler_thread, "threading", Threading),
-            (maintenance, "threading", Threading),
+            (chores, "threading", Threading),
+            (pulse, "threading", Threading),
+            (host_connections, "threading", Threading),
             (isolation, "threading", Threading),
             (monitor, "threading", Threading),
             (database_clock.DatabaseClock, "start", lambda *_: None),  # no database here ends a transaction for its silence

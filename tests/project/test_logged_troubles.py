@@ -59,6 +59,7 @@ PASSING = {
     "child_killed",
     "database_restored",
     "failures_repeated",
+    "fewer_connections",
     "frozen_worker_ended",
     "handler_holds_sqlite",
     "handler_still_running",

@@ -2,7 +2,8 @@
 
 A thread of the product is named ``bothends-*`` or runs an event loop; those that tests and handlers start are not watched.
 ``cancel`` is meant for other threads, and SQLite's ``cut`` is the driver's own method. Child processes are not watched.
-Nor are the dashboard's threads: a pool lends each connection to one request at a time.
+Nor are the dashboard's threads: a pool lends each connection to one request at a time. A host's connection belongs to
+the thread that has taken it last, until the last borrower closes it.
 
 The attributes through which a connection reaches its driver are checked, so tracebacks get no further frame.
 """
@@ -22,6 +23,9 @@ _CLASSES = {
     "bothends.stores.sqlite.connection": ("SqliteConnection", "SqliteAsyncConnection"),
     "bothends.stores.postgresql.connection": ("PostgresqlConnection", "PostgresqlAsyncConnection"),
 }
+_HOST = "bothends.worker.host_connections"
+_LENDERS = ("HostConnections.leave", "GroupsConnection.run", "GroupsConnection.close")
+"""These use a connection under a lock."""
 _ATTRIBUTES = ("driver", "_executor", "_cursor", "_closed")
 _TOLD_MAX = 3
 
@@ -47,7 +51,9 @@ def _owned(name: str) -> property:
         owner = fields["_opened_by"]
         if owner is not None and owner is not threading.current_thread() and (user := _of_the_product()):
             caller = sys._getframe(1)
-            if caller.f_code.co_name != "cancel" and len(violations) < _TOLD_MAX:
+            lent = any(frame.f_code.co_qualname in _LENDERS for frame, _ in traceback.walk_stack(caller))
+            is_allowed = lent or caller.f_code.co_name == "cancel"
+            if not is_allowed and len(violations) < _TOLD_MAX:
                 violations.append(
                     f"the thread {user.name!r} used a {type(connection).__name__} of the thread {owner.name!r}:\n"
                     + "".join(traceback.format_stack(caller, limit=8))
@@ -57,8 +63,21 @@ def _owned(name: str) -> property:
     return property(read, write)
 
 
+def _follow_turns(lender: Any) -> None:
+    take = lender.take
+
+    def taking(*arguments: Any) -> Any:
+        link = take(*arguments)
+        vars(link.connection)["_opened_by"] = _of_the_product()
+        return link
+
+    lender.take = taking
+
+
 def _watch(module: ModuleType) -> None:
-    for kind in _CLASSES[module.__name__]:
+    if module.__name__ == _HOST:
+        _follow_turns(module.HostConnections)
+    for kind in _CLASSES.get(module.__name__, ()):
         for name in _ATTRIBUTES:
             setattr(getattr(module, kind), name, _owned(name))
 
@@ -68,7 +87,7 @@ class _WhenImported:
 
     @staticmethod
     def find_spec(name: str, path: Any, target: Any = None) -> ModuleSpec | None:
-        spec: Any = PathFinder.find_spec(name, path) if name in _CLASSES else None
+        spec: Any = PathFinder.find_spec(name, path) if name in _CLASSES or name == _HOST else None
         if spec is not None:
             execute = spec.loader.exec_module
             spec.loader.exec_module = lambda module: (execute(module), _watch(module))
@@ -77,7 +96,7 @@ class _WhenImported:
 
 def pytest_configure() -> None:
     sys.meta_path.insert(0, _WhenImported)
-    for name in _CLASSES.keys() & sys.modules.keys():
+    for name in {*_CLASSES, _HOST} & sys.modules.keys():
         _watch(sys.modules[name])
 
 

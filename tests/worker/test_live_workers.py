@@ -91,7 +91,7 @@ def test_two_applications_that_share_a_consumer_are_told(desk: Desk, broker: Bro
         until(lambda: len(applications()) == 1)
         [orders] = applications()
         with working(desk.declare(handler_of(ORDERS, "/next/app.py")), broker) as second:
-            until(lambda: bool(second._maintenance._applications))
+            until(lambda: bool(second._maintenance.applications))
             assert health.of_consumer(status_of(desk)) == []
             assert not told()
             with working(desk.declare(handler_of(ORDERS.replace("reserve", "mail"))), broker):

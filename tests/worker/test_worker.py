@@ -395,7 +395,7 @@ def test_a_restart_does_not_let_a_paused_consumer_take_its_backlog(
     desk.sql(f"update {desk.table('consumers')} set paused = true where id = :id returning id", id=desk.config.number)
     publish(broker, desk, [("1", "a")])
     if not reports:
-        monkeypatch.setattr("bothends.worker.maintenance.Maintenance._report", lambda *_, **__: None)
+        monkeypatch.setattr("bothends.worker.maintenance.Maintenance.hear", lambda *_, **__: None)
     with working(desk, broker) as worker:
         until(lambda: bool(assigned(worker)))
         turn = worker.turns

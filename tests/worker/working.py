@@ -110,7 +110,7 @@ class Run:
         self.ask_to_stop()
         join(self._thread)
         if maintenance := getattr(self.worker, "_maintenance", None):  # the worker waits only a second for it
-            join(maintenance._thread)
+            assert self.worker.host.dismiss(maintenance, HANG_S)
         if self.error is not None:
             raise self.error
 

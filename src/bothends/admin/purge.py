@@ -15,7 +15,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from typing import Any, get_args
 
 from bothends.admin.audit import in_transaction
@@ -29,6 +29,7 @@ from bothends.stores.carried_over import note_row
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import Seen, by_name, recorded, seen_row
 from bothends.stores.contract import AdminSteps
+from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Steps, run
 from bothends.stores.verifying import unsettled_s
 
@@ -36,12 +37,14 @@ __all__ = [
     "Purged",
     "inbox_cutoff_s",
     "keep_of",
+    "keeps_of",
     "note_purgeable",
     "purge",
     "purge_forgotten",
     "purge_given_ids",
     "purge_history",
     "purge_inbox",
+    "with_old_rows",
 ]
 
 _BATCH_FIRST, _BATCH_MIN, _BATCH_MAX = 200, 20, 2_000
@@ -148,12 +151,37 @@ def keep_of(consumer: Consumer, broker: Broker | None) -> float | None:
 
     Raises ConfigError for a declared retention that is too short, and PublishError if the broker does not answer.
     """
-    if consumer.inbox_keep == "forever":
-        return None
-    if broker is None and consumer.topics:
-        return None
-    windows = [] if broker is None else [broker.window(topic) for topic in consumer.topics]
-    return inbox_keep_s(consumer.name, consumer.inbox_keep, windows, consumer.retry)
+    return keeps_of([consumer], broker)[0]
+
+
+def keeps_of(consumers: Sequence[Consumer], broker: Broker | None) -> list[float | None]:
+    """Returns ``keep_of`` of each, and asks the broker once for each topic."""
+    window = None if broker is None else cache(broker.window)
+    return [
+        None
+        if one.inbox_keep == "forever" or (window is None and one.topics)
+        else inbox_keep_s(one.name, one.inbox_keep, [window(topic) for topic in one.topics] if window else [], one.retry)
+        for one in consumers
+    ]
+
+
+def with_old_rows(admin: AdminSteps, keeps: Mapping[str, float | None], grace_s: float) -> Steps[dict[str, float | None]]:
+    """Alone. Returns ``keeps`` without the consumers of which ``purge`` would remove nothing. One statement serves all."""
+    processed = "from {s}.inbox i where i.consumer = c.id and i.state = 'p'"
+    found = yield admin.sql(
+        f"select c.name, (select {{age:i.changed_at}} {processed} order by i.changed_at limit 1), "
+        f"(select {{age:i.changed_at}} {processed} and i.changed_at < {{ago:grace_s}} order by i.changed_at desc limit 1), "
+        "(select 1 from {s}.dropped d where d.consumer = c.id order by d.at limit 1) "
+        "from {s}.consumers c where c.name {text:names}",
+        names=admin.values(keeps),
+        grace_s=grace_s,
+    )
+    young = {
+        name
+        for name, oldest_s, last_s, has_dropped in found.rows
+        if not has_dropped and (last_s is None or (keep_s := keeps[name]) is None or oldest_s < last_s + keep_s)
+    }
+    return {name: keep_s for name, keep_s in keeps.items() if name not in young}
 
 
 def purge(
@@ -175,8 +203,10 @@ def purge(
             purge_inbox(
                 connection, admin, row.id, name, keep_s, grace_s=settings.purge_grace_s, purged=purged, keep_going=keep_going
             )
-            _batches(connection, "dropped events", purged, keep_going, partial(_delete, admin, _DROPPED, consumer=row.id))
-    _batches(connection, "expired inbox rows", purged, keep_going, partial(_delete, admin, _EXPIRED))
+            _batches(
+                connection, admin, "dropped events", purged, keep_going, partial(_delete, admin, _DROPPED, consumer=row.id)
+            )
+    _batches(connection, admin, "expired inbox rows", purged, keep_going, partial(_delete, admin, _EXPIRED))
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)
     purged.rows["outbox tables"] += sum(name.startswith("outbox") for name in run(admin.free_outbox(), connection))
     stored = in_transaction(connection, partial(record, admin, retentions))
@@ -186,7 +216,7 @@ def purge(
     same_source = [one for one in every if one.source == own.source]
 
     def remove(what: str, text: str, keep_s: float, **whose: Any) -> None:
-        _batches(connection, what, purged, keep_going, partial(_delete, admin, text, keep_s=keep_s, **whose))
+        _batches(connection, admin, what, purged, keep_going, partial(_delete, admin, text, keep_s=keep_s, **whose))
 
     for source, sharing in [(own.source, same_source), *([(None, every)] if all_told else [])]:
         purge_given_ids(
@@ -235,7 +265,7 @@ def purge_inbox(
     def batch(limit: int) -> Steps[int]:  # the age grows, so that a long purge does not pass the time that it has noted
         return _delete(admin, _INBOX, limit, consumer=consumer, cutoff_s=cutoff_s + time.monotonic() - began)
 
-    _batches(connection, f"inbox {name}", purged, keep_going, batch)
+    _batches(connection, admin, f"inbox {name}", purged, keep_going, batch)
 
 
 def note_purgeable(admin: AdminSteps, consumer: int, keep_s: float) -> Steps[None]:
@@ -271,7 +301,7 @@ def purge_kept(connection: Connection, admin: AdminSteps, *, purged: Purged, kee
         return limit if count == most else 0
 
     for source, keep in run(kept.keeps(admin), connection).items():
-        _batches(connection, "", Purged(), keep_going, partial(pages, source, keep.seconds))
+        _batches(connection, admin, "", Purged(), keep_going, partial(pages, source, keep.seconds))
 
 
 def purge_history(
@@ -288,7 +318,9 @@ def purge_history(
     purge_forgotten(connection, admin, purged=purged, keep_going=keep_going)
     aged = {"dead letters": _LETTERS, "effects": _EFFECTS, "requests": _REQUESTS, "audit": _AUDIT, "redrive jobs": _JOBS}
     for what, text in (({} if keep_s is None else aged) | {"trends": _TRENDS, "holds": _HOLDS}).items():
-        _batches(connection, what, purged, keep_going, partial(_delete, admin, text, keep_s=keep_s, service=None, source=None))
+        _batches(
+            connection, admin, what, purged, keep_going, partial(_delete, admin, text, keep_s=keep_s, service=None, source=None)
+        )
 
 
 def purge_forgotten(
@@ -305,7 +337,9 @@ def purge_forgotten(
                 f"delete from {{s}}.{table} where (0, {key}) in "
                 f"(select 0, {key} from {{s}}.{table} where consumer = :consumer limit :limit)"
             )
-            _batches(connection, table.replace("_", " "), purged, keep_going, partial(_delete, admin, text, consumer=one.id))
+            _batches(
+                connection, admin, table.replace("_", " "), purged, keep_going, partial(_delete, admin, text, consumer=one.id)
+            )
         if keep_going():
             text = "delete from {s}.meta where name like :rows"
             for rows in (
@@ -328,16 +362,23 @@ def purge_given_ids(
     keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes ids that callers gave for ``source`` (None: any) more than ``keep_s`` ago. They may then be used again."""
-    _batches(connection, "given ids", purged, keep_going, partial(_delete, admin, _GIVEN_IDS, keep_s=keep_s, source=source))
+    _batches(
+        connection, admin, "given ids", purged, keep_going, partial(_delete, admin, _GIVEN_IDS, keep_s=keep_s, source=source)
+    )
 
 
 def _batches(
-    connection: Connection, what: str, purged: Purged, keep_going: Callable[[], bool], make: Callable[[int], Steps[int]]
+    connection: Connection,
+    admin: AdminSteps,
+    what: str,
+    purged: Purged,
+    keep_going: Callable[[], bool],
+    make: Callable[[int], Steps[int]],
 ) -> None:
     limit = _BATCH_FIRST
     while keep_going():
         began = time.monotonic()
-        count = in_transaction(connection, partial(make, limit))
+        count = _batch(connection, admin, partial(make, limit))
         took_s = time.monotonic() - began
         purged.rows[what] += count
         purged.longest_s = max(purged.longest_s, took_s)
@@ -347,6 +388,17 @@ def _batches(
             limit = max(_BATCH_MIN, limit // 2)
         elif took_s < _QUICK_S:
             limit = min(_BATCH_MAX, limit * 2)
+
+
+def _batch(connection: Connection, admin: AdminSteps, make: Callable[[], Steps[int]]) -> int:
+    """A batch is one statement. It needs a transaction only to wait for its turn as the one writer, or after a conflict."""
+    if admin.dialect.many_writers:
+        try:
+            return run(make(), connection)
+        except Exception as error:
+            if fault_of(error) is not StoreFault.CONTENTION:
+                raise
+    return in_transaction(connection, make)
 
 
 def _delete(admin: AdminSteps, text: str, limit: int = 1, **params: Any) -> Steps[int]:

@@ -35,12 +35,14 @@ from bothends.runtime.threads import Component, ComponentThreads
 from bothends.runtime.topic_maker import TopicMaker
 from bothends.service import Consumer, Service
 from bothends.stores import Store, open_store
+from bothends.stores.connection import Connection
 from bothends.system.runtime_dir import MemberNumber, directory
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
     from bothends.worker import Worker
     from bothends.worker.host import Host
+    from bothends.worker.verifier import Verifier
 
 __all__ = ["Assembly", "prepare"]
 
@@ -67,6 +69,7 @@ class Assembly:
         self._brokers: dict[str, Broker] = {}
         self._stores: dict[tuple[str, str], Store] = {}
         self._hosts: dict[tuple[str, str], Host] = {}
+        self._verifiers: dict[tuple[Host, str], Verifier] = {}
         counts_s = [settings.log_counts_s for settings in app.settings.values() if settings.log_counts_s]
         self._counts_s = min(counts_s, default=0.0)
         self._counters = Counters(self._counts_s)
@@ -145,7 +148,7 @@ class Assembly:
         if self._probes is not None:
             self._probes.loops[name] = lambda: None if component.ended or (topics and not topics.made.is_set()) else loop.turns
             if broker_of is not None:
-                self._probes.broker(broker_of.service, need_broker(broker_of))
+                self._probes.broker(broker_of.service, need_broker(broker_of), self._shared_broker(broker_of))
         return component
 
     def _tell(self) -> None:
@@ -167,8 +170,16 @@ class Assembly:
         if key not in self._stores:
             self._stores[key] = open_store(*key)
             if self._probes is not None:
-                self._probes.database(settings.service, self._stores[key])
+                self._probes.database(settings.service, self._stores[key], partial(self._connect_briefly, key))
         return self._stores[key]
+
+    def _shared_broker(self, settings: Settings) -> Broker | None:
+        """Returns the workers' client if the broker is a database, whose connections count. Of any other one, probes and
+        verifier have clients of their own, on which they can wait without delaying anyone."""
+        return self.broker(settings) if need_broker(settings).startswith("postgres") else None
+
+    def _connect_briefly(self, key: tuple[str, str], *, name: str = "bothends") -> Connection:
+        return self._hosts[key].connect_briefly(name=name) if key in self._hosts else self._stores[key].connect(name=name)
 
     def host(self, settings: Settings, schema: str) -> Host:
         from bothends.worker.host import Host
@@ -242,7 +253,7 @@ class Assembly:
         return observe if settings.create_topics else self._observe
 
     def _worker(self, consumer: Consumer, index: int, resources: Any, task: Mapping[str, Any]) -> list[Component]:
-        """Returns the worker, and its verifier if it can have one."""
+        """Returns the worker, and a verifier if it is the first of its host and broker that needs one."""
         from bothends.worker import Worker
         from bothends.worker.verifier import Verifier
 
@@ -275,8 +286,12 @@ class Assembly:
         component.problem = worker.problem
         if cannot_verify(consumer):
             return [component]
-        verifier = Verifier(worker, partial(open_broker, need_broker(settings)), create=settings.create_topics)
-        return [component, Component(f"verifier {worker.group}", verifier.run, helps=True)]
+        if (verifier := self._verifiers.get(key := (worker.host, need_broker(settings)))) is not None:
+            verifier.add(worker, create=settings.create_topics)
+            return [component]
+        open_own = None if self._shared_broker(settings) else partial(open_broker, need_broker(settings))
+        verifier = self._verifiers[key] = Verifier(worker, open_own, create=settings.create_topics)
+        return [component, Component(f"verifier {consumer.service.name}", verifier.run, helps=True)]
 
     def _purgers(self, purged: Mapping[Service, Sequence[Consumer]]) -> list[Component]:
         components = []
@@ -284,7 +299,10 @@ class Assembly:
             settings = self._app.settings[service.name]
             uses_broker = any(consumer.topics for consumer in mine) or settings.broker_url in self._brokers
             broker = self.broker(settings) if uses_broker else None
-            purger = Purger(self.store(settings, service.schema), broker, mine, settings, retentions_beside(self._app, service))
+            store, host = self.store(settings, service.schema), self._hosts.get((need_database(settings), service.schema))
+            purger = Purger(
+                store, broker, mine, settings, retentions_beside(self._app, service), host.connect if host else None
+            )
             purger.check()
             if settings.purge_interval_s > 0:
                 components.append(Component(f"purger {service.name}", purger.run, helps=True))

@@ -1,7 +1,7 @@
 """Finds out whether a child can reach its servers, and whether its loops are stuck. Runs only with a metrics port.
 
-A loop may stand still because it waits for a server, and then a restart would not help. So a thread with connections of its
-own asks the servers, and a standstill counts only while all of them answer.
+A loop may stand still because it waits for a server, and then a restart would not help. So a thread of its own
+asks the servers, and a standstill counts only while all of them answer.
 """
 
 from __future__ import annotations
@@ -13,8 +13,10 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
 from bothends.brokers import open_broker
+from bothends.brokers.contract import Broker
 from bothends.errors import hint
 from bothends.stores import Store, schema
+from bothends.stores.common.hosts import Connect
 from bothends.stores.connection import Connection
 from bothends.telemetry import logs
 
@@ -42,7 +44,7 @@ class Probes:
         self._asking: tuple[str, float] | None = None
         self._closing = ExitStack()
 
-    def database(self, service: str, store: Store) -> None:
+    def database(self, service: str, store: Store, connect: Connect | None = None) -> None:
         connections: list[Connection] = []
 
         def drop() -> None:
@@ -51,7 +53,7 @@ class Probes:
 
         def ask() -> str | None:
             if not connections:
-                connections.append(store.connect(name="bothends probe"))
+                connections.append((connect or store.connect)(name="bothends probe"))
             try:
                 found = schema.shape(store, connection=connections[0])
             except Exception:
@@ -64,12 +66,14 @@ class Probes:
         self.servers[f"the database of {service}"] = ask
         self._closing.callback(drop)
 
-    def broker(self, service: str, url: str) -> None:
+    def broker(self, service: str, url: str, shared: Broker | None = None) -> None:
+        """Asks with a client of its own, unless one is ``shared``."""
         if url not in self._urls:
             self._urls.add(url)
-            broker = open_broker(url)
+            broker = shared or open_broker(url)
             self.servers[f"the broker of {service}"] = lambda: broker.ping(_PING_S)
-            self._closing.callback(broker.close)
+            if shared is None:
+                self._closing.callback(broker.close)
 
     def event_loop(self, loop: asyncio.AbstractEventLoop) -> None:
         """Watches the loop of the coroutine handlers. One that blocks it stops all of them, and their time limits."""

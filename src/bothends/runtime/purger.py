@@ -6,13 +6,14 @@ import threading
 from collections.abc import Sequence
 from contextlib import closing
 
-from bothends.admin.purge import Purged, keep_of, purge
+from bothends.admin.purge import Purged, keep_of, keeps_of, purge, with_old_rows
 from bothends.admin.retentions import Retention
 from bothends.brokers.contract import Broker, expire
 from bothends.config.settings import Settings
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.service import Consumer
 from bothends.stores import Store, warnings
+from bothends.stores.common.hosts import Connect
 from bothends.stores.faults import fault_of, is_refusal
 from bothends.stores.refusals import RENEW_S, Refusals
 from bothends.stores.steps import run
@@ -37,10 +38,11 @@ class Purger:
         mine: Sequence[Consumer],
         settings: Settings,
         retentions: Sequence[Retention],
+        connect: Connect | None = None,
     ) -> None:
         self._store, self._broker, self._mine, self._settings, self._retentions = store, broker, mine, settings, retentions
-        self._warned = False
-        self._refusals = Refusals(store, OUTBOX, f"{settings.service} purge", "the purge")
+        self._connect, self._warned = connect or store.connect, False
+        self._refusals = Refusals(store, OUTBOX, f"{settings.service} purge", "the purge", connect)
 
     def check(self) -> None:
         """Raises ConfigError for a declared retention that is too short.
@@ -92,15 +94,17 @@ class Purger:
         )
         lasts_s, self._warned = 2 * self._settings.purge_interval_s + _PURGE_S, True
         try:
-            with closing(self._store.connect(name="bothends purge")) as connection:
+            with closing(self._connect(name="bothends purge")) as connection:
                 run(warnings.note(self._store.admin, self._settings.service, warning, lasts_s), connection)
         except Exception as failure:
             _log.debug("warning_not_noted", error=failure)
 
     def _once(self, stop: threading.Event) -> None:
         settings, purged = self._settings, Purged()
-        with closing(self._store.connect(name="bothends purge")) as connection:
-            keeps = {settings.group_prefix + consumer.name: keep_of(consumer, self._broker) for consumer in self._mine}
+        with closing(self._connect(name="bothends purge")) as connection:
+            names = [settings.group_prefix + consumer.name for consumer in self._mine]
+            keeps = dict(zip(names, keeps_of(self._mine, self._broker), strict=True))
+            keeps = run(with_old_rows(self._store.admin, keeps, settings.purge_grace_s), connection) if keeps else keeps
             purge(
                 connection,
                 self._store.admin,

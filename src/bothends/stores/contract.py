@@ -36,6 +36,7 @@ from bothends.core.risks import Risk
 from bothends.errors import ConfigError
 from bothends.stores.common.effects import EffectSteps
 from bothends.stores.common.held import HeldSteps
+from bothends.stores.common.hosts import HostSteps
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.leases import LeaseSteps
 from bothends.stores.common.markers import MarkerSteps
@@ -59,6 +60,7 @@ __all__ = [
     "AdminSteps",
     "EffectSteps",
     "HeldSteps",
+    "HostSteps",
     "InboxSteps",
     "LeaseSteps",
     "MarkerSteps",
@@ -174,6 +176,7 @@ class Store(ABC):
         self.markers = MarkerSteps(admin)
         self.sessions = SessionSteps()
         self.groups = GroupRows(admin)
+        self.hosts = HostSteps(self)
 
     @property
     def messages(self) -> OutboxSteps:

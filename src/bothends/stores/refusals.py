@@ -9,6 +9,7 @@ from contextlib import closing
 from bothends.config.urls import mask
 from bothends.errors import BothendsError
 from bothends.stores import Store, troubles
+from bothends.stores.common.hosts import Connect
 from bothends.stores.faults import fault_of, is_refusal
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs, outages
@@ -23,7 +24,8 @@ _log = logs.get("troubles")
 class Refusals:
     """For one thread. ``place`` is that of a trouble, ``user`` the name in the log, and ``who`` the subject of a sentence."""
 
-    def __init__(self, store: Store, place: str, user: str, who: str) -> None:
+    def __init__(self, store: Store, place: str, user: str, who: str, connect: Connect | None = None) -> None:
+        self._connect = connect or store.connect
         self._store, self._place, self._user, self._who = store, place, user, who
         self._reporter = uuid.uuid4().hex
         self._renew_at = 0.0
@@ -52,9 +54,9 @@ class Refusals:
             self._write(troubles.clear(self._store.admin, self._place, self._reporter))
 
     def _write(self, steps: Steps[None]) -> None:
-        """Uses a connection of its own. If the database refuses this too, ``health`` finds what waits."""
+        """If the database refuses this too, ``health`` finds what waits."""
         try:
-            with closing(self._store.connect(name="bothends troubles")) as connection:
+            with closing(self._connect(name="bothends troubles")) as connection:
                 run(steps, connection)
         except Exception as error:
             if not isinstance(error, BothendsError) and fault_of(error) is None:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from bothends.config.urls import mask
 from bothends.errors import BothendsError, ConfigError, StoreUnavailable
 from bothends.stores import left_positions
+from bothends.stores.common.hosts import Connect
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
@@ -112,12 +113,13 @@ def need(store: Store, *, connection: Connection | None = None) -> None:
         raise ConfigError(f"{mask(store.url)} {problem}")
 
 
-def misfit(store: Store, error: BaseException) -> ConfigError | None:
+def misfit(store: Store, error: BaseException, connect: Connect | None = None) -> ConfigError | None:
     """Returns the error of ``need`` if a statement has failed with ``error`` and the tables do not fit. Waiting would not help
     then, so it must not be taken for an outage."""
     if fault_within(error) is StoreFault.OTHER:
         try:
-            need(store)
+            with closing((connect or store.connect)(name="bothends schema")) as connection:
+                need(store, connection=connection)
         except ConfigError as found:
             return found
         except Exception as other:

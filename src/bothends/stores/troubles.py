@@ -13,6 +13,7 @@ from bothends.core.times import unix_of
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.stores import Store, dated_rows, json_rows, schema
 from bothends.stores.carried_over import NOTE
+from bothends.stores.common.hosts import Connect
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.meta_names import BEGINS, beginning
 from bothends.stores.steps import Steps, run
@@ -104,8 +105,8 @@ def clear_stops(texts: SqlTexts, place: str) -> Steps[None]:
     yield from _delete(texts, [one.row for one in found if one.place == place and (not one.reporter or one.age_s > _KEPT_S)])
 
 
-def note_stop(store: Store, place: str, error: Exception) -> None:
-    """Stores the error with which a worker or relay stops, on a connection of its own. Never raises, so that ``error`` is
+def note_stop(store: Store, place: str, error: Exception, connect: Connect | None = None) -> None:
+    """Stores the error with which a worker or relay stops. Never raises, so that ``error`` is
     the one that is reported: ``status`` finds by itself that a database is away or has the wrong tables."""
     kind, who, command = ("relay_stopped", "relay", "relay") if place == OUTBOX else ("worker_stopped", "worker", "work")
     if isinstance(error, PositionLost):
@@ -114,7 +115,7 @@ def note_stop(store: Store, place: str, error: Exception) -> None:
         event = "member_stopped" if isinstance(error, ConfigError) else "broke"
         fix = f"see `{event}` in its log, remove the cause, and start `bothends {command}`"
     try:
-        with closing(store.connect(name=f"bothends {who} stop")) as connection:
+        with closing((connect or store.connect)(name=f"bothends {who} stop")) as connection:
             schema.need(store, connection=connection)
             run(note(store.admin, place, "", Trouble(kind, f"a {who} has stopped: {told(error)}", fix)), connection)
     except Exception as failure:

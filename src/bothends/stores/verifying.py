@@ -19,18 +19,22 @@ from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
 __all__ = [
+    "AWAY_S",
     "FORGOTTEN",
     "Open",
     "Source",
     "absent",
+    "after_heartbeats",
     "checked",
     "has_open",
+    "lock_of",
     "open_manifests",
     "pending",
     "probed",
     "receive",
     "record_probe",
     "settle",
+    "source_of",
     "sources",
     "unsettled_s",
     "verify_from",
@@ -45,7 +49,7 @@ _IN_ORDER = (
     "order by consumer, missing, id"
 )
 """Ends a condition on ``manifests``. With equalities PostgreSQL may sort all of a consumer's, or read those of others."""
-_AWAY_S = 60.0
+AWAY_S = 60.0
 """Seconds without a worker that compares, after which a source's silence counts anew."""
 
 
@@ -121,10 +125,11 @@ def sources(texts: SqlTexts, consumer: int) -> Steps[list[Source]]:
         f"limit {_ROWS_MAX}",
         consumer=consumer,
     )
-    return [_source(Source(*row), now_s) for *row, now_s in reversed(found.rows)]
+    return [source_of(Source(*row), now_s) for *row, now_s in reversed(found.rows)]
 
 
-def _source(stored: Source, now_s: float) -> Source:
+def source_of(stored: Source, now_s: float) -> Source:
+    """Converts the values of a row."""
     return stored._replace(
         gaps=[Gap(first, last, believable(since, now_s)) for first, last, since in json.loads(str(stored.gaps))],
         ended=bool(stored.ended),
@@ -139,6 +144,27 @@ def _local(at: float, *, sent: float, now_s: float) -> float:
     ``sent`` is from before that clock leapt."""
     ahead_s = max(0.0, sent - now_s)
     return min(now_s, at - ahead_s if at >= ahead_s else at)
+
+
+def lock_of(consumer: int) -> str:
+    """Returns the name of the lock under which a consumer's manifests are received."""
+    return f"manifests {consumer}"
+
+
+def after_heartbeats(known: Sequence[Source], received: Sequence[Manifest], now_s: float) -> list[Source] | None:
+    """Returns the sources that manifests without events change, as ``receive`` would leave them. Returns None if more than
+    those rows must be written."""
+    rows, changed = {one[1:5]: one for one in reversed(known)}, {}
+    for manifest in received:
+        local = partial(_local, sent=manifest.sent, now_s=now_s)
+        was = rows.get((manifest.topic, manifest.source, manifest.outbox, manifest.epoch))
+        if was is None or not was.since or manifest.again:
+            return None
+        if (now := _advanced(was, manifest, local(manifest.until))) is not None:
+            if manifest.whole and min(local(manifest.whole), now.until) > now.since:
+                return None
+            rows[now[1:5]] = changed[now.id] = now
+    return list(changed.values())
 
 
 def receive(
@@ -318,7 +344,7 @@ def checked(texts: SqlTexts, consumer: int, topics: Sequence[str], *, listens: b
         consumer=consumer,
         topics=texts.values(topics),
         listens=listens,
-        away_s=_AWAY_S,
+        away_s=AWAY_S,
     )
 
 

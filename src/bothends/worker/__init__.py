@@ -2,7 +2,7 @@
 
     poll thread (worker, crew) ─▶ monitor (in_flight) ─▶ handler threads ─▶ handling
                                         ▲
-                               maintenance thread
+                        pulse and chores threads (host)
 
 ``docs/explanation/the-code.md`` shows which thread owns what.
 """

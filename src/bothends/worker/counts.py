@@ -1,4 +1,4 @@
-"""Counts the outcomes of messages until the maintenance thread writes the numbers to the database."""
+"""Counts the outcomes of messages until the chores thread writes the numbers to the database."""
 
 from __future__ import annotations
 

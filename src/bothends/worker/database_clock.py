@@ -8,12 +8,13 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 from bothends.handling.transactions.verdict import Silence
+from bothends.system import deadline
 
 __all__ = ["DatabaseClock", "PauseDetector"]
 
 
 class PauseDetector:
-    """Detects long pauses of something that should happen regularly. One thread calls ``beat`` regularly; any thread may call
+    """Detects long pauses of something that should happen regularly. ``beat`` is called regularly; any thread may call
     ``broke``. Both must get the time of the same clock. A pause is long from ``long_s`` seconds on."""
 
     def __init__(self, long_s: float, now_s: float) -> None:
@@ -32,14 +33,14 @@ class PauseDetector:
 
 
 class DatabaseClock:
-    """The clock of one worker. Any thread may ask it. A silence is long from ``long_s`` seconds on."""
+    """The clock of one host. Any thread may ask it. A silence is long from ``long_s`` seconds on."""
 
     def __init__(self, long_s: float) -> None:
         self._long_s = long_s
         self._process: PauseDetector | None = None
         """Written by the clock thread."""
         self._answers: PauseDetector | None = None
-        """Written by the maintenance thread, like the next one."""
+        """Written by the pulse and chores threads."""
         self._offset_s: float | None = None
 
     def set(self, database_s: float) -> None:
@@ -67,7 +68,7 @@ class DatabaseClock:
         threading.Thread(target=tick, name="bothends-clock", daemon=True).start()
 
     def answered(self) -> None:
-        """Notes that the database has answered the maintenance thread, which asks regularly."""
+        """Notes that the database has answered the pulse or the chores, which ask regularly."""
         if self._answers is not None:
             self._answers.beat(time.monotonic())
 
@@ -78,7 +79,7 @@ class DatabaseClock:
         def silence() -> Silence:
             now_s = time.monotonic()
             if self._process is not None and self._process.broke(since_s, now_s):
-                return Silence.PROCESS
+                return Silence.COMPUTING if deadline.computed_since(since_s) else Silence.PROCESS
             return Silence.DATABASE if self._answers is not None and self._answers.broke(since_s, now_s) else Silence.NONE
 
         return silence

@@ -1,17 +1,18 @@
-"""Does a worker's regular work in the database, on a thread and a connection of its own.
+"""Lists the regular duties of one consumer in the database. The chores thread (``chores.py``) does them.
 
-Before each duty it renews the worker's sessions (``heartbeat.py``) and the leases of its keys and effects. It reads the start
-markers of dead workers after each assignment, leases keys whose retry is due, and reports counts.
+They read the start markers of dead workers after each assignment, lease keys whose retry is due, and report counts. While the
+consumer is idle, none of them may send a statement: what must be asked regularly is asked for all consumers, by ``Chores``.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import socket
 import threading
 import time
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from bothends.admin.missing import cannot_verify
@@ -22,27 +23,26 @@ from bothends.errors import ConfigError
 from bothends.handling.transactions.planning import plan
 from bothends.stores import schema
 from bothends.stores.answered import note_no_inbox
+from bothends.stores.common.hosts import News, Report
 from bothends.stores.common.sessions import Session
-from bothends.stores.faults import is_refusal
-from bothends.stores.steps import Steps, drive, run
+from bothends.stores.connection import Connection
+from bothends.stores.faults import StoreFault, fault_of, is_refusal
+from bothends.stores.steps import Result, Sql, Steps, drive, run
 from bothends.telemetry import logs, outages
-from bothends.worker.heartbeat import Heartbeat
 from bothends.worker.identity import application_of
 from bothends.worker.patience import Patience
-from bothends.worker.redriving import Redriver
 from bothends.worker.shared_state import SharedState
 from bothends.worker.troubles import TroubleReport
 
-__all__ = ["Maintenance"]
+__all__ = ["Maintenance", "pause_until_look_s", "process_name"]
 
 T = TypeVar("T")
 
 _BUSY_S, _IDLE_S = 0.05, 0.5
+"""Seconds between two rounds: while keys are leased, and otherwise."""
 _REPORT_S = 1.0
 _HOURLY_COUNTS_S = 10.0
 """Seconds between two updates of the hourly counts."""
-_COMPARE_S = 10.0
-"""Seconds between two looks at the applications whose workers share the consumer."""
 _STALL_S = 15.0
 """Seconds for which a thread's work must fail before ``health`` is told, and between two such reports."""
 _STALL_TEXT_MAX = 500
@@ -51,109 +51,210 @@ _NEWER_S = 300.0
 _MEASURE_SHARE = 20
 """Measuring the parked messages takes at most a twentieth of the time."""
 _OUTAGE_S = 0.5
+_LOCKED_S, _LOCKED_REST_S = 5.0, 2.0
+"""Seconds from which a row that stays locked is logged, and between two tries, each of which delays other consumers."""
 _log = logs.get("worker")
 
 
+def pause_until_look_s(lease_s: float, *, failed: bool) -> float:
+    """Returns the seconds between two looks at all consumers."""
+    return min(_OUTAGE_S, lease_s / 8) if failed else min(max(_REPORT_S, _BUSY_S), lease_s / 4)
+
+
+def process_name() -> str:
+    """Returns the name under which ``status`` lists this worker."""
+    return f"{socket.gethostname()}, process {os.getpid()}"
+
+
 class Maintenance:
-    """Runs the maintenance thread. ``room`` limits the parked messages. Fields are its own, unless they say otherwise."""
+    """``room`` limits the parked messages. Only the chores thread uses methods and fields, unless they say otherwise."""
 
     def __init__(self, shared: SharedState, room: Room) -> None:
-        self._shared, self._config, self._monitor = shared, shared.config, shared.monitor
-        self._inbox, self._number = shared.config.store.inbox, shared.config.number
-        self._room, self._application = room, application_of(shared.config.consumer)
-        self._process = f"{socket.gethostname()}, process {os.getpid()}"
-        self._applications: list[str] = []
-        self._compare_at = self._stall_at = 0.0
-        self.error: ConfigError | None = None
-        """Why the worker must stop. This thread writes it, and the poll thread reads it."""
+        self.shared = self._shared = shared
+        self._config, self._monitor = shared.config, shared.monitor
+        self._inbox, self.number = shared.config.store.inbox, shared.config.number
+        self._room, self.application = room, application_of(shared.config.consumer)
+        self._connection: Connection  # set in ``round``
+        self.error: Exception | None = None
+        """Why the worker must stop. The poll thread reads it."""
+        self.leaves = False
+        """Set by the poll thread, which then waits for ``left``."""
+        self.left = threading.Event()
+        self.has_ended = False
+        self.due_at = 0.0
         self.troubles = TroubleReport(shared)
         self._patience = Patience(shared)
-        self._reported_at = self._renew_at = self._measure_at = self._newer_at = self._redrive_at = 0.0
+        self._news: News | None = None
+        """None before the first look."""
+        self._is_cut_off = False
+        self._rest_until = self._lease_at = self._stall_at = self._measure_at = self._newer_at = self._stored_at = 0.0
+        self.applications: list[str] = []
+        self._owes_application = True
+        self.owes_report = False
+        self._processed = 0
+        """Not yet reported."""
         self._unstored: Counter[str] = Counter()
-        self._stored_at = 0.0
         self._markers: list[int] = []
         self._abandoned: list[Session] = []
-        self._busy = True
+        self._busy = self._unmeasured = True
         self._full = False
         self._membership: tuple[str, Mapping[str, str]] | None = None
         """The id of the broker's cluster, and its ids of the topics. None until this worker is a member of the group. The poll
         thread writes it."""
         self._noted: Mapping[str, str] = {}
-        self._ended = threading.Event()
-        """Set by the poll thread. It ends this thread, the clock thread and the redrive thread."""
-        self._heartbeat = Heartbeat(shared, self._ended.is_set)
-        self._redriver = Redriver(shared.config.store, self._ended)
-        self._thread = threading.Thread(target=self._run, name="bothends-maintenance", daemon=True)
 
     def joined(self, broker: str, topic_ids: Mapping[str, str]) -> None:
         """Notes that this worker is a member of the consumer group. ``topic_ids`` are the broker's ids of the topics that
-        it reads."""
+        it reads. The poll thread calls it."""
         self._membership = broker, topic_ids
 
-    def start(self) -> None:
-        if self._config.store.dialect.has_server:  # only a server's silence can be told from a handler's lock on the file
-            self._shared.clock.start(self._ended)
-        self._thread.start()
+    # What the looks at all consumers bring
 
-    def stop(self, timeout_s: float) -> None:
-        """Ends the thread. Must be called after the handler threads have ended, since their leases are renewed until then."""
-        self._ended.set()
-        self._shared.wake.set()
-        self._thread.join(timeout_s)
+    def hear(self, news: News | None) -> bool:
+        """Returns whether messages were handled since the last look. Without ``news`` the consumer's row is gone, and its own
+        report fails."""
+        now, moved = time.monotonic(), self._take_counts()
+        self._is_cut_off, self.due_at = False, now
+        if news is None:
+            self.owes_report = True
+            return moved
+        unseen = self._membership is not None and abs(news.unseen_s) > self._config.store.hosts.seen_every_s
+        self._news, self.owes_report = news, unseen or self._processed > 0
+        self._lease_at = math.inf if news.due_s is None else now + news.due_s
+        with self._monitor as in_flight:
+            in_flight.pause("operator", news.paused)
+        return moved
 
-    def _run(self) -> None:
-        while not self._ended.is_set():
-            for pool in self._shared.host.pools:
-                pool.tick()
-            try:
-                self._round()
-                outages.back(self._config.store.url, self.troubles.user)
-                pause_s = _BUSY_S if self._busy else _IDLE_S
-            except Exception as error:
-                self._heartbeat.close()
-                self.troubles.excuse()
-                if misfit := schema.misfit(self._config.store, error):
-                    self.error = misfit
-                else:
-                    outages.lost(self._config.store.url, self.troubles.user, error, refused=is_refusal(error))
-                pause_s = _OUTAGE_S
-            self._shared.wake.wait(min(pause_s, self._config.lease_s / 8))
+    def cut_off(self, error: Exception, misfit: ConfigError | None) -> None:
+        """Notes that the look has failed. Until one succeeds, the rounds only try to tell so."""
+        self._is_cut_off, self.due_at = True, time.monotonic()
+        self._tell(error, misfit)
+
+    def report(self) -> Report | None:
+        """Returns a report that is owed, or will be soon: so those of idle consumers come to be written together."""
+        joined, half_s = self._membership is not None, self._config.store.hosts.seen_every_s / 2
+        is_soon = joined and self._news is not None and self._news.unseen_s > half_s
+        return Report(self.number, self._processed, joined) if self.owes_report or is_soon else None
+
+    def reported(self) -> None:
+        self._processed, self.owes_report = 0, False
+
+    def compare_applications(self, found: list[str]) -> None:
+        """Warns if another application has workers of this consumer: a copied service that kept its name takes events away."""
+        self._owes_application = self.application not in found
+        if self._owes_application:
+            return
+        if len(found) > 1 and found != self.applications:
+            _log.warning(
+                "consumer_shared",
+                consumer=self._shared.group,
+                applications=found,
+                effect="each event reaches only one of them",
+                do=SHARED_CONSUMER_REMEDY,
+            )
+        self.applications = found
+
+    # Rounds
+
+    def is_due(self, now: float) -> bool:
+        return self.leaves or now >= self.due_at or (self._shared.wake.is_set() and now >= self._rest_until)
+
+    def round(self, connection: Connection) -> Iterator[bool]:
+        """Does one duty with each step."""
+        self._connection = connection
+        if self.leaves:
+            self._end()
+            return
+        pause_s = min(_IDLE_S, self._config.lease_s / 8)
+        if time.monotonic() < self._rest_until:
+            self.due_at = self._rest_until
+            return
+        if self._shared.wake.is_set():
             self._shared.wake.clear()
+            self._busy = self._unmeasured = True
         try:
-            self._void()
-            self._report(force=True)
-            if self._applications:
-                self._ask(self._inbox.leaves(self._number, self._application, self._process))
-            self._ask(self.troubles.end())
+            for duty in self._duties():
+                duty()
+                yield True
         except Exception as error:
-            _log.debug("last_round_failed", error=error)
-        self._heartbeat.close()
-        self._redriver.join(_OUTAGE_S)
+            connection.rollback()
+            self.due_at = self._rest_until = time.monotonic() + self._failed(error)
+        else:
+            now = time.monotonic()
+            self.due_at = now + pause_s
+            if not self._is_cut_off:
+                self.troubles.duties_done()
+                outages.back(self._config.store.url, self.troubles.user)
+                self.due_at = min(self.due_at, max(now + _BUSY_S, 0.0 if self._busy else self._lease_at))
 
-    def _ask(self, steps: Steps[T]) -> T:
-        return run(steps, self._heartbeat.connection())
-
-    def _round(self) -> None:
-        self._end_abandoned()
-        self._heartbeat.connection()  # this takes a while, in which partitions may be assigned
+    def _duties(self) -> Iterator[Callable[[], None]]:
+        yield self._end_abandoned
         for duty in (
             self._report_trouble,  # first, so that it can tell of a later duty that fails each time
+            self._note_topics,
             self._find_suspects,
             self._lapse,
             self._report,
-            self._note_topics,
-            self._compare_applications,
+            self._record_application,
             self._report_stalls,
+            self._try_newer,
             self._lease,
             self._measure,
-            self._try_newer,
-            self._redrive,
             self._void,
         ):
-            self._heartbeat.beat()
-            self._renew()
-            duty()
-        self._shared.clock.answered()
+            yield duty
+            if self._is_cut_off:
+                return
+
+    def _end(self) -> None:
+        try:
+            self._void()
+            self._take_counts()
+            self.owes_report = True
+            self._report()
+            if self.applications:
+                self._change(self._inbox.leaves(self.number, self.application, process_name()))
+            self._change(self.troubles.end())
+        except Exception as error:
+            self._connection.rollback()
+            _log.debug("last_round_failed", error=error)
+        self.has_ended = True
+
+    def _failed(self, error: Exception) -> float:
+        """Returns the seconds until the next round."""
+        store = self._config.store
+        lasts_s = self.troubles.duty_failed(error) if store.dialect.many_writers and not self._is_cut_off else 0.0
+        is_locked = store.dialect.many_writers and fault_of(error) is StoreFault.CONTENTION
+        if not is_locked or lasts_s >= _LOCKED_S:
+            self._tell(error, None if self._is_cut_off else schema.misfit(store, error, self._shared.host.connect_briefly))
+        return _LOCKED_REST_S if is_locked and lasts_s else min(_OUTAGE_S, self._config.lease_s / 8)
+
+    def _tell(self, error: Exception, misfit: ConfigError | None) -> None:
+        self.troubles.excuse()
+        if misfit is not None:
+            self.error = misfit
+        else:
+            outages.lost(self._config.store.url, self.troubles.user, error, refused=is_refusal(error))
+
+    def _ask(self, steps: Steps[T]) -> T:
+        """For steps that wait for no locked row."""
+        return run(steps, self._connection)
+
+    def _change(self, steps: Steps[T]) -> T:
+        """For the others. They run in a transaction, since that gives way to a lock: all consumers wait meanwhile."""
+        connection = self._connection
+
+        def execute(statement: Sql) -> Result:
+            if self._config.store.dialect.many_writers and not connection.in_transaction():
+                connection.begin()
+            return connection.execute(statement)
+
+        answer = drive(steps, execute)
+        if connection.in_transaction():
+            connection.commit()
+        return answer
+
+    # Duties
 
     def _end_abandoned(self) -> None:
         """Ends the sessions of abandoned threads. Their successors do so too, but may get no connection until then: at the
@@ -161,21 +262,8 @@ class Maintenance:
         with self._monitor as in_flight:
             self._abandoned += in_flight.take_abandoned()
         while self._abandoned:
-            drive(self._config.store.sessions.end(self._abandoned[-1]), lambda sql: self._heartbeat.connection().execute(sql))
+            self._ask(self._config.store.sessions.end(self._abandoned[-1]))
             self._abandoned.pop()
-
-    def _renew(self) -> None:
-        """Renews the leases of keys and effects, every quarter of a lease."""
-        config = self._config
-        if (now := time.monotonic()) < self._renew_at:
-            return
-        self._renew_at = now + config.lease_s / 4
-        with self._monitor as in_flight:
-            duties = in_flight.duties()
-        if duties.leases:
-            self._ask(self._inbox.renew(self._number, duties.leases, lease_s=config.lease_s))
-        for effect in duties.effects:
-            self._ask(config.store.effects.renew(effect, worker=config.worker, lease_s=config.lease_s))
 
     def _find_suspects(self) -> None:
         with self._monitor as in_flight:
@@ -197,13 +285,8 @@ class Maintenance:
         with self._monitor as in_flight:
             self._markers += in_flight.take_markers()
         if self._markers:
-            self._ask(self._inbox.void(self._config.worker, self._markers))
+            self._change(self._inbox.void(self._config.worker, self._markers))
             self._markers = []
-
-    def _redrive(self) -> None:
-        if time.monotonic() >= self._redrive_at:
-            self._redrive_at = time.monotonic() + _REPORT_S
-            self._redriver.look(self._heartbeat.connection())
 
     def _report_stalls(self) -> None:
         """Records errors that make neither a retry nor a dead letter, and so would show nowhere in the database."""
@@ -212,25 +295,27 @@ class Maintenance:
         errors = [error[:_STALL_TEXT_MAX] for began, error in stalls if now - began >= _STALL_S]
         if errors and now >= self._stall_at:
             self._stall_at = now + _STALL_S
-            self._ask(self._inbox.saw(self._number, "stall", errors))
+            self._change(self._inbox.saw(self.number, "stall", errors))
 
     def _report_trouble(self) -> None:
-        self._ask(self.troubles.report())
+        self._change(self.troubles.report())
 
     def _try_newer(self) -> None:
         """Makes keys due that wait for a newer worker. In a rolling release, an old worker may park an event after the last
         new one has started."""
         if time.monotonic() >= self._newer_at:
-            self._ask(self._inbox.wake_schema(self._number))
+            if not self._newer_at or (self._news is not None and self._news.has_parked):
+                self._ask(self._inbox.wake_schema(self.number))
+                self._busy = self._unmeasured = True
             self._newer_at = time.monotonic() + _NEWER_S
 
     def _note_topics(self) -> None:
         broker, topic_ids = self._membership or ("", self._noted)
         if topic_ids == self._noted:
             return
-        connection = self._heartbeat.connection()
+        connection = self._connection
         connection.begin()
-        anew = run(self._inbox.reads(self._number, broker, topic_ids), connection)
+        anew = run(self._inbox.reads(self.number, broker, topic_ids), connection)
         connection.commit()
         self._noted = topic_ids
         for topic in anew:
@@ -241,59 +326,40 @@ class Maintenance:
                 effect="unhandled events of the old topic are lost; the new topic is read from its start",
             )
 
-    def _compare_applications(self) -> None:
-        """Warns if another application has workers of this consumer: a copied service that kept its name takes events away."""
-        now = time.monotonic()
-        if self._membership is None or now < self._compare_at:
-            return
-        found = self._ask(self._inbox.works_for(self._number, self._application, self._process))
-        if self._application in found:  # else SQLite's file was being written: it is tried again in the next round
-            self._compare_at = now + _COMPARE_S
-        if len(found) > 1 and found != self._applications:
-            _log.warning(
-                "consumer_shared",
-                consumer=self._shared.group,
-                applications=found,
-                effect="each event reaches only one of them",
-                do=SHARED_CONSUMER_REMEDY,
-            )
-        self._applications = found
+    def _record_application(self) -> None:
+        if self._membership is not None and self._owes_application:
+            self.compare_applications(self._change(self._inbox.works_for(self.number, self.application, process_name())))
 
-    def _report(self, *, force: bool = False) -> None:
-        if not force and time.monotonic() - self._reported_at < _REPORT_S:
-            return
+    def _take_counts(self) -> bool:
         with self._monitor as in_flight:
             counts = in_flight.counts.take()
         if counts:
             self.troubles.moved()
-        try:
-            said = self._ask(self._inbox.consumed(self._number, counts["processed"], joined=self._membership is not None))
-        except BaseException:
-            with self._monitor as in_flight:
-                in_flight.counts.add(counts)
-            raise
-        self._reported_at = time.monotonic()
+        self._processed += counts["processed"]
         self._unstored += counts
-        if self._unstored and (force or self._reported_at - self._stored_at >= _HOURLY_COUNTS_S):
+        return bool(counts)
+
+    def _report(self) -> None:
+        if self.owes_report:
+            self._change(self._inbox.consumed(self.number, self._processed, joined=self._membership is not None))
+            self.reported()
+        if self._unstored and (self.leaves or time.monotonic() - self._stored_at >= _HOURLY_COUNTS_S):
             self._store_counts()
-        self._shared.clock.set(said.now_s)
-        with self._monitor as in_flight:
-            in_flight.pause("operator", said.paused)
 
     def _store_counts(self) -> None:
         with self._monitor as in_flight:
             seen = in_flight.counts.types()
         for kind, types in seen:
-            self._ask(self._inbox.saw(self._number, kind, types))
+            self._change(self._inbox.saw(self.number, kind, types))
             with self._monitor as in_flight:
                 in_flight.counts.types_written(kind, types)
         if cannot_verify(self._config.consumer):
-            self._ask(note_no_inbox(self._config.store.admin, self._number, self._config.consumer.topics))
-        counts, self._unstored, self._stored_at = self._unstored, Counter(), self._reported_at
+            self._change(note_no_inbox(self._config.store.admin, self.number, self._config.consumer.topics))
+        counts, self._unstored, self._stored_at = self._unstored, Counter(), time.monotonic()
         handled = sum(counts[outcome.value] for outcome in (Outcome.PROCESSED, Outcome.PARKED, Outcome.DEAD))
-        self._ask(
+        self._change(
             self._inbox.add_hourly_counts(
-                self._number,
+                self.number,
                 int(self._shared.clock.now_s() // 3600),
                 handled=handled,
                 copies=counts["copies"],
@@ -303,29 +369,43 @@ class Maintenance:
 
     def _lease(self) -> None:
         """Plans a job's next run, and leases keys whose retry is due."""
-        config = self._config
+        config, now, was_busy = self._config, time.monotonic(), self._busy
         self._ask(self._patience.extend())
         with self._monitor as in_flight:
             room, self._busy = in_flight.room_for_keys(), bool(in_flight.duties().leases)
+        # A version that closes a gap makes a key due without a word to this thread.
+        has_gaps = config.consumer.sequenced and self._lease_at < math.inf
+        must_plan = self._must_plan()
+        if not (was_busy or has_gaps or must_plan or now >= self._lease_at):
+            return
+        if was_busy or now >= self._lease_at:  # until the next look knows better
+            self._lease_at = min(now + _IDLE_S, self._lease_at if self._lease_at > now else math.inf)
         if room <= 0:
             return
-        if config.consumer.schedule is not None:
-            plan(config, self._heartbeat.connection())
-        due = self._ask(self._inbox.lease_due(self._number, config.worker, lease_s=config.lease_s, most=room))
+        if must_plan:
+            plan(config, self._connection)
+        due = self._ask(self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=room))
         self._busy = self._busy or bool(due)
         with self._monitor as in_flight:
             for lease in due:
                 in_flight.take_in_key(lease)
 
+    def _must_plan(self) -> bool:
+        schedule, news = self._config.consumer.schedule, self._news
+        if schedule is None or news is None or not news.planned_s:
+            return schedule is not None
+        is_held = news.has_parked and news.due_s is None
+        return not is_held and schedule.after(news.planned_s) <= self._shared.clock.now_s()
+
     def _measure(self) -> None:
         """Pauses the consumer while its parked messages reach the limit. They are still retried, which makes room again."""
         began = time.monotonic()
-        if began < self._measure_at:
+        if began < self._measure_at or not (self._unmeasured or self._full or (self._news is not None and self._news.full)):
             return
-        parked = self._ask(self._inbox.measure(self._number, self._room.messages))
+        parked = self._ask(self._inbox.measure(self.number, self._room.messages))
         full = self._room.is_full(parked.messages, parked.bytes, was_full=parked.full)
         if full != parked.full:
-            self._ask(self._inbox.set_full(self._number, full))
+            self._change(self._inbox.set_full(self.number, full))
         if full != self._full:
             self._full = full
             with self._monitor as in_flight:
@@ -335,5 +415,5 @@ class Maintenance:
                 _log.warning("too_much_parked", **told, effect="its partitions are paused until there is room")
             else:
                 _log.info("room_for_parked", **told)
-        ended = time.monotonic()
+        ended, self._unmeasured = time.monotonic(), False
         self._measure_at = ended + max(_REPORT_S, _MEASURE_SHARE * (ended - began))

@@ -19,7 +19,7 @@ _AWAY_S = 5.0
 
 class Patience:
     """Gives waiting messages the time back in which this worker had a backlog, or could not use a server. Only the
-    maintenance thread may use this."""
+    chores thread may use this."""
 
     def __init__(self, shared: SharedState) -> None:
         self._shared, self._looked_at = shared, time.monotonic()

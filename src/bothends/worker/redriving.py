@@ -1,4 +1,4 @@
-"""Runs redrive jobs on a separate thread, so they never delay leases. Thread and connection exist only while a job does."""
+"""Runs redrive jobs on a separate thread, so they never delay leases. The thread exists only while a job does."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ from typing import Any
 
 from bothends.admin.audit import in_transaction
 from bothends.admin.redrive_jobs import due, follow, take_over
-from bothends.stores import Store
+from bothends.stores.common.hosts import Connect
 from bothends.stores.connection import Connection
+from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import run
 from bothends.telemetry import logs
 
@@ -24,13 +25,13 @@ _log = logs.get("worker")
 
 
 class Redriver:
-    def __init__(self, store: Store, stopping: threading.Event) -> None:
-        self._store, self._stopping = store, stopping
+    def __init__(self, admin: AdminSteps, connect: Connect, stopping: threading.Event) -> None:
+        self._admin, self._connect, self._stopping = admin, connect, stopping
         self._thread: threading.Thread | None = None
 
-    def look(self, connection: Connection) -> None:
-        """Starts the thread if a job is due."""
-        if (self._thread is None or not self._thread.is_alive()) and run(due(self._store.admin), connection):
+    def start(self) -> None:
+        """Starts the thread, unless it runs. Call it when a job is due."""
+        if self._thread is None or not self._thread.is_alive():
             self._thread = threading.Thread(target=self._run, name="bothends-redrive", daemon=True)
             self._thread.start()
 
@@ -40,14 +41,14 @@ class Redriver:
 
     def _run(self) -> None:
         try:
-            with closing(self._store.connect(name="bothends redrive")) as connection:
+            with closing(self._connect(name="bothends redrive")) as connection:
                 self._carry_on(connection)
         except Exception as error:
             _log.warning("redrive_interrupted", error=error, effect="a worker resumes the redrive job in a few seconds")
 
     def _carry_on(self, connection: Connection) -> None:
         """Gives each job one batch in turn."""
-        admin = self._store.admin
+        admin = self._admin
         mine: dict[int, Iterator[Any]] = {}
         while not self._stopping.is_set():
             for number in run(due(admin), connection)[: _JOBS_MAX - len(mine)]:

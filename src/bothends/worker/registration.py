@@ -1,6 +1,6 @@
 """Checks a consumer and records it in its database and at its broker, before its worker reads anything.
 
-The poll thread does this, on a connection that it closes again.
+The poll thread does this, in turns with the process's other workers.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from bothends.service import Consumer
 from bothends.stores import Store, schema
 from bothends.stores.answered import Recovery, note_no_inbox, note_recovery, recoveries
 from bothends.stores.carried_over import Carried
+from bothends.stores.common.hosts import Connect
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.consumers import recorded
 from bothends.stores.inbox_types import RegisteredConsumer
@@ -89,12 +90,13 @@ def register(
     adopt: bool,
     services: Sequence[str] | None,
     go_on: Callable[[], bool],
+    connect: Connect | None = None,
 ) -> Registration | None:
     """Finds or makes the consumer's row. Returns None if ``go_on()`` is false while the consumer is taken over from an earlier
     release."""
     inbox, name, carried = store.inbox, prefix + consumer.name, None
     start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start
-    connection = store.connect(name=f"bothends {consumer.name} start")
+    connection = (connect or store.connect)(name=f"bothends {consumer.name} start")
     try:
         schema.need(store, connection=connection)
         database = DatabaseId(run(inbox.database(), connection), address_of(store.url))
@@ -170,7 +172,9 @@ def _has_inbox_rows(store: Store, consumer: int) -> Steps[bool]:
     return bool((yield store.admin.sql("select 1 from {s}.inbox where consumer = :id limit 1", id=consumer)).rows)
 
 
-def claim(registration: Registration, consumer: Consumer, store: Store, broker: Broker) -> tuple[str, StartAt]:
+def claim(
+    registration: Registration, consumer: Consumer, store: Store, broker: Broker, connect: Connect
+) -> tuple[str, StartAt]:
     """Claims the consumer group. Returns the id of the broker's cluster, and where partitions without a position begin.
     Raises PositionLost if the broker has forgotten the positions of a consumer that has run."""
     row, topics = registration.row, consumer.topics
@@ -188,19 +192,19 @@ def claim(registration: Registration, consumer: Consumer, store: Store, broker: 
                 if row.broker not in ("", cluster) or not before or before.get(lag.topic) == now.get(lag.topic):
                     raise PositionLost(lag.topic, lag.partition, position=-1, low=lag.low, high=lag.high)
         if consumer.inbox:
-            _note_lost_topics(registration, store, lags)
+            _note_lost_topics(registration, store, lags, connect)
     known = frozenset(() if row.first else row.topic_ids)
     if row.start_at in ("earliest", "latest"):
         return cluster, StartAt("earliest" if row.start_at == "earliest" else "latest", known)
     return cluster, StartAt(datetime.fromisoformat(row.start_at), known)
 
 
-def _note_lost_topics(registration: Registration, store: Store, lags: Sequence[Lag]) -> None:
+def _note_lost_topics(registration: Registration, store: Store, lags: Sequence[Lag], connect: Connect) -> None:
     """A topic that the consumer has known, and that has no position, is read from its start. It may have been empty until now,
     or a restore may have taken the position, so its records are treated as old copies."""
     row, placed = registration.row, {lag.topic for lag in lags if lag.position >= 0}
     if lost := [lag for lag in lags if lag.unread and lag.topic not in placed and lag.topic in row.topic_ids]:
-        with closing(store.connect(name=f"bothends {row.group} start")) as connection:
+        with closing(connect(name=f"bothends {row.group} start")) as connection:
             for topic in sorted({lag.topic for lag in lost}):
                 partitions = [lag.partition for lag in lost if lag.topic == topic]
                 run(note_recovery(store.admin, row.id, topic, lost=partitions), connection)

@@ -1,17 +1,20 @@
-"""Holds what the poll thread, the handler threads and the maintenance thread of one worker share."""
+"""Holds what the poll thread, the handler threads and the host's threads share of one worker."""
 
 from __future__ import annotations
 
 import asyncio
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.worker.database_clock import DatabaseClock
-from bothends.worker.host import Host
 from bothends.worker.isolation import Isolation
 from bothends.worker.monitor import Monitor
+
+if TYPE_CHECKING:
+    from bothends.worker.host import Host
 
 __all__ = ["SharedState"]
 
@@ -19,13 +22,13 @@ __all__ = ["SharedState"]
 @dataclass(frozen=True, eq=False)
 class SharedState:
     config: ConsumerConfig
-    """Frozen, but for ``suspects`` (maintenance loads them, handler threads settle them) and ``pace`` (estimates of the
+    """Frozen, but for ``suspects`` (the chores thread loads them, handler threads settle them) and ``pace`` (estimates of the
     handler threads; a lost update does no harm)."""
     group: str
     """The consumer's full name, as log lines have it."""
     monitor: Monitor
     clock: DatabaseClock
-    """Written by the maintenance thread and the clock thread; read by all."""
+    """The host's."""
     isolation: Isolation
     loop: asyncio.AbstractEventLoop | None
     """Runs coroutine handlers."""
@@ -33,5 +36,5 @@ class SharedState:
     observe: Callable[[object], None]
     """Gets the records of ``events.py``, from handler threads."""
     host: Host
-    wake: threading.Event = field(default_factory=threading.Event)
-    """Set by any thread when messages were parked or partitions assigned. The maintenance thread waits for it."""
+    wake: threading.Event
+    """Set by any thread when messages were parked or partitions assigned. The chores thread waits for it."""

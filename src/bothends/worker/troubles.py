@@ -52,12 +52,12 @@ def note_start(store: Store, consumer: int, name: str, database: DatabaseId) -> 
 
 
 class TroubleReport:
-    """Only the maintenance thread may use this, except where a method says otherwise."""
+    """Only the chores thread may use this, except where a method says otherwise."""
 
     def __init__(self, shared: SharedState) -> None:
         self._shared, self._texts, self._reporter = shared, shared.config.store.admin, uuid.uuid4().hex
         self.user = f"{shared.group} maintenance"
-        """The name under which the maintenance thread reports outages."""
+        """The name under which the chores thread reports outages."""
         self._moved_at = time.monotonic()
         self._first_moved_at = math.inf
         self._written: Trouble | None = None
@@ -67,6 +67,8 @@ class TroubleReport:
         """Set by the poll thread, before it reports any progress."""
         self._old: Trouble | None = None
         """Set and cleared by the poll thread."""
+        self._failing: tuple[float, float, Exception] | None = None
+        """When a duty has failed first and last, and why."""
 
     def moved(self) -> None:
         """Notes that messages were finished, or that there was nothing to do. The poll thread may call it too."""
@@ -92,6 +94,16 @@ class TroubleReport:
     def failed(self) -> None:
         """Notes that the worker stops with an error. The poll thread calls it."""
         self._failed = True
+
+    def duty_failed(self, error: Exception) -> float:
+        """Notes a failure of this consumer's own duties, while the database answers the looks at all. Returns for how many
+        seconds they have been failing."""
+        now = time.monotonic()
+        self._failing = now if self._failing is None else self._failing[0], now, error
+        return now - self._failing[0]
+
+    def duties_done(self) -> None:
+        self._failing = None
 
     def report(self) -> Steps[None]:
         now, trouble = time.monotonic(), self._present()
@@ -139,12 +151,14 @@ class TroubleReport:
         )
 
     def _refusal(self) -> tuple[str, object] | None:
-        """Returns the lasting failure of a duty of the maintenance thread, without which neither retries nor jobs run, or of
-        the thread that keeps the group. A database that was away or locked is left out: that could be stored only when it
-        is over."""
+        """Returns the lasting failure of a duty of the chores thread, without which neither retries nor jobs run, or of
+        the thread that keeps the group. A database that was away or locked as a whole is left out: that could be
+        stored only when it is over."""
         outage = outages.lasting({f"{self._shared.config.group} groups"}, _OUTAGE_S)
         if outage is not None and isinstance(outage[1], Exception) and is_refusal(outage[1]):
             return outage
+        if self._failing is not None and self._failing[1] - self._failing[0] > _OUTAGE_S:
+            return self._shared.config.store.url, self._failing[2]
         outage = outages.lasting({self.user}, _OUTAGE_S)
         if outage is None or not isinstance(error := outage[1], Exception) or isinstance(error, StoreUnavailable):
             return None

@@ -43,7 +43,6 @@ from bothends.system.processes import this_process
 from bothends.telemetry import logs, outages
 from bothends.versions import chain
 from bothends.worker.crew import Crew
-from bothends.worker.database_clock import DatabaseClock
 from bothends.worker.demand import SOON_S
 from bothends.worker.host import Host
 from bothends.worker.in_flight import InFlight, Phase
@@ -117,6 +116,7 @@ class Worker:
         """Set once it has joined its group."""
         self.consumer, self.store, self.broker = consumer, store, broker
         self.host = host or Host(store)
+        self.host.expect(lease_s)
         self.group = prefix + consumer.name
         self._prefix, self._member, self._lease_s = prefix, member, lease_s
         self._exit, self._by_message, self._adopt = exit, by_message, adopt
@@ -159,7 +159,7 @@ class Worker:
         try:
             self._run(stop, ready, stop_timeout_s)
         except Exception as error:
-            note_stop(self.store, self.group, error)
+            note_stop(self.store, self.group, error, self.host.connect_briefly)
             raise
 
     def _run(self, stop: threading.Event, ready: threading.Event, stop_timeout_s: float) -> None:
@@ -174,6 +174,7 @@ class Worker:
                 adopt=self._adopt,
                 services=self._services,
                 go_on=partial(self._goes_on, stop),
+                connect=self.host.connect,
             ),
             stop,
             self.store.url,
@@ -182,7 +183,7 @@ class Worker:
             return
         self._start(registration)
         try:
-            if self.consumer.schedule is not None:  # a job needs no broker: the maintenance thread brings its runs
+            if self.consumer.schedule is not None:  # a job needs no broker: the chores thread brings its runs
                 self._maintenance.joined("", {})
                 ready.set()
                 while self._goes_on(stop):
@@ -214,7 +215,7 @@ class Worker:
     def _when_there(self, action: Callable[[], T], stop: threading.Event, *used: str) -> T | None:
         """Calls ``action`` until database and broker answer it. Returns None if ``stop`` is set before. An outage of the URLs
         ``used`` is then over."""
-        refusals = Refusals(self.store, self.group, self.group, "the start of a worker")
+        refusals = Refusals(self.store, self.group, self.group, "the start of a worker", self.host.connect)
         while self._goes_on(stop):
             try:
                 done = action()
@@ -228,14 +229,14 @@ class Worker:
                 )
                 if not broker_away and not isinstance(error, StoreUnavailable) and fault_of(error) is None:
                     raise
-                if misfit := schema.misfit(self.store, error):
+                if misfit := schema.misfit(self.store, error, self.host.connect):
                     raise misfit from error
                 refusals.failed(self.broker.url if broker_away else self.store.url, error)
                 stop.wait(_START_AGAIN_S)
         return None
 
     def _start(self, registration: Registration) -> None:
-        row, carried, clock = registration.row, registration.carried, DatabaseClock(self._lease_s / 2)
+        row, carried, clock = registration.row, registration.carried, self.host.clock
         clock.set(registration.now_s)
         config = ConsumerConfig(
             as_carried(self.consumer, carried),
@@ -260,18 +261,27 @@ class Worker:
         check_middleware(config)
         self._registration = registration
         self._shared = SharedState(
-            config, self.group, self.monitor, clock, self._isolation, self._loop, self._resources, self._observe, self.host
+            config,
+            self.group,
+            self.monitor,
+            clock,
+            self._isolation,
+            self._loop,
+            self._resources,
+            self._observe,
+            self.host,
+            self.host.new_wake(),
         )
         self._crew = Crew(self._shared, self._thread_count, self._exit)
         self._maintenance = Maintenance(self._shared, self._room)
         with self.monitor as in_flight:
             in_flight.pause("operator", row.paused)
-        self._maintenance.start()
+        self.host.admit(self._maintenance)
         self._crew.start()
 
     def _subscribe(self) -> None:
         self._crew.watch()  # retries run while the broker is away
-        self._broker_id, self._start_at = claim(self._registration, self.consumer, self.store, self.broker)
+        self._broker_id, self._start_at = claim(self._registration, self.consumer, self.store, self.broker, self.host.connect)
         self._join()
         self.reads_as = self._registration
 
@@ -486,7 +496,7 @@ class Worker:
         self._crew.replace(late)
         self._crew.join(time.monotonic() + rollback_s(stop_timeout_s))
         self._leave_group()
-        self._maintenance.stop(1.0)
+        self.host.dismiss(self._maintenance)
 
     def _can_finish_outside(self) -> bool:
         """Returns whether the last runs can do without the group, so that other members go on with their partitions' other

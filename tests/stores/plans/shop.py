@@ -23,7 +23,7 @@ from bothends.web.access import Access, User
 from bothends.web.backend import Backend
 from bothends.web.dashboard import Dashboard
 from bothends.web.routes import ROUTES
-from bothends.worker.maintenance import Maintenance
+from bothends.worker.pulse import Pulse
 from tests.verifying.ends import QUICK
 from tests.waiting import HANG_S, until
 
@@ -36,6 +36,8 @@ _SHORT = QUICK | {
     "worker.verifier.ROUND_S": 0.5,
     "worker.verifier.REPORTED_S": 100 * HANG_S,
     "worker.maintenance._REPORT_S": 0.2,
+    "worker.chores._APPLICATIONS_S": 0.2,
+    "worker.verifier._CHECKED_S": 0.2,
     "worker.comparing._MANIFESTS_MAX": 5,
     "stores.verifying._ROWS_MAX": COUNTED,
     "admin.purge._BATCH_FIRST": 5,
@@ -90,8 +92,8 @@ class Shop:
         for name, value in _SETTINGS.items():
             monkeypatch.setenv(f"BOTHENDS_{name}", value)
         self._urls, self._lives, self._runs, self._purged = (database, broker), itertools.count(), Counter(), set()
-        purge, renew = Purger._once, Maintenance._renew
-        monkeypatch.setattr(Maintenance, "_renew", lambda one: (setattr(one, "_renew_at", 0.0), renew(one)))
+        purge, begin = Purger._once, Pulse.__init__
+        monkeypatch.setattr(Pulse, "__init__", lambda one, *given: (begin(one, *given), setattr(one, "_every_s", 0.05))[0])
         monkeypatch.setattr(Purger, "_once", lambda purger, stop: (purge(purger, stop), self._purged.add(purger)))
         self.store = open_store(database)
         schema.apply(self.store)

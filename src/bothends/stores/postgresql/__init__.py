@@ -15,6 +15,7 @@ from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.contract import OutboxSteps, RelaySteps, Store
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
 from bothends.stores.postgresql.groups import PostgresqlGroups
+from bothends.stores.postgresql.hosts import PostgresqlHosts
 from bothends.stores.postgresql.inbox import PostgresqlInbox
 from bothends.stores.postgresql.outbox import PostgresqlOutbox
 from bothends.stores.postgresql.risks import risks
@@ -47,6 +48,7 @@ class PostgresqlStore(Store):
         super().__init__(url, schema, admin)
         self.outbox = PostgresqlOutbox(schema)
         self.inbox = PostgresqlInbox(admin)
+        self.hosts = PostgresqlHosts(self)
         self.sessions = PostgresqlSessions(admin)
         self.groups = PostgresqlGroups(admin)
 

@@ -11,6 +11,7 @@ from bothends.stores.guard import Guard
 from bothends.stores.sqlite.connection import connect, connect_async, connect_groups
 from bothends.stores.sqlite.dialect import SQLITE, SqliteAdmin
 from bothends.stores.sqlite.guard import GuardedSqlite
+from bothends.stores.sqlite.hosts import SqliteHosts
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.outbox import SqliteOutbox
 from bothends.stores.sqlite.relay import SqliteRelay
@@ -29,6 +30,7 @@ class SqliteStore(Store):
         super().__init__(url, schema, admin)
         self.outbox = SqliteOutbox()
         self.inbox = SqliteInbox(admin)
+        self.hosts = SqliteHosts(self)
         self.sessions = SqliteSessions()
 
     @cached_property

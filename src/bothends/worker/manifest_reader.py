@@ -1,0 +1,247 @@
+"""Reads the manifests of one consumer's topics, stores them, and compares them with its inbox."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from functools import partial
+
+from bothends.admin.audit import in_transaction
+from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, queues_for
+from bothends.codecs import manifests
+from bothends.codecs.manifests import Manifest, Page
+from bothends.errors import BothendsError, PositionLost, PublishError
+from bothends.message import Record, RecordPosition
+from bothends.stores import verifying, warnings
+from bothends.stores.connection import Connection
+from bothends.stores.faults import is_refusal, sqlstate_of
+from bothends.stores.steps import Steps, run
+from bothends.stores.troubles import Trouble
+from bothends.telemetry import logs, outages
+from bothends.worker.catching_up import ByPositions, ByQuiet, CatchingUp
+from bothends.worker.comparing import Comparison
+from bothends.worker.worker import Worker
+
+__all__ = ["PENDING_MAX", "ManifestReader"]
+
+PENDING_MAX = 5_000
+"""Manifests that wait for a consumer in its database. Further ones wait at the broker."""
+_POLL_MAX = 20
+_SLOW_S = 5.0
+_REFUSED_S = 86_400.0
+"""Seconds for which a record that is no manifest is a warning."""
+_UNFIT = ("22", "54000")
+"""SQLSTATEs for a value that cannot be stored. In an encoding other than UTF8, a name takes more room."""
+_log = logs.get("worker")
+
+
+class ManifestReader:
+    """Only the verifier's thread may use this. With ``create`` the verifier makes its queues."""
+
+    def __init__(self, worker: Worker, *, create: bool) -> None:
+        self._worker, self._consumer, self._store = worker, worker.consumer, worker.store
+        self.name, self.creates = worker.group, create
+        self.wanted = {manifests.topic_for(topic): topic for topic in self._consumer.topics if manifests.has_manifests(topic)}
+        """The consumer's topics, by those of their manifests."""
+        self.number, self.group = 0, ""
+        self.look_at = self.wait_s = 0.0
+        self.has_looked = False
+        self.found: set[str] = set()
+        """The topics of manifests for which it had a queue at the last look."""
+        self.serves = False
+        self.topics: list[str] = []
+        """Those of manifests to which it has subscribed."""
+        self.has_open = False
+        """Whether manifests may wait in the database."""
+        self.is_full = self.is_checked = False
+        self.fetched: list[Record] = []
+        """Neither stored nor acknowledged."""
+        self._subscription: Subscription | None = None
+        self._assigned: set[Partition] = set()
+        self._comparison: Comparison  # set in ``begin``
+        self._connection: Connection  # set in ``compare``
+        self._young_since = self._round_at = 0.0
+        self._idle_turns = 0
+        self._told_at = -outages.AGAIN_S
+
+    def look_in(self, wait_s: float, now: float | None = None) -> None:
+        self.wait_s, self.look_at = wait_s, (now or time.monotonic()) + wait_s
+
+    def is_registered(self) -> bool:
+        """Returns whether the worker has joined its group, and learns from its start."""
+        if not self.group and (registration := self._worker.reads_as) is not None:
+            self.number, self.group, self.has_open = (
+                registration.row.id,
+                registration.row.group,
+                registration.has_open_manifests,
+            )
+        return bool(self.group)
+
+    @property
+    def is_assigned(self) -> bool:
+        return bool(self._assigned)
+
+    def listed_topics(self) -> list[str]:
+        return [self.wanted[topic] for topic in self.topics]
+
+    def begin(self, broker: Broker, topics: list[str], *, young_s: float, reported_s: float, quiet_s: float) -> None:
+        """Subscribes to these topics in place of the last ones. Without any, it serves until no manifest is open."""
+        self.close()
+        self.serves = self.has_open = True
+        self._young_since, self._round_at = time.monotonic() - young_s, 0.0
+        listed = list(self.wanted.values())
+        catching_up: CatchingUp
+        if (queues := queues_for(broker, listed[0])) is None:
+            catching_up = ByPositions(broker, self.group, listed, reported_s)
+        else:
+            catching_up = ByQuiet(queues, self.group, listed, self._keeps_up, quiet_s)
+        self._comparison = Comparison(self._consumer, self.number, self.name, self._store, catching_up)
+        if topics:
+            self._subscription = broker.subscribe(
+                manifests.group_for(self.group), topics, start=StartAt(), assigned=self._got, revoked=self._lost
+            )
+            self.topics = topics
+
+    def _got(self, partitions: Sequence[Partition]) -> None:
+        self._assigned.update(partitions)
+        self.has_open, self.is_checked = True, False
+
+    def _lost(self, partitions: Sequence[Partition], lost: bool) -> None:
+        self._assigned.difference_update(partitions)
+        self.fetched = [one for one in self.fetched if Partition(*one.origin[:2]) in self._assigned]
+
+    def close(self) -> None:
+        """What it has fetched is delivered again. Never raises."""
+        subscription, self._subscription = self._subscription, None
+        try:
+            if subscription is not None:
+                subscription.close()
+        except Exception as error:
+            _log.debug("subscription_not_closed", error=error)
+        self.serves, self.is_full, self.topics, self.fetched, self._assigned = False, False, [], [], set()
+
+    def failed(self, error: Exception) -> None:
+        """Closes it. Warns only once manifests are known to exist: other applications need no right to ask for them."""
+        if self.serves and is_refusal(error):
+            server = self._worker.broker if isinstance(error, PublishError) else self._store
+            outages.lost(server.url, f"{self.name} manifests", error, refused=True)
+        elif self.serves and time.monotonic() - self._told_at >= outages.AGAIN_S:
+            self._told_at = time.monotonic()
+            _log.warning(
+                "not_verified",
+                consumer=self.name,
+                error=error,
+                effect="the comparison is tried again",
+                exc_info=None if isinstance(error, BothendsError) else error,
+            )
+        else:
+            _log.debug("manifests_not_read", consumer=self.name, error=error)
+        self.close()
+
+    # Comparing
+
+    def must_compare(self) -> bool:
+        return self.has_open and time.monotonic() >= self._round_at and (self.is_assigned or not self.topics)
+
+    def compare(self, connection: Connection, round_s: float) -> None:
+        """Makes one round. The last one finds nothing open, which resets the comparison's pace."""
+        self._connection, now, admin = connection, time.monotonic(), self._store.admin
+        self.has_open = run(verifying.has_open(admin, self.number), connection)
+        self._round_at = now if self._comparison.round(connection, now) else time.monotonic() + round_s
+        self.is_full = self.has_open and run(verifying.pending(admin, self.number), connection)[0] >= PENDING_MAX
+        if not self.has_open and not self.topics:
+            self.close()
+
+    def _keeps_up(self, level: bool) -> bool:
+        """Another worker's slow handler keeps back messages that this one never sees."""
+        before, self._idle_turns = self._idle_turns, self._worker.idle_turns
+        if (before == self._idle_turns and not level) or outages.lasting([self.name, self.group], 0.0):
+            return False
+        slow = self._connection.execute(
+            self._store.admin.sql(
+                "select 1 from {s}.runs where consumer = :consumer and not voided and opened < {ago:slow_s} and "
+                "opened > {ago:limit_s} limit 1",
+                consumer=self.number,
+                slow_s=_SLOW_S,
+                limit_s=self._consumer.timeout_s + _SLOW_S,
+            )
+        )
+        return not slow.rows
+
+    # Receiving
+
+    def poll(self, timeout_s: float) -> None:
+        subscription = self._subscription
+        assert subscription is not None
+        (subscription.pause if self.is_full else subscription.resume)(list(self._assigned))
+        try:
+            records = subscription.poll(_POLL_MAX, timeout_s)
+        except PositionLost as lost:  # the next manifest's number shows which are gone
+            self.fetched = [one for one in self.fetched if one.origin[:2] != (lost.topic, lost.partition)]
+            subscription.rewind(RecordPosition(lost.topic, lost.partition, lost.low))
+        else:
+            self.fetched += records
+
+    def heartbeats(self) -> list[Manifest] | None:
+        """Returns the fetched manifests, if they are few and none lists an event."""
+        found = []
+        for record in self.fetched:
+            try:
+                manifest, pages = self._decode(record)
+            except ValueError:
+                return None
+            if pages or manifest.again:
+                return None
+            found.append(manifest)
+        return found if len(found) < _POLL_MAX else None
+
+    def receive(self, connection: Connection) -> None:
+        self.has_open = self.has_open or self.heartbeats() is None
+        self._receive(connection, self.fetched)
+        self.acknowledge()
+
+    def acknowledge(self) -> None:
+        records, self.fetched = self.fetched, []
+        assert self._subscription is not None
+        self._subscription.ack([record.origin for record in records])
+
+    def _receive(self, connection: Connection, records: Sequence[Record]) -> None:
+        """Stores the manifests among the records. One whose values the database refuses is skipped like any other record."""
+        try:
+            in_transaction(connection, partial(self._store_all, records))
+        except Exception as error:
+            if not (sqlstate_of(error) or "").startswith(_UNFIT):
+                raise
+            if len(records) == 1:
+                run(self._skip(records[0], f"the database cannot store it ({type(error).__name__})"), connection)
+            else:
+                for record in records:
+                    self._receive(connection, [record])
+
+    def _decode(self, record: Record) -> tuple[Manifest, list[Page]]:
+        manifest, pages = manifests.decode(record.value)
+        if manifest.topic != self.wanted[record.origin.topic]:
+            raise ValueError("it is about another topic")
+        return manifest, pages
+
+    def _store_all(self, records: Sequence[Record]) -> Steps[None]:
+        received, unreadable = [], []
+        for record in records:
+            try:
+                received.append(self._decode(record))
+            except ValueError as error:
+                unreadable.append((record, str(error)))
+        yield from self._store.admin.lock(verifying.lock_of(self.number))
+        yield from verifying.receive(self._store.admin, self.number, received, young_s=time.monotonic() - self._young_since)
+        for record, why in unreadable:
+            yield from self._skip(record, why)
+
+    def _skip(self, record: Record, why: str) -> Steps[None]:
+        (topic, partition, offset), name = record.origin, self.name
+        _log.warning("manifest_unreadable", consumer=name, topic=topic, offset=offset, error=why, effect="it is skipped")
+        warning = Trouble(
+            "manifest_unreadable",
+            f"the record {topic}:{partition}:{offset} is no manifest, and was skipped: {why}",
+            "see which program writes to that topic; events that only this record lists are not verified",
+        )
+        yield from warnings.note(self._store.admin, name, warning, _REFUSED_S)

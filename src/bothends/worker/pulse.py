@@ -1,0 +1,115 @@
+"""Keeps the sessions and leases of a process's workers alive, on a thread that does nothing else.
+
+None of its statements waits for a locked row. While one waits all the same, for a locked table or on a connection that has
+fallen silent, the same thread renews the sessions on another connection.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from functools import partial
+from typing import TYPE_CHECKING
+
+from bothends.core.liveness import SessionWatch
+from bothends.stores.connection import Connection
+from bothends.stores.inbox_types import Lease
+from bothends.stores.rows import EffectKey
+from bothends.stores.steps import Result, Sql, drive, run
+from bothends.telemetry import logs
+from bothends.worker.host_connections import ANSWER_S, Rank
+from bothends.worker.shared_state import SharedState
+
+if TYPE_CHECKING:
+    from bothends.worker.host import Host
+
+__all__ = ["Pulse"]
+
+_TICK_S, _OUTAGE_S = 1.0, 0.5
+_log = logs.get("worker")
+
+
+class Pulse:
+    """Beats for ``workers`` until ``ended`` is set. Fields are the pulse thread's own, unless they say otherwise."""
+
+    def __init__(self, host: Host, workers: Callable[[], Sequence[SharedState]], ended: threading.Event) -> None:
+        self._host, self._store, self._workers, self._ended = host, host.store, workers, ended
+        self._every_s = host.shortest_lease_s / 4
+        self._watch = SessionWatch(host.shortest_lease_s)
+        self._beat_at_s = self._tick_at_s = -math.inf
+        self.error: Exception | None = None
+        """Why the last beat has failed. The chores thread reads and reports it."""
+        self._connection = host.connections.borrower(Rank.PULSE, partial(self._may_wait, ANSWER_S), self._meanwhile)
+        self._spare = host.connections.borrower(Rank.PULSE, partial(self._may_wait, 2 * self._every_s), self._tick)
+        self.thread = threading.Thread(target=self._run, name="bothends-pulse", daemon=True)
+
+    def _run(self) -> None:
+        with closing(self._connection), closing(self._spare):
+            while not self._ended.is_set():
+                try:
+                    self._tick()
+                    if time.monotonic() >= self._beat_at_s:
+                        self._beat(self._connection)
+                        self._renew_leases()
+                        self.error = None
+                except Exception as error:
+                    self._connection.rollback()
+                    self.error, self._beat_at_s = error, time.monotonic() + min(_OUTAGE_S, self._every_s / 2)
+                self._ended.wait(max(0.0, min(self._beat_at_s, self._tick_at_s) - time.monotonic()))
+
+    def _tick(self) -> None:
+        if (now_s := time.monotonic()) >= self._tick_at_s:
+            self._tick_at_s = now_s + _TICK_S
+            for pool in self._host.pools:
+                pool.tick()
+
+    def _beat(self, connection: Connection) -> None:
+        """Renews the sessions, and ends those of frozen workers."""
+        self._beat_at_s, host = time.monotonic() + self._every_s, self._host
+        sessions = [*host.connections.sessions(), *(one for pool in host.pools for one in pool.sessions())]
+        for worker in self._workers():
+            with worker.monitor as in_flight:
+                sessions += in_flight.duties().sessions
+
+        def execute(statement: Sql) -> Result:
+            result = connection.execute(statement)
+            host.clock.answered()
+            return result
+
+        drive(self._store.sessions.renew(sessions, host.longest_lease_s), execute)
+        if drive(self._store.sessions.end_frozen(self._watch, time.monotonic), execute):
+            _log.warning("frozen_worker_ended", effect="its transaction was rolled back")
+
+    def _renew_leases(self) -> None:
+        """Services may differ in ``lease_s``, and others believe no lease that is longer than the service's."""
+        keys: dict[float, dict[int, list[Lease]]] = defaultdict(lambda: defaultdict(list))
+        calls: dict[tuple[str, float], list[EffectKey]] = defaultdict(list)
+        for worker in self._workers():
+            config = worker.config
+            with worker.monitor as in_flight:
+                duties = in_flight.duties()
+            if duties.leases:
+                keys[config.lease_s][config.number] += duties.leases
+            if duties.effects:
+                calls[config.worker, config.lease_s] += duties.effects
+        for (name, lease_s), effects in calls.items():
+            run(self._store.hosts.renew_calls(effects, worker=name, lease_s=lease_s), self._connection)
+        for lease_s, leases in keys.items():
+            run(self._store.hosts.renew_keys(leases, lease_s=lease_s), self._connection)
+
+    def _may_wait(self, most_s: float, waited_s: float) -> bool:
+        return waited_s < most_s and not self._ended.is_set()
+
+    def _meanwhile(self) -> None:
+        self._tick()
+        if time.monotonic() >= self._beat_at_s + self._every_s / 2:
+            try:
+                self._beat(self._spare)
+            except Exception as error:  # if it is an outage, the waiting statement reports it
+                _log.debug("heartbeat_missed", error=error)
+                self._spare.rollback()
+                self._beat_at_s = time.monotonic() + self._every_s
