@@ -9,11 +9,12 @@ import pytest
 
 from bothends.core.consuming import HandlerTimeout
 from bothends.handling.transactions.verdict import Silence, Unattributed, may_be_excused, verdict_at_end
+from bothends.runtime.stand_in import Leased, StandIn
 from bothends.stores.leased import renew_all
 from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Sql, run
 from bothends.testing.clock import earlier
-from tests.waiting import HANG_S
+from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk
 from tests.worker.test_parking import failing_once, lease
 
@@ -47,6 +48,26 @@ def test_the_leases_of_one_worker_are_renewed(desk: Desk, worker: str, after: fl
     forward(desk, 0.75 * LEASE_S)
     assert desk.run(desk.store.effects.read(effect, worker="c", lease_s=LEASE_S)).leased is kept
     assert (lease(desk, "c", LEASE_S) == []) is kept
+
+
+def test_a_stand_in_renews_on_a_connection_of_its_own(desk: Desk) -> None:
+    leased_by_a(desk)
+    ends = f"select lease_until from {desk.table('effects')}"
+    stand_in = StandIn("work-0", [Leased(desk.store.url, desk.store.schema, "a", 2 * LEASE_S)])
+    try:
+        before = desk.sql(ends)
+        stand_in.renew(True)
+        until(lambda: desk.sql(ends) > before)
+    finally:
+        stand_in.end()
+
+
+def test_a_stand_in_that_cannot_ask_for_the_password_says_so_in_advance(caplog: pytest.LogCaptureFixture) -> None:
+    stand_in = StandIn("work-0", [Leased("postgresql://127.0.0.1:1/shop?password_from=nowhere:token", "bothends", "a", 4.0)])
+    try:
+        until(lambda: "leases_not_renewed" in caplog.text)
+    finally:
+        stand_in.end()
 
 
 @pytest.mark.needs("postgresql")

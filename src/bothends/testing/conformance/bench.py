@@ -16,6 +16,7 @@ from bothends.core.lanes import LANES
 from bothends.core.relaying import Hold, Page, Segment, Stream, lanes_of, mask_of, merge
 from bothends.deprecated import moved, warn
 from bothends.stores import Store
+from bothends.stores.common.leases import Survey
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import Dialect
 from bothends.stores.faults import StoreFault, fault_of
@@ -199,6 +200,16 @@ class ManualRelay(Work):
 
     def renew(self) -> bool:
         return bool(self.do(self.steps.leases.renew(self.me, lease_s=RELAY_LEASE_S, state="ok", detail="")))
+
+    def survey(self) -> Survey | None:
+        """Renews the lease as a running relay does."""
+        renewal = {"state": "ok", "detail": "", "wants": "poll", "source": "poll", "reason": ""}
+        found: Survey | None = self.do(self.steps.leases.renew_and_survey(self.me, lease_s=RELAY_LEASE_S, **renewal))
+        return found
+
+    def expects_work(self) -> bool:
+        """Returns whether a running relay would look for held and delayed work."""
+        return (found := self.survey()) is not None and found.has_aside
 
     def expire(self) -> tuple[int, int]:
         """Ends expired leases. Returns the live relays and the free lanes."""

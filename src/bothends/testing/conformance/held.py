@@ -191,6 +191,7 @@ class HeldConformance(Bench):
         assert self.due(relay) == []
         for new in (True, False):
             assert work.transact(outbox.request(work.store.admin, seqs["a"], request_, ACTOR)) is new  # type: ignore[arg-type]
+        assert relay.expects_work()
         assert relay.do(relay.steps.held.work(relay.lanes)).requests
         assert relay.do(relay.steps.held.requests(relay.lanes, 10)) == [(seqs["a"], request_)]
         assert relay.do(relay.steps.held.grant(relay.me, seqs["a"], request_))
@@ -214,6 +215,7 @@ class HeldConformance(Bench):
         assert 3_000 < delayed_in_s <= 3_600
         assert relay.do(steps.delayed_due(relay.lanes, 10)) == []
         self.forward(work, 7_201)
+        assert relay.expects_work()
         rows = relay.do(steps.delayed_due(relay.lanes, 10))
         assert [(bytes(row[3]), row[FLAG]) for row in rows] == [(b"a", 0), (b"b", 0)]
         assert relay.do(steps.delayed_done(relay.me, seqs, []))

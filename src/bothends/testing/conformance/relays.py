@@ -279,6 +279,19 @@ class LeaseConformance(Bench):
         first, second = relays(lanes=0), relays(lanes=0)
         assert first.do(first.steps.leases.others(first.me)) == [(second.me, "here:1:1")]
 
+    @concerns()
+    def test_a_renewal_hides_no_lease_that_is_over(self, work: Work, relays: Relays) -> None:
+        """Fails: an idle relay never takes over from one that has died, or goes on after it was taken for dead."""
+        dead, alive = relays(lanes=10), relays(lanes=0)
+        found = alive.survey()
+        assert found is not None
+        assert (list(found.others), found.shares or alive.expire()) == ([(dead.me, "here:1:1")], (2, LANES - 10))
+        self.relay_leases_pass(work, RELAY_LEASE_S + 1)
+        found = alive.survey()
+        assert found is not None
+        assert (found.shares or alive.expire()) == (1, LANES)
+        assert dead.survey() is None
+
     def test_a_relay_that_was_taken_for_dead_changes_nothing(self, work: Work, relays: Relays) -> None:
         """Fails: a relay that was frozen and wakes up marks events as published that its successor has not published, or moves
         held events under it. Every statement must look for its own registration."""
