@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -22,6 +21,7 @@ from bothends.brokers.log.log import Member
 from bothends.brokers.time_limit import poll_limit
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.stores import open_store
+from bothends.stores.groups import GroupRows
 from bothends.stores.postgresql import log_tables
 from bothends.stores.postgresql.connection import PostgresqlConnection
 from bothends.stores.postgresql.log_connection import LogConnection
@@ -116,23 +116,31 @@ def process(url: str, sent: list[str]) -> Iterator[Process]:
 
 
 @pytest.mark.parametrize("count", [1, 30])
-def test_idle_members_have_three_connections_and_send_two_statements_a_beat(
+def test_idle_members_have_three_connections_and_share_each_statement(
     process: Process, monkeypatch: pytest.MonkeyPatch, count: int
 ) -> None:
     monkeypatch.setattr("bothends.brokers.database_readers._SURPLUS_S", 0.0)
     monkeypatch.setattr("bothends.brokers.database_listener._LOOK_ALL_S", LONG_S)
-    monkeypatch.setattr("bothends.brokers.log.groups.OWNER_EVERY_S", 3 * GroupsInRows.beat_s)
+    monkeypatch.setattr("bothends.brokers.log.groups.OWNER_EVERY_S", 0.0)
     topics = [process.topic(2) for _ in range(min(count, 10))]
     for number in range(count):
         process.reader(topics[number % 10])
     process.settle()
     assert process.broker.lag("any", topics[:1]), "as a verifier asks"
-    began = time.monotonic()
-    counts = process.beats(5)
-    beats = (time.monotonic() - began) / GroupsInRows.beat_s  # a slow machine only allows more
-    assert counts.keys() == {"renewal", "look", "owners"}
-    assert max(counts["renewal"], counts["look"]) <= beats + 2
-    assert counts["owners"] <= beats / 3 + 2
+    sizes: set[tuple[str, int]] = set()
+    for kind, name in ((GroupRows, "renew"), (DatabaseRecords, "topics"), (DatabaseRecords, "owners")):
+        plain = getattr(kind, name)
+        monkeypatch.setattr(
+            kind, name, lambda *given, f=plain, **named: sizes.add((f.__name__, len(given[1]))) or f(*given, **named)
+        )
+    assert process.beats(3).keys() == {"renewal", "look", "owners"}
+    assert sizes == {("renew", count), ("topics", len(topics)), ("owners", count)}, "each statement serves all"
+    monkeypatch.setattr(GroupsInRows, "beat_s", LONG_S)
+    before = len(process.sent)
+    for _ in range(20):
+        process.poll()
+        process.readers[0].poll(timeout_s=0.01)
+    assert len(process.sent) - before <= 3, "nothing but the rest of the last beat"
     until(lambda: process.connections() == 3)
     ours = [thread.name for thread in threading.enumerate() if thread.name.startswith("bothends-")]
     assert sorted(ours) == ["bothends-groups", "bothends-listener", "bothends-topics"]

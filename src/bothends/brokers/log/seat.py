@@ -78,7 +78,8 @@ class Seat:
         """The group's digest, the topics and the number of failovers behind ``answer``. None: it must be decided again."""
         self.failing_since: float | None = None
         self.again_at = -math.inf
-        self._stored: set[Partition] | None = None
+        self._stored: set[Partition] = set()
+        self._all_stored = False
 
     def join(self, member: Member) -> None:
         self.member, self._added = member, True
@@ -102,16 +103,13 @@ class Seat:
     def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
         with self._changed:
             self.to_store = self.to_store | claims
-            self._stored = None
+            self._all_stored = False
             self._changed.notify_all()
             if not self.at_most_once:
                 return set(claims)
-            if not self._changed.wait_for(self._is_stored, time_left(_STORED_S)):
+            if not self._changed.wait_for(lambda: self._all_stored or self.ended, time_left(_STORED_S)):
                 raise StoreUnavailable(f"group {group!r}: its positions are not stored yet")
-            return set(claims).intersection(self._stored or ())
-
-    def _is_stored(self) -> bool:
-        return self._stored is not None or self.ended
+            return set(claims) & self._stored if self._all_stored else set()  # else ``_stored`` is about earlier positions
 
     def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
         with self._changed:
@@ -138,7 +136,7 @@ class Seat:
         """Notes the answer for ``claims``, which were ``to_store``. If that has grown since, all is stored once more."""
         with self._changed:
             if self.to_store is claims:
-                self.to_store, self._stored = {}, kept
+                self.to_store, self._stored, self._all_stored = {}, kept, True
                 if self.at_most_once:
                     self._changed.notify_all()
 
