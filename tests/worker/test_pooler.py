@@ -220,3 +220,13 @@ def test_settings_that_an_orm_makes_at_connecting_hold_in_each_transaction(desk)
 def test_options_in_the_url_are_explained(desk):
     with pytest.raises(StoreUnavailable, match=r"passes no options on.*alter role"):
         open_store(f"{desk.store.url}?options=-c%20role%3Dshop").connect()
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_full_pool_does_not_keep_a_new_connection_waiting(pooled, pg_store, is_async):
+    url = pooled(pg_store.url, size=1, opened=1)
+    store = open_store(f"{url}?connect_timeout=2")
+    with psycopg.connect(url) as hog:
+        hog.execute("select 1")
+        with pytest.raises(StoreUnavailable, match=r"that the pool is large enough|timeout expired"):
+            asyncio.run(store.connect_async()) if is_async else store.connect()

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 import shlex
+import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -18,16 +19,16 @@ from urllib.parse import parse_qsl
 from bothends.config import passwords
 from bothends.config.urls import mask, normal_database, parts_of
 from bothends.errors import ConfigError, MissingExtra, StoreUnavailable
-from bothends.stores.connection import CommitRefused
+from bothends.stores.connection import CommitRefused, NoAnswer
 from bothends.stores.guard import Guard
 from bothends.stores.postgresql.dialect import POSTGRESQL, put_right, wrong_settings
 from bothends.stores.postgresql.encoding import codec_of, fitted, restored
 from bothends.stores.postgresql.pooler import KEPT_FOR_CLIENTS, RESET_ALL, Bound, Pooler, is_made_up
-from bothends.stores.steps import Calls, Result, Sql, Steps, drive, drive_async, numbered, run, run_async
+from bothends.stores.steps import Calls, Result, Sql, Steps, drive, drive_async, numbered
 
 try:
     import psycopg
-    from psycopg import generators
+    from psycopg import generators, waiting
     from psycopg.abc import AdaptContext
     from psycopg.adapt import AdaptersMap, PyFormat, Transformer
     from psycopg.pq import ExecStatus, Format, TransactionStatus
@@ -47,6 +48,7 @@ __all__ = [
     "connect_async",
     "dsn",
     "ending_with_client",
+    "limited",
     "login",
     "result_of",
     "together",
@@ -164,6 +166,24 @@ def as_text(value: str | int | float | bytes | None) -> bytes | None:
     return text
 
 
+def limited(sending: Generator[Any, Any, Any], may_wait: Callable[[float], bool]) -> Generator[Any, Any, Any]:
+    """Passes on the waits of a generator of psycopg, which wakes it ten times a second. Raises NoAnswer if the server is
+    silent for longer than ``may_wait`` allows."""
+    silent_since = None
+    try:
+        wanted = next(sending)
+        while True:
+            if ready := (yield wanted):
+                silent_since = None
+            else:
+                silent_since = silent_since or time.monotonic()
+                if not may_wait(silent_s := time.monotonic() - silent_since):
+                    raise NoAnswer(f"the connection was closed after {silent_s:.1f} s without an answer")
+            wanted = sending.send(ready)
+    except StopIteration as done:
+        return done.value
+
+
 def together(driver: Any, statements: Sequence[Sql | Bound], codec: str | None = None) -> Generator[Any, Any, list[Any]]:
     """Sends statements in one round trip, and returns libpq's results in order. If a statement fails, the later ones do not
     run; the earlier ones have run. Parameters of an ``Sql`` are text, numbers, bytes or None.
@@ -234,7 +254,7 @@ class _Base:
     def usable(self) -> bool:
         return not (self.driver.closed or self.driver.broken)
 
-    def set_up(self, *, ends_with_client: bool = False) -> Steps[None]:
+    def _setting_up(self, *, ends_with_client: bool) -> Steps[None]:
         """Runs on the new connection. Notices a pooler, and corrects the role's settings."""
         driver = self.driver
         pid, corrections = yield from wrong_settings()
@@ -245,8 +265,23 @@ class _Base:
             return
         kept = {name: value for name in KEPT_FOR_CLIENTS if (value := driver.info.parameter_status(name)) is not None}
         self.pooler = Pooler(driver, corrections, kept)
-        if corrections:
-            yield Sql("select 1")  # fails if the role may not make them
+        if corrections:  # fails if the role may not make them
+            yield Sql(f"do $$ begin {''.join(f'set local {one}; ' for one in corrections)}end $$")
+
+    def _in_time(self, statement: Sql) -> Generator[Any, Any, Result]:
+        """Runs a statement of ``_setting_up``. Raises StoreUnavailable without an answer within the URL's ``connect_timeout``:
+        a pooler accepts a login by itself, and then lets the first statement wait for minutes."""
+        limit_s = float(self.driver.info.get_parameters().get("connect_timeout") or 0)
+        sending = self._together([statement])
+        try:
+            results: list[Result] = yield from limited(sending, lambda silent_s: not 0 < limit_s <= silent_s)
+        except NoAnswer:
+            self.driver.pgconn.finish()
+            raise StoreUnavailable(
+                f"PostgreSQL cannot be used: the login was accepted, and then no answer came for {limit_s:g} s; behind a "
+                "pooler, see that the server is up and that the pool is large enough"
+            ) from None
+        return results[0]
 
     def _beginning(self) -> list[Sql | Bound]:
         return [BEGIN] if self.pooler is None else [BEGIN, *self.pooler.after_begin()]
@@ -306,6 +341,12 @@ class PostgresqlConnection(_Base):
         self._cursor = psycopg.RawCursor(driver, row_factory=tuple_row)  # leaves the text alone, and saves 12 us
         self._cursor.format = getattr(driver, "results", Format.TEXT)
 
+    def set_up(self, *, ends_with_client: bool) -> None:
+        socket = self.driver.pgconn.socket  # psycopg's own wait may not wake while the server is silent
+        drive(
+            self._setting_up(ends_with_client=ends_with_client), lambda sql: waiting.wait_poll(self._in_time(sql), socket, 0.1)
+        )
+
     def execute(self, statement: Sql, /) -> Result:
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
             return drive(calls, call)
@@ -362,6 +403,9 @@ class PostgresqlAsyncConnection(_Base):
     def __init__(self, driver: psycopg.AsyncConnection[Any]) -> None:
         super().__init__(driver)
         self._cursor = psycopg.AsyncRawCursor(driver, row_factory=tuple_row)
+
+    async def set_up(self) -> None:
+        await drive_async(self._setting_up(ends_with_client=False), lambda sql: self.driver.wait(self._in_time(sql)))
 
     async def execute(self, statement: Sql, /) -> Result:
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
@@ -445,7 +489,7 @@ def connect(
         driver = (factory or psycopg.Connection).connect(dsn(url), **_arguments(url, name, factory), **options, **login(url))
         connection = PostgresqlConnection(driver)
         try:
-            run(connection.set_up(ends_with_client=ends_with_client), connection)
+            connection.set_up(ends_with_client=ends_with_client)
         except BaseException:
             connection.close()
             raise
@@ -464,7 +508,7 @@ async def connect_async(
         driver = await (factory or psycopg.AsyncConnection).connect(dsn(url), **_arguments(url, name, factory), **password)
         connection = PostgresqlAsyncConnection(driver)
         try:
-            await run_async(connection.set_up(), connection)
+            await connection.set_up()
         except BaseException:
             await connection.close()
             raise

@@ -8,9 +8,8 @@ written before each statement, which is slower but just as correct.
 from __future__ import annotations
 
 import re
-import time
 from asyncio import CancelledError
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
@@ -24,6 +23,7 @@ from psycopg.pq import ConnStatus, TransactionStatus
 from bothends.stores.connection import NoAnswer, PipelineGivenUp, TransactionIs
 from bothends.stores.faults import StoreFault, fault_of, is_cancelled_twice
 from bothends.stores.guard import Guard, Phase, flushes
+from bothends.stores.postgresql.connection import limited
 from bothends.stores.postgresql.orm_settings import recording
 from bothends.stores.postgresql.pooler import Pooler, pooler_of
 
@@ -88,24 +88,6 @@ def _leaves(text: str) -> tuple[bool, bool, bool]:
 def _is_plain_write(text: str) -> bool:
     """Returns whether ``text`` is one statement that changes rows, returns none, and does nothing that guards look for."""
     return _WRITE.match(text) is not None and not any(_leaves(text)) and not flushes(text)
-
-
-def _limited(sending: Generator[Any, Any, Any], may_wait: Callable[[float], bool]) -> Generator[Any, Any, Any]:
-    """Passes on the waits of a generator of psycopg, which wakes it ten times a second. Raises NoAnswer if the server is
-    silent for longer than ``may_wait`` allows."""
-    silent_since = None
-    try:
-        wanted = next(sending)
-        while True:
-            if ready := (yield wanted):
-                silent_since = None
-            else:
-                silent_since = silent_since or time.monotonic()
-                if not may_wait(silent_s := time.monotonic() - silent_since):
-                    raise NoAnswer(f"the connection was closed after {silent_s:.1f} s without an answer")
-            wanted = sending.send(ready)
-    except StopIteration as done:
-        return done.value
 
 
 class _Adapters(AdaptersMap):
@@ -284,8 +266,8 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
             if self.may_wait is None:
                 return super().wait(gen, *arguments, **options)
             if _WAKES:
-                return super().wait(_limited(gen, self.may_wait), *arguments, **options)
-            return waiting.wait_poll(_limited(gen, self.may_wait), self.pgconn.socket, 0.1)
+                return super().wait(limited(gen, self.may_wait), *arguments, **options)
+            return waiting.wait_poll(limited(gen, self.may_wait), self.pgconn.socket, 0.1)
         except psycopg.Error as error:
             self._note(error)
             raise
@@ -334,7 +316,7 @@ class GuardedAsyncPsycopg(_Psycopg, psycopg.AsyncConnection[Any]):
 
     async def _wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         try:
-            return await super().wait(gen if self.may_wait is None else _limited(gen, self.may_wait), *arguments, **options)
+            return await super().wait(gen if self.may_wait is None else limited(gen, self.may_wait), *arguments, **options)
         except (psycopg.Error, CancelledError) as error:
             if is_cancelled_twice(error) and self.pgconn.transaction_status == TransactionStatus.ACTIVE:
                 self.pgconn.finish()  # nobody will read the answer; only newer versions of psycopg close it themselves

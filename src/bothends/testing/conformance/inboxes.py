@@ -120,6 +120,7 @@ class InboxConformance(Bench):
         (found,) = work.do(inbox.open_runs(consumer, "w2"))
         assert (found.id, found.worker, found.alone, found.crashes) == (marker, "w1", True, 1)
         assert work.do(inbox.open_runs(consumer, "w1")) == []
+        assert [run.id for run in work.do(inbox.markers(consumer, "w2"))] == [marker]
         assert [run.id for run in work.do(inbox.open_runs_without_inbox(consumer, "w2"))] == [marker]
         work.do(inbox.void("w1", [marker]))
         assert work.do(inbox.open_runs(consumer, "w2")) == []
@@ -221,6 +222,20 @@ class InboxConformance(Bench):
                 assert (work.do(sessions.expire(before)), work.do(sessions.end_frozen(watch, clock))) == (0, 0), "it is alive"
             until(lambda: work.do(sessions.end_frozen(watch, clock)), "it is ended")
         assert fresh.result() == {("shop", "m1")}
+
+    @concerns(has_server=True)
+    def test_a_worker_with_a_heartbeat_lives_without_its_markers_connection(
+        self, work: Work, workers: Workers, consumer: int
+    ) -> None:
+        """Fails: a running message is taken for a crash suspect once the connection that marked it is closed."""
+        sessions, pulse, lent = work.store.sessions.of("w1"), workers(), workers()
+        if (session := pulse.do(sessions.open(pulse.connection.driver, LEASE_S))) is None:
+            return
+        lent.do(work.store.inbox.mark_start(consumer, "w1", '[["shop","m1"]]'))
+        lent.connection.close()
+        assert [found.alive for found in work.do(work.store.inbox.open_runs(consumer, "w2"))] == [True]
+        work.do(sessions.expire([one for one in work.do(sessions.heartbeats()) if one.session == session]))
+        assert [found.alive for found in work.do(work.store.inbox.open_runs(consumer, "w2"))] == [False]
 
     @concerns(has_server=True)
     def test_all_connections_name_the_same_server(self, work: Work, workers: Workers) -> None:
