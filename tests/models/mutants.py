@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any
 
-from msgspec.structs import replace
+from msgspec.structs import force_setattr, replace
 
 from bothends.core import lending
 from bothends.errors import Blame
@@ -21,10 +21,11 @@ from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.relay import SqliteHeld, SqliteLeases
 from bothends.stores.sqlite.sessions import SqliteSessions
 from bothends.worker.dispatcher import Dispatcher
+from bothends.worker.in_flight import InFlight
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
 from tests.models.grounds import Ground
 
-__all__ = ["OF_HISTORIES", "OF_LOANS", "OF_RELAYS", "OF_RESENDS", "OF_WORKERS"]
+__all__ = ["OF_HANDOVERS", "OF_HISTORIES", "OF_LOANS", "OF_RELAYS", "OF_RESENDS", "OF_WORKERS"]
 
 
 def _never(plain: Any) -> Any:
@@ -67,6 +68,19 @@ def _charging_anybody(plain: Any) -> Any:
     return judge
 
 
+def _holding_no_key(plain: Any) -> Any:
+    """The claimed record waits by itself."""
+
+    def hold_back(self: Dispatcher, items: Any, names: Any) -> Any:
+        for item, name in zip(items, names, strict=True):
+            if self._is_claimed(name):
+                force_setattr(item, "key", None)
+                self._queue[item] = item
+        return plain(self, items, names)
+
+    return hold_back
+
+
 def _the_explorers(*names: str) -> list[Mutant]:
     found = [mutant for mutant in MUTANTS if mutant.name in names]
     assert len(found) == len(names), f"{set(names) - {mutant.name for mutant in found}}"
@@ -84,6 +98,13 @@ OF_HISTORIES = [
     ),
 ]
 """Each is caught by a history of its own (``test_histories.py``), which chance does not find in every 150 examples."""
+
+OF_HANDOVERS = [
+    Mutant("nobody waits for a claim", InFlight, "claimed", lambda plain: lambda self, names: None),
+    Mutant("a run ends with its partition", InFlight, "begin", lambda plain: InFlight.may_begin),
+    Mutant("a claimed message does not hold its key", Dispatcher, "hold_back", _holding_no_key),
+]
+"""Caught by the history of ``test_handovers.py``."""
 
 OF_RELAYS = [
     Mutant(

@@ -39,6 +39,8 @@ class Sent:
     fails: int = 0
     """Runs that will fail yet."""
     doomed: bool = False
+    runs: int = 0
+    """How often its handler has begun."""
     failed: int = 0
     """Runs that have failed since it was last redriven."""
     note: str = "first"
@@ -62,6 +64,8 @@ class Outside:
         """The process that waits for the bank."""
         self.hang: tuple[str, float] | None = None
         """Where the next handler that comes there hangs, and for how many seconds."""
+        self.hanging = ""
+        """The process in which that last happened."""
         self._runs: dict[object, tuple[Sent, float]] = {}
         """The runs that were not late yet, with their deadlines."""
 
@@ -69,6 +73,7 @@ class Outside:
     def running(self, number: int) -> Iterator[None]:
         self.count_late_runs()
         run = object()
+        self.model.sent[number].runs += 1
         self._runs[run] = self.model.sent[number], self.model.simulation.clock.peek_s() + TIMEOUT_S - 0.001
         try:
             yield
@@ -89,7 +94,7 @@ class Outside:
         simulation = self.model.simulation
         simulation.point()
         if self.hang is not None and self.hang[0] == place:
-            seconds, self.hang = self.hang[1], None
+            seconds, self.hang, self.hanging = self.hang[1], None, here().process.name
             simulation.wait(seconds)
             while seconds == math.inf:  # the simulation wakes a thread if all of its process wait for ever
                 simulation.wait(seconds)

@@ -17,3 +17,19 @@ def test_what_a_stopped_reader_has_not_handled_goes_to_the_next():
         world.now_s += 0.5
         second.turn()
     assert world.effects == [0, 1, 2]
+
+
+def test_a_stopping_reader_keeps_only_the_keys_that_still_run():
+    world = World(4, keys=2)
+    first, second = Member(world, 4), Member(world, 4)
+    first.poll()
+    world.answer_all()
+    first.reader.stop_taking()
+    first.poll(1)
+    [slow] = first.in_flight
+    while world.now_s < 3 * LEASE_S:
+        world.now_s += 0.5
+        first.reader.keep_only([slow.origin.offset])
+        first.poll(0)
+        second.turn()
+    assert (slow.value, world.effects, first.losses) == (b"0", [1, 3], 0)

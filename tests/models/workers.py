@@ -212,6 +212,22 @@ class Workers(Several):
                     return
         self.outside.hang = None
 
+    @rule(how=st.sampled_from(["is expelled", "stops"]), key=keys, fails=st.sampled_from([0, 0, 4]), after=afters)
+    def a_partition_moves_in_a_run(self, how: str, key: str, fails: int, after: After) -> None:
+        """The handler is slow, and within its time. A later event of its key comes meanwhile."""
+        self.outside.hang = "in the call" if self.effects else "at its start", TIMEOUT_S - 1.0
+        self.add_all([(key, fails)])
+        for _ in range(60):
+            for process in self.moving:
+                process.step(2)
+            if self.outside.hang is None:
+                slow = self.simulation.processes[self.outside.hanging]
+                self.log.expel(GROUP, slow.name) if how == "is expelled" else slow.stopping.set()
+                self.add_all([(key, 0)])
+                self.after(after)
+                return
+        self.outside.hang = None
+
     def _drainer(self) -> tuple[str, Process] | None:
         """A key that is leased, and who has it; things go on until there is one."""
         for _ in range(60):

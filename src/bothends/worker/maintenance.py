@@ -29,6 +29,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.faults import StoreFault, fault_of, is_refusal
 from bothends.stores.steps import Result, Sql, Steps, drive, run
 from bothends.telemetry import logs, outages
+from bothends.worker.claims import Claims
 from bothends.worker.identity import application_of
 from bothends.worker.patience import Patience
 from bothends.worker.shared_state import SharedState
@@ -84,6 +85,7 @@ class Maintenance:
         self.due_at = 0.0
         self.troubles = TroubleReport(shared)
         self._patience = Patience(shared)
+        self._claims = Claims(shared)
         self._news: News | None = None
         """None before the first look."""
         self._is_cut_off = False
@@ -192,7 +194,7 @@ class Maintenance:
         for duty in (
             self._report_trouble,  # first, so that it can tell of a later duty that fails each time
             self._note_topics,
-            self._find_suspects,
+            self._read_markers,
             self._lapse,
             self._report,
             self._record_application,
@@ -265,13 +267,8 @@ class Maintenance:
             self._ask(self._config.store.sessions.end(self._abandoned[-1]))
             self._abandoned.pop()
 
-    def _find_suspects(self) -> None:
-        with self._monitor as in_flight:
-            assignment = in_flight.unchecked()
-        if assignment is not None:
-            self._config.suspects.load(self._ask(self._config.open_runs()))
-            with self._monitor as in_flight:
-                in_flight.checked(assignment)
+    def _read_markers(self) -> None:
+        if self._claims.is_due() and self._ask(self._claims.look()):
             self._newer_at = 0.0
 
     def _lapse(self) -> None:
@@ -384,7 +381,9 @@ class Maintenance:
             return
         if must_plan:
             plan(config, self._connection)
-        due = self._ask(self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=room))
+        due = self._ask(
+            self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=room, claim_s=config.claim_s)
+        )
         self._busy = self._busy or bool(due)
         with self._monitor as in_flight:
             for lease in due:

@@ -489,8 +489,8 @@ class Worker:
             in_flight.stop()
         while not self._crew.join(time.monotonic() + 2 * _BUSY_POLL_S) and time.monotonic() < halt_at_s:
             self._keep_membership()
-            if time.monotonic() >= leave_at_s and self._can_finish_outside():
-                self._leave_group()
+            if time.monotonic() >= leave_at_s:
+                self._make_way()
         with self.monitor as in_flight:
             late = in_flight.halt()
         self._crew.replace(late)
@@ -498,11 +498,19 @@ class Worker:
         self._leave_group()
         self.host.dismiss(self._maintenance)
 
-    def _can_finish_outside(self) -> bool:
-        """Returns whether the last runs can do without the group, so that other members go on with their partitions' other
-        keys. A queue keeps nothing else from them, and would only deliver the running messages again."""
+    def _make_way(self) -> None:
+        """Lets other workers go on with all keys but those of the last runs. It leaves a log's group, unless a run needs its
+        partition. A queue would only deliver the running messages again, so it keeps these, and gives back the others."""
+        subscription = self._subscription
         with self.monitor as in_flight:
-            return not isinstance(self._subscription, QueueSubscription) and not in_flight.needs_partitions()
+            needs_partitions, settled = in_flight.needs_partitions(), in_flight.acknowledge()
+            running = [item.record.origin for work in in_flight.unsettled() for item in work.items]
+        if subscription is not None and settled:
+            subscription.ack(settled)
+        if isinstance(subscription, QueueSubscription):
+            subscription.keep_only(running)
+        elif not needs_partitions:
+            self._leave_group()
 
     def _keep_membership(self) -> list[Record]:
         """Keeps this worker in the group while the last batches run. Returns records that still come."""

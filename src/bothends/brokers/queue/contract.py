@@ -10,7 +10,7 @@ some seconds or throttles, with blame TOPIC and the reason ``unknown_topic`` or 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition, QueueState, Resource, TopicState
@@ -24,6 +24,7 @@ __all__ = [
     "Queue",
     "QueueLost",
     "Reader",
+    "Releasing",
     "Sender",
     "Sending",
     "Server",
@@ -179,6 +180,15 @@ class Stoppable(Protocol):
 
     def stop_taking(self) -> None:
         """Asks the broker for no more messages, for good."""
+        ...
+
+
+@runtime_checkable
+class Releasing(Protocol):
+    """A reader that can give back single messages. Without that, they wait until the stopping worker's last run has ended."""
+
+    def keep_only(self, offsets: Collection[int]) -> None:
+        """Gives back the unsettled messages, except for these and others of their keys. Called again and again."""
         ...
 
 

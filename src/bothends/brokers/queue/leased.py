@@ -10,7 +10,7 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import Future, wait
 from dataclasses import dataclass
 from functools import partial
@@ -45,6 +45,7 @@ class _Lease:
     ticket: Ticket
     since_s: float
     """When it began, or was last renewed."""
+    key: bytes | None
     renewing: bool = False
 
 
@@ -102,6 +103,17 @@ class LeasedReader:
 
     def stop_taking(self) -> None:
         self._stopping = True
+
+    def keep_only(self, offsets: Collection[int]) -> None:
+        if any(lease.renewing for lease in self._leases.values()):  # a renewal would undo a release
+            return
+        kept = {offset: self._leases[offset] for offset in offsets if offset in self._leases}
+        keys = {lease.key for lease in kept.values()} - {None}
+        others = [offset for offset, lease in self._leases.items() if offset not in kept and lease.key not in keys]
+        for tickets in _chunks([self._leases.pop(offset).ticket for offset in others], self._taking.tickets_max):
+            self._keepers.submit(partial(_release, tickets))
+        self._arrived = deque(one for one in self._arrived if one.record.origin.offset in self._leases)
+        self._arrived_bytes = _size(list(self._arrived))
 
     def settle(self, offsets: Sequence[int]) -> None:
         now_s = self._now()
@@ -191,7 +203,7 @@ class LeasedReader:
             if offset not in self._leases:  # else it is in flight here, and only its newest ticket is valid
                 self._arrived.append(one)
                 self._arrived_bytes += _size([one])
-            self._leases[offset] = _Lease(one.ticket, now_s)
+            self._leases[offset] = _Lease(one.ticket, now_s, one.record.key)
 
     # Leases
 

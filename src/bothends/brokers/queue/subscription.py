@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from bothends.brokers.contract import DatabaseId, Partition, QueueState
 from bothends.brokers.log.refusing import check_claim
-from bothends.brokers.queue.contract import Place, QueueLost, Reader, Stoppable
+from bothends.brokers.queue.contract import Place, QueueLost, Reader, Releasing, Stoppable
 from bothends.brokers.queue.refusing import check_order, has_low_limit
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.errors import Blame, ConfigError, PublishError
@@ -209,6 +209,12 @@ class QueueSubscription:
         for reader in self._readers.values():
             if isinstance(reader, Stoppable):
                 reader.stop_taking()
+
+    def keep_only(self, positions: Sequence[RecordPosition]) -> None:
+        """After ``stop_taking``. Gives back other messages than these, where the broker can, so that other workers run them."""
+        for partition, reader in self._readers.items():
+            if isinstance(reader, Releasing):
+                reader.keep_only([position.offset for position in positions if position[:2] == partition])
 
     def ack(self, positions: Sequence[RecordPosition]) -> None:
         for partition, run in groupby(positions, itemgetter(0, 1)):

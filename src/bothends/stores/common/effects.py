@@ -42,13 +42,14 @@ class EffectSteps:
 
     def read(self, effect: EffectKey, *, worker: str, lease_s: float) -> Steps[EffectRow | None]:
         """Returns the effect's row. ``leased`` is True only if *another* worker has a lease on it."""
-        # A lease that ends later than now + lease was written before the clock was set back: it has ended too.
+        # A lease that ends much later than possible was written before the clock was set back: it has ended too. A little
+        # later is no such sign, since on SQLite it may be renewed after this statement has read the clock.
         result = yield self._sql(
             "select state, key, result, error, runs, state = 'in_progress' and worker <> :worker and "
             f"lease_until > {{leaseclock}} and lease_until <= {{lease:lease_s}} from {{s}}.effects where {_ROW}",
             effect,
             worker=worker,
-            lease_s=lease_s,
+            lease_s=2 * lease_s,
         )
         if not result.rows:
             return None
