@@ -21,6 +21,7 @@ from typing import TypeVar
 from bothends.admin.consumers import as_carried
 from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, queues_for
 from bothends.brokers.log.broker import RecordsBroker
+from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.core.capacity import Room
 from bothends.core.stopping import rollback_s
@@ -68,6 +69,8 @@ it."""
 _IDLE_POLL_S, _BUSY_POLL_S = 0.1, 0.01
 _BACKLOG_S, _BACKLOG_POLL_S = 0.25, 0.05
 """Polls are rarer while handlers have so much to compute: each takes the interpreter from them."""
+_REST_S = 1.0
+"""Seconds for which an idle poll thread sleeps at most, where its subscription can wake it."""
 _START_AGAIN_S = 0.5
 _FINISHING_SHARE = 0.1
 """Of the time to stop, in which messages may still begin that were taken from a queue."""
@@ -193,8 +196,10 @@ class Worker:
                 return
             self._when_there(self._subscribe, stop, self.broker.url, self.store.url)
             ready.set()
+            rested = False
             while self._goes_on(stop):
-                self._turn()
+                self._turn(waits=not rested)
+                rested = self._rest(stop)
             stop_timeout_s -= self._finish_taken(stop_timeout_s)
         except Exception:
             self._maintenance.troubles.failed()
@@ -322,7 +327,7 @@ class Worker:
 
     # Working
 
-    def _turn(self) -> None:
+    def _turn(self, *, waits: bool = True) -> None:
         subscription = self._subscription
         assert subscription is not None
         self._acknowledge(subscription)
@@ -342,7 +347,7 @@ class Worker:
         if not room and self.monitor.wait_for(lambda one: one.room(time.monotonic(), for_one_thread=for_one_thread), wait_s):
             return  # to acknowledge first: a queue keeps a key's next message back until then
         try:
-            records = subscription.poll(room, wait_s)
+            records = subscription.poll(room, wait_s if waits else 0.0)
         except PublishError as error:
             self._begin_anew(error)
             return
@@ -358,6 +363,17 @@ class Worker:
                     in_flight.took_from_queue(time.time() - sent_ms / 1000 if sent_ms > 0 else 0.0)
         else:
             self._note_idle()
+
+    def _rest(self, stop: threading.Event) -> bool:
+        """Sleeps while there is nothing to read and nothing to watch. Returns whether it has. Each question whether that is
+        over counts as a turn."""
+        subscription = self._subscription
+        return isinstance(subscription, LogSubscription) and subscription.rest(_REST_S, partial(self._is_needed, stop))
+
+    def _is_needed(self, stop: threading.Event) -> bool:
+        with self.monitor as in_flight:
+            has_work = len(in_flight) or in_flight.unsettled() or (not in_flight.reads() and in_flight.partitions)
+        return not self._goes_on(stop) or bool(has_work)
 
     def _note_idle(self) -> None:
         """Counts it as getting on if nothing was there to read and nothing runs. A worker without partitions proves nothing."""
