@@ -13,6 +13,8 @@ from bothends.brokers.contract import Outgoing
 from bothends.message import RecordPosition
 from bothends.stores import open_store
 from bothends.stores.schema import status
+from bothends.stores.steps import run
+from bothends.system.processes import this_process
 from bothends.testing.conformance.members import publish
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
@@ -148,7 +150,10 @@ def test_a_consumer_goes_on_where_an_operator_says(bothends: Cli, shelf: Shelf) 
     assert "2 messages will be handled (not in the inbox), 4 dropped as copies" in bothends(
         "consumers", "reset", "stock", "--to", "2000-01-01T00:00:00Z", "--dry-run"
     )
-    assert position() == 6
+    running = run(shelf.store.inbox.mark_start(shelf.consumer(), this_process(), '[["orders","0"]]'), shelf.connection)
+    bothends("consumers", "reset", "stock", "--to", "earliest", *CHANGE, status=1)
+    assert ("a handler of inventory.stock still runs" in bothends.err, position()) == (True, 6)
+    run(shelf.store.inbox.unmark_start([running]), shelf.connection)
     bothends("consumers", "reset", "stock", "--to", "earliest", *CHANGE)
     assert position() == 0
     fifth = ("consumers", "reset", "stock", "--to", "5", "--topic", "orders.events", "--partition", str(partition), *CHANGE)

@@ -109,6 +109,27 @@ def test_warnings_fail_only_a_strict_run_and_can_be_accepted(bothends: Cli, proj
     assert bothends("doctor", "--strict", "--ignore", "owner", "--ignore", "at-most-once").endswith("2 ignored\n")
 
 
+@pytest.mark.parametrize(
+    ("timeout", "effects", "stop_s", "found"),
+    [
+        ("timeout_s=60, ", True, 20, ["stop-timeout"]),
+        ("timeout_s=60, ", True, 60, []),
+        ("timeout_s=60, ", False, 20, []),
+        ("", True, 20, []),
+    ],
+)
+def test_a_call_that_may_outlast_a_stop(
+    bothends: Cli, project: Path, monkeypatch: pytest.MonkeyPatch, timeout: str, effects: bool, stop_s: int, found: list[str]
+) -> None:
+    shop = SHOP.replace("owner=", f"{timeout}owner=").replace(
+        "handle(OrderCreated)", f"handle(OrderCreated, effects={effects})"
+    )
+    (project / "shop.py").write_text(shop)
+    monkeypatch.setenv("BOTHENDS_STOP_TIMEOUT_S", str(stop_s))
+    set_up(bothends)
+    assert rules(bothends) == found
+
+
 def test_a_consumer_without_handlers_and_a_broker_in_memory(
     bothends: Cli, project: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -46,7 +46,7 @@ class Readable(Protocol):
 
 class QueueSubscription:
     """Implements ``contract.Subscription``. Each queue is a partition that every worker has. If a reader loses a message, its
-    whole partition is revoked, which fences what runs, and is assigned again with a new reader."""
+    whole partition is revoked, so that no more of it begins, and is assigned again with a new reader."""
 
     def __init__(
         self,
