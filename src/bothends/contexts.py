@@ -39,6 +39,7 @@ class _Run(Protocol):
     begun: bool
     over: bool
     expected: list[tuple[str, Any]]
+    runner: Any
 
     def waiting(self) -> list[str]: ...
 

@@ -48,7 +48,7 @@ def test_a_worker_that_tries_the_same_messages_for_ever_says_why(
     def found() -> list[Any]:
         return [one for row in desk.run(status.consumer_status(shelf.admin)) for one in of_consumer(row)]
 
-    monkeypatch.setattr(handler_thread.HandlerThread, "_drive", fail)
+    monkeypatch.setattr(handler_thread.HandlerThread, "_perform", fail)
     monkeypatch.setattr(maintenance, "_STALL_S", 0.0)
     with closing(Desk(prepared(shelf.store.url))) as desk, closing(open_broker(f"embedded:///{tmp_path}/log.db")) as broker:
         desk.declare(lambda event: None)

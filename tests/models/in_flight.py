@@ -248,10 +248,10 @@ class Threads(RuleBasedStateMachine):
             self.wake()
 
     def wake(self) -> None:
-        """Does what the monitor does when it unlocks. Threads wait without a timeout, so one that it does not wake hangs."""
+        """Does what the monitor and the crew do when it unlocks. A thread that they do not wake hangs."""
         if self.flight.news:
             self.flight.news = False
-            self.waiting.clear()
+            self.waiting -= {self.flight.next_place()} if self.is_running else self.waiting
         for index in self.waiting:
             assert self.is_running, "a waiting thread is not told of the stop"
             assert self.flight.hand_out(index, 1, self.now_s) is None, "a waiting thread is not told of its work"

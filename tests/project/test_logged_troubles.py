@@ -57,6 +57,7 @@ FINDINGS = {
 PASSING = {
     "batch_failed",
     "child_killed",
+    "connection_refused",
     "database_restored",
     "failures_repeated",
     "fewer_connections",
@@ -82,7 +83,14 @@ PASSING = {
     "stopped",
 }
 """Warnings about one moment, after which the work goes on."""
-WARNINGS = {"group_used_from_another_address", "manifest_unreadable", "not_purged", "retry_mode_ignored", "workers_not_watched"}
+WARNINGS = {
+    "group_used_from_another_address",
+    "handlers_wait_for_connections",
+    "manifest_unreadable",
+    "not_purged",
+    "retry_mode_ignored",
+    "workers_not_watched",
+}
 """Lasting warnings that keep no message waiting. ``health`` shows each under its own name, and stays green."""
 ONLY_LOGGED = {"order_not_promised", "protobuf_unchecked"}
 """Tell once of a check that was left out for a type of message, or of a setting that ``doctor`` reports."""

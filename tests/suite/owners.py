@@ -3,7 +3,7 @@
 A thread of the product is named ``bothends-*`` or runs an event loop; those that tests and handlers start are not watched.
 ``cancel`` is meant for other threads, and SQLite's ``cut`` is the driver's own method. Child processes are not watched.
 Nor are the dashboard's threads: a pool lends each connection to one request at a time. A host's connection belongs to
-the thread that has taken it last, until the last borrower closes it.
+the thread that has taken it last, until the last borrower closes it; that of handlers, to the thread that has borrowed it.
 
 The attributes through which a connection reaches its driver are checked, so tracebacks get no further frame.
 """
@@ -26,6 +26,9 @@ _CLASSES = {
 _HOST = "bothends.worker.host_connections"
 _LENDERS = ("HostConnections.leave", "GroupsConnection.run", "GroupsConnection.close")
 """These use a connection under a lock."""
+_BORROWER = "bothends.worker.borrower"
+_BORROWER = "bothends.worker.borrower"
+_BORROWER = "bothends.worker.borrower"
 _ATTRIBUTES = ("driver", "_executor", "_cursor", "_closed")
 _TOLD_MAX = 3
 
@@ -74,7 +77,58 @@ def _follow_turns(lender: Any) -> None:
     lender.take = taking
 
 
+def _follow_loans(module: ModuleType) -> None:
+    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close
+
+    def taking(borrower: Any) -> Any:
+        if (opened := take(borrower)) is not None:
+            vars(opened.connection)["_opened_by"] = _of_the_product()
+        return opened
+
+    def closing(lender: Any, pooled: Any) -> None:
+        vars(pooled.opened.connection)["_opened_by"] = None
+        close(lender, pooled)
+
+    module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close = taking, closing
+
+
+def _follow_loans(module: ModuleType) -> None:
+    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close
+
+    def taking(borrower: Any) -> Any:
+        if (opened := take(borrower)) is not None:
+            vars(opened.connection)["_opened_by"] = _of_the_product()
+        return opened
+
+    def closing(lender: Any, pooled: Any) -> None:
+        vars(pooled.opened.connection)["_opened_by"] = None
+        close(lender, pooled)
+
+    module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close = taking, closing
+
+
+def _follow_loans(module: ModuleType) -> None:
+    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close
+
+    def taking(borrower: Any) -> Any:
+        if (opened := take(borrower)) is not None:
+            vars(opened.connection)["_opened_by"] = _of_the_product()
+        return opened
+
+    def closing(lender: Any, pooled: Any) -> None:
+        vars(pooled.opened.connection)["_opened_by"] = None
+        close(lender, pooled)
+
+    module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close = taking, closing
+
+
 def _watch(module: ModuleType) -> None:
+    if module.__name__ == _BORROWER:
+        _follow_loans(module)
+    if module.__name__ == _BORROWER:
+        _follow_loans(module)
+    if module.__name__ == _BORROWER:
+        _follow_loans(module)
     if module.__name__ == _HOST:
         _follow_turns(module.HostConnections)
     for kind in _CLASSES.get(module.__name__, ()):
@@ -87,7 +141,7 @@ class _WhenImported:
 
     @staticmethod
     def find_spec(name: str, path: Any, target: Any = None) -> ModuleSpec | None:
-        spec: Any = PathFinder.find_spec(name, path) if name in _CLASSES or name == _HOST else None
+        spec: Any = PathFinder.find_spec(name, path) if name in (*_CLASSES, _HOST, _BORROWER) else None
         if spec is not None:
             execute = spec.loader.exec_module
             spec.loader.exec_module = lambda module: (execute(module), _watch(module))
@@ -96,7 +150,7 @@ class _WhenImported:
 
 def pytest_configure() -> None:
     sys.meta_path.insert(0, _WhenImported)
-    for name in {*_CLASSES, _HOST} & sys.modules.keys():
+    for name in {*_CLASSES, _HOST, _BORROWER} & sys.modules.keys():
         _watch(sys.modules[name])
 
 

@@ -16,7 +16,7 @@ from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
-from bothends.worker import fetched, handler_thread
+from bothends.worker import fetched, place
 from bothends.worker.fetched import FetchedRecords
 from bothends.worker.in_flight import InFlight
 from tests.waiting import HANG_S, until
@@ -110,8 +110,8 @@ def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed()
 def test_records_that_are_read_ahead_run_once_and_in_order(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.stores.postgresql.connection._is_busy", lambda pgconn: True)
     decoded: list[Record] = []
-    plain, ahead, ids = handler_thread.read_envelope, [], [str(n) for n in range(60)]
-    monkeypatch.setattr(handler_thread, "read_envelope", lambda consumer, one: (decoded.append(one), plain(consumer, one))[1])
+    plain, ahead, ids = place.read_envelope, [], [str(n) for n in range(60)]
+    monkeypatch.setattr(place, "read_envelope", lambda consumer, one: (decoded.append(one), plain(consumer, one))[1])
     with closing(Desk(pg_store)) as desk, closing(open_broker(f"memory://{desk.service.name}")) as broker:
 
         def handler(event: Placed, ctx: Any) -> None:
@@ -187,18 +187,16 @@ def test_time_without_work_does_not_use_up_a_turn() -> None:
 
 @pytest.mark.needs("postgresql")
 @fast_time
-def test_one_thread_connects_before_the_first_message(pg_store: Store) -> None:
+def test_one_connection_is_opened_before_the_first_message(pg_store: Store) -> None:
     with closing(Desk(pg_store)) as desk, closing(open_broker(f"memory://{desk.service.name}")) as broker:
         backends: list[int] = []
         desk.declare(lambda event, ctx: backends.append(ctx.connection.info.backend_pid), concurrency=3)
         broker.create_topic(TOPIC, 1)
         with working(desk, broker) as worker:
-            runners = [thread._runner for thread in worker._crew.threads]
-            until(lambda: runners[0].link is not None)
-            before = [[runner.link.connection.driver.info.backend_pid] if runner.link else [] for runner in runners]
+            before = until(lambda: [int(session.partition("@")[0]) for session in worker.host.lender.sessions()])
             publish(broker, desk, [("1", "key")])
             until(lambda: bool(backends))
-    assert before == [backends, [], []]
+    assert before == backends
 
 
 def test_no_partition_waits_for_the_whole_backlog_of_others_that_alternate() -> None:

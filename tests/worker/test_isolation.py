@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
 
 from bothends.handling.transactions.commands import Lapse, Turn
 from bothends.worker.isolation import EXCLUSIVE_S, Isolation
-from tests.waiting import HANG_S
 
 LAPSE = Lapse(run=7, lapses=1)
 
@@ -25,7 +22,9 @@ def time(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
 
 def enters(isolation: Isolation, runner: str) -> bool:
     """Returns whether a shared run begins without waiting."""
-    return isolation.enter(runner, lambda: False)
+    if not (began := isolation.enter(runner, lambda: None)):
+        isolation.leave(runner)
+    return began
 
 
 def exclusive(runner: str = "suspect") -> Isolation:
@@ -37,15 +36,11 @@ def exclusive(runner: str = "suspect") -> Isolation:
 
 def held_up(isolation: Isolation, runner: str, then: Callable[[], object]) -> bool:
     """Calls ``then`` while a shared run waits. Returns whether that run begins."""
-    waits, over = threading.Event(), threading.Event()
-    with ThreadPoolExecutor(1) as pool:
-        entered: Future[bool] = pool.submit(isolation.enter, runner, lambda: waits.set() or not over.is_set())
-        try:
-            assert waits.wait(HANG_S)
-            then()
-        finally:
-            over.set()
-        return entered.result(HANG_S)
+    woken: list[bool] = []
+    assert not isolation.enter(runner, lambda: woken.append(True))
+    then()
+    assert enters(isolation, runner) is bool(woken)
+    return bool(woken)
 
 
 def test_a_suspect_waits_for_the_runs_that_have_begun_and_keeps_new_ones_out() -> None:

@@ -62,8 +62,9 @@ def test_connections_ended_again_and_again_cost_nothing(desk: Desk, broker: Brok
             until(lambda done=first: len(desk.effects()) > done)
             until(
                 lambda: desk.sql(
-                    "select pg_terminate_backend(pid) from pg_stat_activity where application_name = :name",
-                    name=f"bothends {desk.consumer.name}",
+                    "select pg_terminate_backend(pid) from pg_stat_activity "
+                    "where application_name = :name and datname = current_database()",
+                    name="bothends handlers",
                 )
             )
         until(lambda: lag(desk, broker) == 0)

@@ -26,7 +26,7 @@ from bothends.handling.transactions.pace import Pace
 from bothends.message import Record
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
-from bothends.worker import handler_thread as threads
+from bothends.worker import place
 from bothends.worker.events import Delivered
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
@@ -289,7 +289,12 @@ def test_the_work_goes_on_if_the_search_for_duplicates_fails(desk: Desk, monkeyp
 
 @fast_time
 def test_a_message_that_was_wrongly_expected_to_be_a_duplicate_runs(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(threads.HandlerThread, "_in_inbox", lambda thread, envelopes: {one.name for one in envelopes})
+
+    def all_are_known(_: object, envelopes: Any) -> Any:
+        yield from ()
+        return {one.name for one in envelopes}
+
+    monkeypatch.setattr(place.Place, "_in_inbox", all_are_known)
     assert sum(batch.get("processed", 0) for batch in replay(desk)) == 3
 
 

@@ -8,7 +8,7 @@ from functools import partial
 from inspect import signature
 from typing import NamedTuple
 
-from bothends.admin import missing, queues
+from bothends.admin import connections, missing, queues
 from bothends.admin.console import Console, Database
 from bothends.admin.purge import keep_of
 from bothends.admin.topics import in_use, known_events, needs_broker
@@ -91,7 +91,10 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
     for one in app.chosen(service):
         settings = app.settings[one.name]
         with _about(found, f"database {mask(settings.database_url or f'of {one.name}')}") as risks:
-            risks += _of_database(console.database(one, any_shape=True))
+            risks += _of_database(database := console.database(one, any_shape=True))
+            if all(risk.rule != "schema-version" for risk in risks):
+                together = [its for its in app.declared(None) if _database_of(app, its.service) == _database_of(app, one)]
+                risks += connections.risks(database, together, settings.connections)
         if settings.broker_url or needs_broker(one):
             with _about(found, f"broker {mask(settings.broker_url or f'of {one.name}')}") as risks:
                 broker = console.answering_broker(one)
@@ -202,6 +205,10 @@ def _about(found: Examined, where: str) -> Iterator[list[Risk]]:
 def _error(rule: str, error: BothendsError) -> Risk:
     what, _, fix = str(error).partition("; ")
     return Risk("error", rule, what, fix or "check the server, and the URL that `bothends config` shows")
+
+
+def _database_of(app: App, service: Service) -> tuple[str | None, str]:
+    return app.settings[service.name].database_url, service.schema
 
 
 def _of_database(database: Database) -> Iterator[Risk]:

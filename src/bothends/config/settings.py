@@ -164,6 +164,14 @@ class Settings:
         high=100_000_000,
     )
     parked_max_mb: int = _setting(int, 1000, "The same limit for their total size.", unit="megabytes", low=1, high=10_000_000)
+    connections: int | None = _setting(
+        int,
+        None,
+        "Most connections that the handlers of one process use at once. Unset: they share 8, and get more for a consumer's "
+        "`concurrency` or if one would starve, as far as the role's limit leaves room.",
+        low=1,
+        high=10_000,
+    )
     spares: int = _setting(
         int,
         0,

@@ -19,10 +19,24 @@ from typing import Generic, NamedTuple, TypeVar
 
 from bothends.core.backoff import Backoff
 
-__all__ = ["IDLE_S", "OTHER_CONNECTIONS", "SHARED", "STARVED_S", "Budget", "Lending", "Loan", "Need", "State", "budget"]
+__all__ = [
+    "IDLE_S",
+    "OTHER_CONNECTIONS",
+    "SHARED",
+    "STARVED_S",
+    "THREADS",
+    "Budget",
+    "Lending",
+    "Loan",
+    "Need",
+    "State",
+    "budget",
+]
 
 L = TypeVar("L")
 
+THREADS = 4
+"""Messages that a consumer handles at once if ``concurrency`` is not given; 1 on SQLite, which has one writer at a time."""
 SHARED = 8
 """Connections that the handlers of a process share, unless the setting ``connections`` gives another number."""
 OTHER_CONNECTIONS = 10
@@ -132,13 +146,10 @@ class Lending(Generic[L]):
     def connections(self) -> list[L]:
         return [one.connection for one in self._idle] + [loan.connection for loan in self._lent if loan.connection is not None]
 
-    def longest_waits(self, now_s: float) -> dict[Hashable, float]:
-        """Returns for each consumer that waits the seconds for which its oldest request has."""
-        return {
-            consumer: now_s - min(loans[0].asked_s for loans in account.waiting if loans)
-            for consumer, account in self._accounts.items()
-            if any(account.waiting)
-        }
+    def longest_wait_s(self, consumer: Hashable, now_s: float) -> float | None:
+        """Returns for how long the consumer's oldest request has waited, or None if none does."""
+        queues = () if (account := self._accounts.get(consumer)) is None else account.waiting
+        return max((now_s - loans[0].asked_s for loans in queues if loans), default=None)
 
     # Borrowers
 

@@ -17,6 +17,7 @@ _BOOKKEEPING = frozenset(
         "_named_cursor_idx",
         "atomic_blocks",
         "autocommit",
+        "bothends_driver",
         "close_at",
         "closed_in_transaction",
         "commit_on_exit",

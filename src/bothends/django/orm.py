@@ -114,6 +114,8 @@ class DjangoOrm(Orm):
         self._consumer, self._alias = consumer, alias
         self._block = transaction.Atomic(alias, savepoint=False, durable=False)
         self._afterwards: list[Afterwards] = []
+        self._displaced: Any = None
+        """Django's own connection, while the alias leads to ``_lent``."""
         self._aging = False
         """Whether one of Django's own connections has stayed open since the last transaction."""
 
@@ -121,7 +123,26 @@ class DjangoOrm(Orm):
         return typed(guarded)
 
     def attach(self, driver: object) -> None:
-        self._take(lent(connections[self._alias], driver))
+        """A handler that runs already keeps its connection object, with all that it has set there."""
+        running, own = connections[self._alias], self._displaced or connections[self._alias]
+        connections[self._alias] = own  # for the receivers of ``connection_created``
+        try:
+            made = lent(own, driver)
+        finally:
+            connections[self._alias] = running
+        if self._lent is None:
+            self._take(made)
+        else:
+            self.borrow(driver, None)
+
+    def borrow(self, driver: object, attachment: object) -> None:
+        if self._lent is None:
+            self.attach(driver)
+        else:
+            self._lent.connection = self._lent.bothends_driver = driver
+
+    def give_back(self) -> None:
+        self._lent.bothends_driver = None
 
     def _take(self, connection: Any) -> None:
         forget_session(connection)
@@ -213,11 +234,12 @@ class DjangoOrm(Orm):
 
     @contextmanager
     def _lending(self) -> Iterator[Any]:
-        own, connections[self._alias] = connections[self._alias], self._lent
+        own = self._displaced = connections[self._alias]
+        connections[self._alias] = self._lent
         try:
             yield self._lent
         finally:
-            connections[self._alias] = own
+            connections[self._alias], self._displaced = own, None
 
     def _judge(self, alias: str, sql: object) -> None:
         if not is_write(sql):

@@ -278,6 +278,7 @@ class Assembly:
             adopt=bool(task.get("adopt")),
             room=Room(settings.parked_max, settings.parked_max_mb * 1024**2),
             transaction_s=settings.transaction_s,
+            connections=settings.connections,
             services=[service.name for service in self._app.services],
             timed=None if self._meter is None else self._meter.worker(self._group(consumer), consumer),
             host=self.host(settings, consumer.service.schema),

@@ -43,6 +43,7 @@ from bothends.stores.common.markers import MarkerSteps
 from bothends.stores.common.parking import ParkingSteps
 from bothends.stores.common.sequences import SequenceSteps
 from bothends.stores.common.sessions import SessionSteps
+from bothends.stores.connection_limit import ConnectionLimit
 from bothends.stores.dialect import AdminSteps, Dialect
 from bothends.stores.groups import GroupRows
 
@@ -206,6 +207,11 @@ class Store(ABC):
         """Returns the ``factory`` of a worker's connections, which keeps handlers from ending its transactions. Raises
         ConfigError if the store has none."""
         raise ConfigError(f"workers cannot run on {self.dialect.name}: implement guard_class in its Store")
+
+    def connection_limit(self) -> Steps[ConnectionLimit]:
+        """Alone. Returns how many connections the role may have. Needs no special rights."""
+        yield from ()
+        return ConnectionLimit()
 
     def risks(self, connection: Connection) -> list[Risk]:
         """Returns the settings of the database that can break a promise. Only reads, and needs no special rights."""

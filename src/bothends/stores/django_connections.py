@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode
 
 from bothends.errors import ConfigError
 from bothends.stores.executors import fetched
-from bothends.stores.guard import Guard
+from bothends.stores.guard import Guard, outside_refusal
 from bothends.stores.steps import Result, Sql, pyformat
 
 __all__ = [
@@ -127,6 +127,7 @@ class _Lent:
     makes savepoints on it."""
 
     bothends_driver: Any
+    """None while the runner has given its connection back."""
     vendor: str
 
     def get_new_connection(self, params: dict[str, Any]) -> Any:
@@ -143,6 +144,8 @@ class _Lent:
             del self.Database
 
     def create_cursor(self, name: str | None = None) -> Any:
+        if self.bothends_driver is None:
+            raise outside_refusal()
         cursor = super().create_cursor(name)  # type: ignore[misc]
         if name:  # the driver is in autocommit mode, for which Django asks for a cursor that outlives the transaction
             cursor._withhold = False

@@ -32,8 +32,10 @@ from bothends.telemetry import logs
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow
 
-__all__ = ["Guard", "Phase", "flushes", "guard_of", "refusal", "too_late"]
+__all__ = ["NOBODY", "Guard", "Phase", "flushes", "guard_of", "outside_refusal", "refusal", "too_late"]
 
+NOBODY = object()
+"""The ``user`` of a connection that waits for its next loan."""
 _FLUSHES = re.compile(r"\b(savepoint|release|rollback)\b|outbox|pg_logical_emit_message", re.I)
 _READ_CHARS = 2_000
 """Longer statements are not searched for savepoints and events. They are treated as if they had some."""
@@ -69,6 +71,13 @@ def refusal(what: str) -> HandlerEndedTransaction:
     )
 
 
+def outside_refusal() -> EffectNotAllowed:
+    return EffectNotAllowed(
+        "an effects=True handler uses the worker's connection outside of a transaction, where a retry would repeat "
+        "what it writes: call ctx.begin() first (ctx.reading() gives the connection for its block only)"
+    )
+
+
 def too_late(text: str, **about: object) -> EffectNotAllowed:
     """Returns the error for a task or thread that has outlived its handler. Logs it too, since nobody may wait for them."""
     _log.warning("used_after_handler", **about, error=text, effect="that work is not done, and is not retried by itself")
@@ -89,6 +98,8 @@ class Guard:
     phase = Phase.FREE
 
     # What the owner has set
+    user: object = None
+    """The runner that has borrowed the connection, or NOBODY. None if it is not one that is lent."""
     revoked: Callable[[], bool] | None = None
     """Returns whether the work has gone to another thread. Every statement is refused then."""
     may_wait: Callable[[float], bool] | None = None
@@ -137,6 +148,14 @@ class Guard:
         self.emitted, self._add, self._ask, self._process = [], add, ask, os.getpid()
         self._read = attrgetter(*self._names)
         self._values = self._read(self)
+
+    def lend(self, add: Callable[[Sequence[OutboxRow]], Steps[None]]) -> None:
+        """Gives the connection to another consumer's handlers, with ``add`` as in ``keep``."""
+        self._add = add
+
+    def is_cut(self) -> bool:
+        """Returns whether the server, or something on the way to it, has ended this idle connection. Never waits."""
+        return False
 
     def note_thread(self) -> None:
         """Notes that the calling thread is the runner's."""
@@ -213,11 +232,18 @@ class Guard:
 
     def stay(self) -> None:
         """Raises RuntimeError in a process that a handler has forked, since the connection belongs to the parent. Raises
-        EffectNotAllowed in a task that has outlived its handler."""
+        EffectNotAllowed in a task that has outlived its handler, and for code that has kept the connection beyond its loan."""
         if (run := RUNNING.get()) is not None and run.over:
             raise too_late(
                 "a task uses the worker's connection after the handler has returned or failed: use asyncio.TaskGroup, which "
                 "ends its tasks, instead of gather or create_task"
+            )
+        if (user := self.user) is not None and (user is NOBODY or (run is not None and run.runner is not user)):
+            if run is not None and not run.begun:
+                raise outside_refusal()
+            raise too_late(
+                "a connection that was kept from an earlier run of a handler is used, where nothing would commit with the "
+                "message: take ctx.connection anew in each run, and wait in the handler for the threads that it starts"
             )
         if self._process is not None and self._process != os.getpid():
             raise RuntimeError("a process that a handler has forked uses the worker's connection: open one of its own there")
@@ -241,10 +267,7 @@ class Guard:
         if self.phase is _HANDLER or self._own:
             return
         if self.phase is _OUTSIDE:
-            raise EffectNotAllowed(
-                "an effects=True handler uses the worker's connection outside of a transaction, where a retry would repeat "
-                "what it writes: call ctx.begin() first (ctx.reading() gives the connection for its block only)"
-            )
+            raise outside_refusal()
         if self.thread is not None and self.thread != get_ident():
             raise too_late(
                 "a thread uses the worker's connection after the handler has returned or failed: wait in the handler for the "

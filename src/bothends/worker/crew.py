@@ -1,16 +1,22 @@
-"""Starts a worker's handler threads, replaces those whose handler runs too long, and watches the abandoned ones.
+"""Starts a worker's threads when there is work for them, replaces those whose handler runs too long, and watches the abandoned
+ones.
 
-Only the poll thread uses this. It never touches their connections.
+The poll thread uses this, and the monitor calls ``_call`` on any thread. Neither touches the threads' connections.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from contextvars import Context
 
 from bothends.handling.transactions.delivery import log_fields
+from bothends.system import deadline
 from bothends.telemetry import logs
-from bothends.worker.handler_thread import HandlerThread
+from bothends.worker.borrower import kind_of
+from bothends.worker.handler_thread import CrewThread, HandlerThread
+from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.loop_thread import LoopThread
 from bothends.worker.shared_state import SharedState
 from bothends.worker.work import Stall, TimedOut
 
@@ -32,26 +38,71 @@ class Crew:
     None, the process is the application's: the worker then takes no new work while too many threads are stuck."""
 
     def __init__(self, shared: SharedState, size: int, exit: Callable[[int], object] | None) -> None:
-        self._shared, self._exit = shared, exit
-        self.threads = [HandlerThread(shared, index) for index in range(size)]
+        self._shared, self._size, self._exit = shared, size, exit
+        self._is_async = shared.config.consumer.is_async
+        self.threads: dict[int, CrewThread] = {}
+        """By place; one serves all places of coroutines. Guarded by the monitor's lock, like the next two."""
+        self._retired: list[CrewThread] = []
+        """Threads whose place a new one has, and that may not have ended yet."""
+        self._error: BaseException | None = None
         self.problem: str | None = None
         """Why the worker takes no new work. Any thread may read it."""
-        self._abandoned: dict[HandlerThread, float] = {}
+        self._abandoned: dict[CrewThread, float] = {}
         """Abandoned threads that have not ended, with the time from which each counts as stuck (monotonic seconds)."""
 
-    def start(self) -> None:
-        for thread in self.threads:
-            thread.start()
+    def start(self, connections: int | None) -> None:
+        """``connections`` is the setting."""
+        shared, config = self._shared, self._shared.config
+        shared.host.lender.join(connections)
+        has_use = bool(config.consumer.topics) and config.store.dialect.has_server
+        connects = has_use and shared.host.lender.is_first(kind_of(config.consumer))
+        with shared.monitor as in_flight:
+            shared.monitor.call = self._call
+            in_flight.news = True
+            if connects:
+                self._start(0, LoopThread(shared, connects=True) if self._is_async else HandlerThread(shared, 0, connects=True))
+
+    def close(self) -> None:
+        self._shared.host.lender.leave()
+
+    @property
+    def error(self) -> BaseException | None:
+        """The error that has ended a thread, or kept one from starting."""
+        with self._shared.monitor:
+            return next(filter(None, (self._error, *(thread.error for thread in self.threads.values()))), None)
+
+    def _call(self, in_flight: InFlight) -> None:
+        """Wakes or starts the one thread that may get work now, or wakes all at a stop."""
+        if in_flight.phase is not Phase.RUNNING:
+            for one in self.threads.values():
+                one.wake()
+        elif (index := in_flight.next_place()) is not None:
+            index = 0 if self._is_async else index
+            if (thread := self.threads.get(index)) is not None and not thread.has_retired:
+                thread.wake()
+            elif in_flight.has_ready():
+                self._retired = [one for one in (*self._retired, thread) if one is not None and not one.has_ended()]
+                self._start(index, LoopThread(self._shared) if self._is_async else HandlerThread(self._shared, index))
+
+    def _start(self, index: int, thread: CrewThread) -> None:
+        try:
+            Context().run(thread.start)  # the caller may be within a handler's run, of which the thread must inherit nothing
+        except RuntimeError as error:
+            self._error = error
+        else:
+            self.threads[index] = thread
 
     def join(self, until_s: float) -> bool:
         """Waits for the threads until this monotonic time. Returns whether all have ended."""
-        return all(thread.join(max(0.0, until_s - time.monotonic())) for thread in self.threads)
+        with self._shared.monitor:
+            threads = [*self.threads.values(), *self._retired]
+        return all(thread.join(max(0.0, until_s - time.monotonic())) for thread in threads)
 
     def watch(self) -> None:
         """Replaces the threads whose handler has run past its deadline."""
         shared = self._shared
         with shared.monitor as in_flight:
-            late = in_flight.time_out(time.monotonic())
+            late = in_flight.time_out(time.monotonic(), deadline.left_s)
         for one in late:
             self._abandoned[self.threads[one.work.thread]] = time.monotonic() + _ENDS_WITHIN_S
             _log.error(
@@ -67,16 +118,17 @@ class Crew:
     def replace(self, late: Sequence[TimedOut]) -> None:
         """Gives each work to a new thread."""
         for one in late:
-            index = one.work.thread
-            self.threads[index].permit.stop_sharing()
-            self.threads[index] = HandlerThread(self._shared, index, one)
-            self.threads[index].start()
+            old = self.threads[index := one.work.thread]
+            assert isinstance(old, HandlerThread)
+            old.place.abandon()
+            with self._shared.monitor:
+                self._start(index, HandlerThread(self._shared, index, one))
 
     def _count_stuck(self) -> None:
         self._abandoned = {thread: stuck_at for thread, stuck_at in self._abandoned.items() if not thread.join(0)}
         now_s, abandoned = time.monotonic(), len(self._abandoned)
         stuck = sum(stuck_at <= now_s for stuck_at in self._abandoned.values())
-        too_many = stuck >= ABANDONED_MAX or abandoned >= len(self.threads) + _ENDING_MAX
+        too_many = stuck >= ABANDONED_MAX or abandoned >= self._size + _ENDING_MAX
         if too_many and self._exit is not None:
             _log.critical("too_many_handlers_stuck", abandoned=abandoned, effect="this process restarts", do=_REMEDY)
             self._abandoned = {}

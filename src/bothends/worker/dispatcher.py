@@ -15,6 +15,8 @@ __all__ = ["Dispatcher"]
 
 _TURN_S = 0.1
 """Seconds for which one partition's records run while those of other partitions wait."""
+_SHARES_MAX = 16
+"""Most threads for whose batches records are looked at, when one gets its share."""
 _RETRIES_S = 1.0
 """Seconds for which retries begin while records wait. Keys that fail for ever may always be due."""
 
@@ -84,12 +86,16 @@ class Dispatcher:
         The thread gets its share of the keys, and leaves the others to the other threads, unless all is ``soon_done``."""
         self._passed_over_s = None
         self._take_turns(now_s)
-        found = list(islice(self._ready(), most * free))
+        found = list(islice(self._ready(), most * min(free, _SHARES_MAX)))
         if free > 1 and not soon_done(len(found)):
             keys = list(dict.fromkeys(item.key or item for item in found))
             share = set(keys[: -(-len(keys) // free)])
             found = [item for item in found if (item.key or item) in share]
         return found[:most]
+
+    def has_ready(self) -> bool:
+        """Returns whether a record or a lease waits of whose key nothing runs."""
+        return any(_key_of(lease) not in self._held for lease in self.leases) or next(self._ready(), None) is not None
 
     def ready_keys(self, most: int) -> int:
         """Returns how many threads could begin with the records that wait, up to ``most``."""

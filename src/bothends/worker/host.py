@@ -14,6 +14,7 @@ from bothends.stores.connection import Connection
 from bothends.worker.chores import Chores
 from bothends.worker.database_clock import DatabaseClock
 from bothends.worker.host_connections import HostConnections, Rank
+from bothends.worker.lender import Lender
 from bothends.worker.maintenance import Maintenance
 
 __all__ = ["Host", "Pool"]
@@ -49,7 +50,8 @@ class Host:
 
     def __init__(self, store: Store) -> None:
         self.store = store
-        self.pools: list[Pool] = []
+        self.lender = Lender()
+        self.pools: list[Pool] = [self.lender]
         """Must be complete before the first worker runs."""
         self.connections = HostConnections(store)
         self.woken = threading.Event()

@@ -17,8 +17,9 @@ its deadline has passed. If it is ``time_out``, the whole work goes to a new thr
 from __future__ import annotations
 
 import enum
+import heapq
 import math
-from collections.abc import Container, Iterable, Sequence, Set
+from collections.abc import Callable, Container, Iterable, Sequence, Set
 from itertools import groupby
 from operator import attrgetter
 from typing import Literal
@@ -40,6 +41,9 @@ from bothends.worker.work import DispatchKey, Duties, Item, Stall, TimedOut, Wor
 __all__ = ["InFlight", "Phase"]
 
 _LEASES_MAX = 64
+"""Most leased keys, unless there are more places."""
+_AHEAD_PLACES = 32
+"""Most places for which whole batches are fetched ahead."""
 _OVERDUE = 2
 """Work is overdue after this many times its expected time. A retry is at once: it is unknown how much is parked behind it."""
 _PLACE = attrgetter("origin.topic", "origin.partition")
@@ -63,14 +67,14 @@ class Phase(enum.IntEnum):
 
 
 class _Thread:
-    """The place of one handler thread. After a timeout a new thread has it."""
+    """A place, which runs one work at a time: a thread, or a task for coroutines. After a timeout a new thread has it."""
 
     __slots__ = ("began_s", "seen", "server", "session", "slow", "work")
 
     def __init__(self) -> None:
         self.work: Work | None = None
         self.session: Session | None = None
-        """Names the thread's connection."""
+        """Names the connection that it has now."""
         self.server: str | None = None
         """That of its latest connection."""
         self.began_s = 0.0
@@ -108,8 +112,11 @@ class InFlight:
         self._demand = None if soon_s is None else Demand(soon_s)
         self._behind = False
         """Whether records waited at the last ``stays_behind``, and no new ones have found the queue empty since."""
-        self._fetched = FetchedRecords(4 * batch_max * threads, 2 * batch_max)
+        self._fetched = FetchedRecords(4 * max(batch_max * min(threads, _AHEAD_PLACES), threads), 2 * batch_max)
         self._threads = [_Thread() for _ in range(threads)]
+        self._vacant = list(range(threads))
+        """A heap of the places without work."""
+        self._working: dict[int, _Thread] = {}
         self._assignment = 0
         """The number of the newest assignment."""
         self._checked = -1
@@ -241,11 +248,11 @@ class InFlight:
         return 2 * self._demand.soon_s if self._demand is not None and self._demand.is_quick else 0.0
 
     def _idle(self) -> int:
-        return sum(thread.work is None for thread in self._threads)
+        return len(self._vacant)
 
     def computes_for_s(self) -> float:
         """Returns for how long the waiting records will keep the interpreter busy. 0 if handlers wait."""
-        if not self._width.alone or any(thread.slow for thread in self._threads if thread.work is not None):
+        if not self._width.alone or any(thread.slow for thread in self._working.values()):
             return 0.0
         return self._width.seconds_for(self._dispatcher.waiting)
 
@@ -276,20 +283,27 @@ class InFlight:
                 found += [item.record.origin for item in items]
         return found
 
-    def time_out(self, now_s: float) -> list[TimedOut]:
+    def time_out(self, now_s: float, left_s: Callable[[Work], float] = lambda _: 0.0) -> list[TimedOut]:
         """Takes the work from each thread whose user code has run past its deadline. The caller must start a new thread
-        for each. Also notes which threads are slow, so it must be called often."""
+        for each. Also notes which threads are slow, so it must be called often. ``left_s`` returns the seconds that
+        a work has after its deadline."""
         found = []
-        for thread in self._threads:
+        for thread in self._working.values():
             old = thread.work
-            if old is not None and not thread.slow:
+            if old is None or (old.waits_since_s is not None and self.phase is not Phase.HALTED):
+                continue
+            if not thread.slow:
                 if thread.seen[0] != old.deadline_s:
                     thread.seen = old.deadline_s, now_s
                 due_s = thread.began_s + _OVERDUE * self._width.seconds_for(len(old.items))
                 if now_s - min(thread.seen[1], due_s) >= SOON_S:
                     thread.slow = True
                     self._offer()
-            if old is not None and old.culprits and old.deadline_s <= now_s:
+            if not old.culprits or old.deadline_s > now_s:
+                continue
+            if (more_s := left_s(old)) > 0:
+                old.deadline_s = now_s + more_s
+            else:
                 old.taken = True
                 thread.work = Work(old.thread, old.items, old.lease, old.assignments, old.transaction)
                 thread.work.names, thread.work.begun, thread.work.void = old.names, old.begun, old.void
@@ -310,25 +324,34 @@ class InFlight:
         return self.time_out(math.inf)
 
     def unsettled(self) -> list[Work]:
-        return [thread.work for thread in self._threads if thread.work is not None]
+        return [thread.work for thread in self._working.values() if thread.work is not None]
 
     # Handler threads
+
+    def next_place(self) -> int | None:
+        """Returns the only place that may get work now, if any waits."""
+        if self.phase is not Phase.RUNNING or self._checked != self._assignment or self._jam is not None:
+            return None
+        return self._first_free() if self._dispatcher.waiting or self._dispatcher.leases else None
+
+    def has_ready(self) -> bool:
+        """Returns whether some of the waiting work could begin."""
+        return self._dispatcher.has_ready()
 
     def hand_out(self, index: int, most: int, now_s: float) -> Work | None:
         """Returns the next work of a thread: a key, or at most ``most`` records. Returns None if it has none now."""
         thread = self._threads[index]
         assert thread.work is None
-        if self.phase is not Phase.RUNNING or self._checked != self._assignment or self._jam is not None:
+        if self.next_place() != index:
             return None
-        free = self._free()
-        if free[:1] != [index]:
-            return None
+        free = 1 if self._width.alone else len(self._vacant)
         if lease := self._dispatcher.next_lease(now_s):
             thread.work = Work(index, lease=lease)
-        elif items := self._dispatcher.next_records(most, now_s, len(free), self._width.soon_done):
+        elif items := self._dispatcher.next_records(most, now_s, free, self._width.soon_done):
             thread.work = Work(index, items, assignments=frozenset(map(_ASSIGNMENT, items)))
         else:
             return None
+        self._working[heapq.heappop(self._vacant)] = thread
         thread.began_s, thread.seen, thread.slow = now_s, (math.inf, now_s), False
         self._dispatcher.hold(thread.work)
         self._offer()
@@ -343,7 +366,7 @@ class InFlight:
             self._keep(work, work.items[:count])
             if not was_owned:
                 self._drop_foreign()
-        return self._dispatcher.likely_next(count) if len(self.unsettled()) == 1 else []
+        return self._dispatcher.likely_next(count) if len(self._working) == 1 else []
 
     def name(self, work: Work, names: Sequence[Name]) -> Sequence[int]:
         """Notes by which names the inbox knows the records; it knows none without an id. Takes back those that are claimed,
@@ -355,7 +378,7 @@ class InFlight:
             names = [names[index] for index in kept]
             self._keep(work, [work.items[index] for index in kept])
             if not kept:
-                self._threads[work.thread].work = None
+                self._vacate(work)
                 self._offer()
         if _NAMELESS not in names and self._owns(work):
             work.names = names
@@ -417,8 +440,7 @@ class InFlight:
         """Ends the work, for which its thread has used the processor for ``cpu_s``. ``done`` is committed and may be
         acknowledged; the other records run again."""
         thread = self._threads[work.thread]
-        assert thread.work is work
-        thread.work = None
+        self._vacate(work)
         if self._demand is not None and work.lease is None:
             self._demand.ran(len(done), thread.began_s, now_s)
         self._width.ran(len(work.items), thread.began_s, now_s, cpu_s)
@@ -432,16 +454,42 @@ class InFlight:
                 self._drop_foreign()
         if work.lease is not None:
             self._end_lease(work.lease)
-        if self._free()[:1] != [work.thread]:  # else it is about to ask
+        if self._first_free() != work.thread:  # else it is about to ask
             self._offer()
 
+    def _vacate(self, work: Work) -> None:
+        thread = self._working.pop(work.thread)
+        assert thread.work is work
+        thread.work = None
+        heapq.heappush(self._vacant, work.thread)
+
+    def wait_for_connection(self, work: Work, now_s: float) -> None:
+        work.waits_since_s = now_s
+
+    def got_connection(self, work: Work, now_s: float) -> None:
+        """Ends ``wait_for_connection``, with or without one, and gives the work its time back."""
+        since_s, work.waits_since_s = work.waits_since_s, None
+        thread = self._working.get(work.thread)
+        if since_s is not None and thread is not None and thread.work is work:
+            work.deadline_s += now_s - since_s
+            thread.began_s += now_s - since_s
+            thread.seen = work.deadline_s, now_s
+
+    def is_in_vain(self, work: Work) -> bool:
+        """Returns whether work that has written and run nothing should be given back, and not wait for a connection."""
+        is_untouched = not work.begun and (work.transaction is None or work.transaction.run is None)
+        is_kept = self._acknowledged_first and bool(work.items)  # no other member would get them
+        return is_untouched and not is_kept and (self.phase is not Phase.RUNNING or not self.may_begin(work))
+
     def connected(self, index: int, session: Session | None) -> None:
-        """Notes the session of a thread's new connection, or None if it has none."""
+        """Notes the session of the connection that a place has got, or None if it has none."""
         self._threads[index].session = session
 
-    def reached(self, work: Work, server: str) -> None:
+    def reached(self, work: Work, server: str, first: str | None = None) -> None:
         """Notes the server of the new connection for ``work``. Another one than before may lack the latest commits, so what was
-        read behind these must not run ahead of them: the messages of a leased key, and with ``goes_back`` all records."""
+        read behind these must not run ahead of them: the messages of a leased key, and with ``goes_back`` all records.
+        ``first`` is the server that another consumer of the process has reached first."""
+        self._server = self._server or first
         thread = self._threads[work.thread]
         has_read = work.lease is not None and work.transaction is not None and work.transaction.deliveries
         if thread.server not in (None, server) and has_read:
@@ -484,20 +532,23 @@ class InFlight:
         if not self._acknowledged_first:
             self._dispatcher.drop(lambda item: self._owned.get(item.partition) != item.assignment)
 
-    def _free(self) -> list[int]:
-        """Returns the threads that may begin work. Only the first of them gets any, so that a light load needs one
-        connection. None may if an earlier one will soon have done all, since fewer transactions cost less."""
-        wanted = [index for index, thread in enumerate(self._threads) if thread.work is None or not thread.slow]
-        for index in wanted:
-            if (work := self._threads[index].work) is None:
-                break
-            if not self._dispatcher.leases and self._width.soon_done(len(work.items) + self._dispatcher.waiting):
-                return []
-        return [index for index in (wanted[:1] if self._width.alone else wanted) if self._threads[index].work is None]
+    def _first_free(self) -> int | None:
+        """Returns the place that may begin work: the first free one, so that a light load needs one thread. None may if an
+        earlier one works alone or will soon have done all, since fewer transactions cost less. A slow one does not count."""
+        if not self._vacant:
+            return None
+        first, width, waiting = self._vacant[0], self._width, self._dispatcher.waiting
+        may_be_soon = not self._dispatcher.leases and width.soon_done(waiting)
+        if first and (width.alone or may_be_soon):
+            for index, thread in self._working.items():
+                is_ahead = index < first and not thread.slow
+                if is_ahead and thread.work is not None and (width.alone or width.soon_done(len(thread.work.items) + waiting)):
+                    return None
+        return first
 
     def _offer(self) -> None:
         """Wakes the threads if one of them may have something to do."""
-        if (self._dispatcher.waiting or self._dispatcher.leases) and self._free():
+        if (self._dispatcher.waiting or self._dispatcher.leases) and self._first_free() is not None:
             self.news = True
 
     # The maintenance thread
@@ -530,7 +581,7 @@ class InFlight:
     def room_for_keys(self) -> int:
         """Returns how many more keys may be leased now."""
         closed = self.phase is not Phase.RUNNING or self._jam is not None or "operator" in self._pauses
-        return 0 if closed else _LEASES_MAX - len(self._leases)
+        return 0 if closed else max(_LEASES_MAX, len(self._threads)) - len(self._leases)
 
     def take_in_key(self, lease: Lease) -> None:
         """Queues a leased key whose retry is due."""

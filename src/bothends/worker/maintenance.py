@@ -30,6 +30,7 @@ from bothends.stores.faults import StoreFault, fault_of, is_refusal
 from bothends.stores.steps import Result, Sql, Steps, drive, run
 from bothends.telemetry import logs, outages
 from bothends.worker.claims import Claims
+from bothends.worker.connection_waits import ConnectionWaits
 from bothends.worker.identity import application_of
 from bothends.worker.patience import Patience
 from bothends.worker.shared_state import SharedState
@@ -84,7 +85,7 @@ class Maintenance:
         self.has_ended = False
         self.due_at = 0.0
         self.troubles = TroubleReport(shared)
-        self._patience = Patience(shared)
+        self._patience, self._waits = Patience(shared), ConnectionWaits(shared)
         self._claims = Claims(shared)
         self._news: News | None = None
         """None before the first look."""
@@ -199,6 +200,7 @@ class Maintenance:
             self._report,
             self._record_application,
             self._report_stalls,
+            self._report_waits,
             self._try_newer,
             self._lease,
             self._measure,
@@ -293,6 +295,9 @@ class Maintenance:
         if errors and now >= self._stall_at:
             self._stall_at = now + _STALL_S
             self._change(self._inbox.saw(self.number, "stall", errors))
+
+    def _report_waits(self) -> None:
+        self._change(self._waits.report())
 
     def _report_trouble(self) -> None:
         self._change(self.troubles.report())

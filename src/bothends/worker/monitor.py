@@ -20,6 +20,8 @@ class Monitor:
     """``with monitor as in_flight:`` makes a block of calls atomic. The block must not wait, do I/O or run user code."""
 
     def __init__(self, in_flight: InFlight) -> None:
+        self.call: Callable[[InFlight], None] | None = None
+        """Is called under the lock whenever there is news. It must not wait."""
         self._in_flight = in_flight
         self._lock = threading.Lock()
         self._changed = threading.Condition(self._lock)
@@ -38,6 +40,8 @@ class Monitor:
         if self._in_flight.news:
             self._in_flight.news = False
             self._changed.notify_all()
+            if self.call is not None:
+                self.call(self._in_flight)
 
     # These three are called for each message, and a block costs twice as much.
 

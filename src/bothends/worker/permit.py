@@ -10,9 +10,11 @@ from bothends.errors import StoreUnavailable
 from bothends.handling.running.permit import Permit
 from bothends.handling.transactions.commands import Exclusive, Lapse, Released, Turn
 from bothends.handling.transactions.delivery import Delivery
+from bothends.stores.common.sessions import Session
 from bothends.stores.guard import Guard
 from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Steps
+from bothends.system import deadline
 from bothends.worker.in_flight import Phase
 from bothends.worker.isolation import Isolation
 from bothends.worker.shared_state import SharedState
@@ -20,8 +22,9 @@ from bothends.worker.work import Work
 
 __all__ = ["ThreadPermit"]
 
+_LOOK_S = 0.5
 _HALTED_WAIT_S = 0.3
-"""Seconds for which a statement is still waited for when the time to stop is over."""
+"""Seconds for which a statement or a connection is still waited for when the time to stop is over."""
 
 
 class ThreadPermit(Permit):
@@ -30,7 +33,11 @@ class ThreadPermit(Permit):
     def __init__(self, shared: SharedState, index: int, meanwhile: Callable[[], bool] | None) -> None:
         self.work = Work(index)
         """The thread's latest work. Only the thread writes this."""
+        self.session: Session | None = None
+        self.server = ""
+        """Those of the connection that the runner has opened last."""
         self._shared, self._monitor, self._config, self._meanwhile = shared, shared.monitor, shared.config, meanwhile
+        self._is_entered = False
         self._timeout_s = shared.config.consumer.timeout_s
         # Replies are never kept out, since the exclusive run may be waiting for one.
         self._isolation = Isolation() if shared.config.consumer.built_in else shared.isolation
@@ -38,20 +45,61 @@ class ThreadPermit(Permit):
     # The connection
 
     def connected(self, guard: Guard, driver: object) -> Steps[None]:
-        guard.revoked, guard.may_wait, guard.meanwhile = self._is_taken, self._may_wait, self._meanwhile
-        session = yield from self._config.store.sessions.open(driver, self._config.lease_s)
-        server = yield from self._config.store.sessions.server()
+        self._watch(guard)
+        self.session = yield from self._config.store.sessions.open(driver, self._config.lease_s)
+        self.server = yield from self._config.store.sessions.server()
+        self.borrowed(guard, self.session, self.server)
+
+    def borrowed(self, guard: Guard, session: Session | None, server: str) -> None:
+        """Notes that the runner has this connection now. Raises StoreUnavailable if it must not use it."""
+        self._watch(guard)
         with self._monitor as in_flight:
+            if self.work.taken:  # the place is another thread's
+                raise StoreUnavailable("the connection was given up")
             in_flight.connected(self.work.thread, session)
             could_commit = in_flight.may_commit(self.work)
-            in_flight.reached(self.work, server)
+            in_flight.reached(self.work, server, self._shared.host.lender.first_server)
             if could_commit and not in_flight.may_commit(self.work):
                 raise StoreUnavailable("the database has failed over or was restarted, so the messages are read again")
 
-    def disconnected(self) -> None:
+    def returned(self) -> bool:
+        """Notes that the runner has no connection any more. Returns False if a timeout was first: its session is ended then,
+        so the connection must not be lent again."""
         with self._monitor as in_flight:
             if not self.work.taken:  # else the place is another thread's
                 in_flight.connected(self.work.thread, None)
+            return not self.work.taken
+
+    def disconnected(self) -> None:
+        self.returned()
+
+    @contextmanager
+    def waiting(self) -> Iterator[None]:
+        """Surrounds the time until the runner has a connection."""
+        work = self.work
+        with self._monitor as in_flight:
+            in_flight.wait_for_connection(work, time.monotonic())
+        try:
+            yield
+        finally:
+            with self._monitor as in_flight:
+                in_flight.got_connection(work, time.monotonic())
+            if self._is_entered and work is self.work:
+                deadline.enter(work, work.deadline_s)
+
+    def patience_s(self, waited_s: float) -> float:
+        """Returns for how long the runner may wait for a connection before it asks again. Raises Released or
+        StoreUnavailable if it must not."""
+        with self._monitor as in_flight:
+            is_halted = in_flight.phase is Phase.HALTED
+            if self.work.taken or (is_halted and waited_s >= _HALTED_WAIT_S):
+                raise StoreUnavailable("the connection was given up")
+            if in_flight.is_in_vain(self.work):
+                raise Released("the partition was given up, or the process is stopping")
+        return _HALTED_WAIT_S if is_halted else _LOOK_S
+
+    def _watch(self, guard: Guard) -> None:
+        guard.revoked, guard.may_wait, guard.meanwhile = self._is_taken, self._may_wait, self._meanwhile
 
     def _is_taken(self) -> bool:
         return self.work.taken
@@ -81,10 +129,19 @@ class ThreadPermit(Permit):
         return self._monitor.begin(self.work)
 
     def enter(self, culprits: Sequence[Delivery]) -> bool:
-        return self._monitor.enter(self.work, culprits, time.monotonic() + self._timeout_s)
+        due_s = time.monotonic() + self._timeout_s
+        self._is_entered = self._monitor.enter(self.work, culprits, due_s)
+        if self._is_entered:
+            deadline.enter(self.work, due_s)
+        return self._is_entered
 
     def leave(self) -> bool:
+        self._is_entered = False
+        deadline.leave(self.work)
         return self._monitor.leave(self.work)
+
+    def left_s(self) -> float:
+        return deadline.left_s(self.work)
 
     def may_commit(self) -> bool:
         with self._monitor as in_flight:
@@ -93,10 +150,6 @@ class ThreadPermit(Permit):
     def refusal(self) -> str | None:
         with self._monitor as in_flight:
             return in_flight.refusal(self.work)
-
-    def must_cancel(self) -> bool:
-        with self._monitor as in_flight:
-            return in_flight.must_cancel(self.work)
 
     def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
         self._note_call(self.work, effect, True)
@@ -110,18 +163,12 @@ class ThreadPermit(Permit):
 
     # Crash suspects
 
-    @contextmanager
-    def sharing(self) -> Iterator[None]:
-        """Surrounds the thread's transactions. Waits while a suspect is exclusive. Raises Released."""
-        if not self._isolation.enter(self, self.may_commit):
-            raise Released("the partition was given up, or the process is stopping")
-        try:
-            yield
-        finally:
-            self.stop_sharing()
+    def start_sharing(self, wake: Callable[[], object]) -> bool:
+        """Is like ``Isolation.enter``, and must precede the place's transactions."""
+        return self._isolation.enter(self, wake)
 
     def stop_sharing(self) -> None:
-        """The poll thread calls this when it abandons the thread."""
+        """The poll thread calls this too, when it abandons the thread."""
         self._isolation.leave(self)
 
     def exclude(self, wanted: Exclusive) -> Turn:

@@ -19,6 +19,8 @@ _WINDOW_S, _WINDOW_MAX_S = 0.2, 6.4
 _DIPS, _DIPS_IN_VAIN = 5, 32
 """Decisions for which half that share is enough: after one thread has computed, since a relay beside it takes the interpreter
 now and then, and after all threads were slower than one. They are counted, so that idle time does not use them up."""
+_WAITING = 0.005
+"""Share of their time below which handlers only wait. Hundreds of them keep a core busy, but one alone would do little."""
 _WEIGHT = 0.2
 """Weight of the newest batch in the average time of a message."""
 
@@ -63,7 +65,7 @@ class Width:
             self._dips = max(self._dips - 1, _DIPS if share >= self._computing else 0)
             self._alone_per_s = per_s
             self._together_s = _WINDOW_S / 2 if self.alone else min(2 * self._together_s, _WINDOW_MAX_S)
-        elif share >= self._computing:
+        elif share >= self._computing and self._cpu_s >= _WAITING * self._busy_s:
             self.alone = True
             self._dips = _DIPS_IN_VAIN if per_s < self._alone_per_s else 0
 

@@ -57,6 +57,8 @@ class Work:
     culprits: Sequence[Delivery] = ()
     """The messages whose synchronous handler runs now."""
     deadline_s: float = math.inf
+    waits_since_s: float | None = None
+    """Set while it waits for a connection. That time counts for nothing."""
     effects: set[EffectKey] = field(default_factory=set)
     """The calls of ``ctx.once`` that run now."""
     stall: Stall | None = None

@@ -24,6 +24,7 @@ from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.core.capacity import Room
+from bothends.core.lending import THREADS
 from bothends.core.stopping import rollback_s
 from bothends.errors import Blame, PositionLost, PublishError, StoreUnavailable
 from bothends.events import queue_of
@@ -59,8 +60,6 @@ __all__ = ["Worker"]
 T = TypeVar("T")
 
 ROOM = Room()
-THREADS = 4
-"""Handler threads if ``concurrency`` is not given; 1 on SQLite, which has one writer at a time."""
 _PARTITION_AWAY = frozenset({"no_leader", "unknown_partition"})
 """Reasons that blame a topic while one node of the broker restarts."""
 REVOKE_S = 2.0
@@ -106,6 +105,7 @@ class Worker:
         adopt: bool = False,
         room: Room = ROOM,
         transaction_s: float = 0.05,
+        connections: int | None = None,
         registry_url: str | None = None,
         services: Sequence[str] | None = None,
         timed: Callable[[str, float, bool], None] | None = None,
@@ -130,7 +130,7 @@ class Worker:
         self._registry = Registry(registry_url) if "avro" in codecs or (codecs and registry_url) else None
         self._start_at = StartAt()
         self._loop, self._resources, self._isolation, self._observe = loop, resources, isolation, observe or (lambda _: None)
-        self._room = room
+        self._room, self._connections = room, connections
         self._thread_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
         keeps_positions = isinstance(broker, RecordsBroker) and not any(map(queue_of, consumer.topics))
         reads_queues = any(queues_for(broker, topic) is not None for topic in consumer.topics)
@@ -282,7 +282,7 @@ class Worker:
         with self.monitor as in_flight:
             in_flight.pause("operator", row.paused)
         self.host.admit(self._maintenance)
-        self._crew.start()
+        self._crew.start(self._connections)
 
     def _subscribe(self) -> None:
         self._crew.watch()  # retries run while the broker is away
@@ -403,7 +403,7 @@ class Worker:
         return None if key is None else (record.origin.topic, queue_key(key))
 
     def _watch_threads(self) -> None:
-        for error in (*(thread.error for thread in self._crew.threads), self._maintenance.error):
+        for error in (self._crew.error, self._maintenance.error):
             if error is not None:
                 raise error
         self._crew.watch()
@@ -511,6 +511,7 @@ class Worker:
             late = in_flight.halt()
         self._crew.replace(late)
         self._crew.join(time.monotonic() + rollback_s(stop_timeout_s))
+        self._crew.close()
         self._leave_group()
         self.host.dismiss(self._maintenance)
 

@@ -6,7 +6,8 @@ import asyncio
 import inspect
 import time
 import types
-from collections.abc import Callable, Coroutine, Generator, Sequence
+from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, cast
 
 from bothends.contexts import AsyncBatchContext
@@ -20,6 +21,7 @@ from bothends.handling.running.unawaited import WatchedContext
 from bothends.handling.transactions.commands import Command, Commands, HandlerCall, Released
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import AsyncConnection, TransactionIs
+from bothends.stores.guard import Guard
 from bothends.stores.steps import AsyncExecutor, Calls, Executor, Sql, Steps, drive_async, run_async
 
 __all__ = ["AsyncRunner"]
@@ -48,6 +50,10 @@ def _stepping(coroutine: Coroutine[Any, Any, None], run: Callable[..., Any]) -> 
             step, given = coroutine.throw, error
 
 
+def _has_lost_transaction(guard: Guard) -> bool:
+    return guard.guarded and (guard.rolled_back or guard.state() is not TransactionIs.OPEN)
+
+
 class AsyncRunner(RunnerCore[AsyncConnection]):
     """Runs coroutine handlers. All calls must be made on one event loop, ``cancel`` and ``close`` included."""
 
@@ -58,6 +64,10 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
     cpu_s = 0.0
     """The processor time of all its commands and handlers, without that of the loop's other tasks."""
     _task: asyncio.Task[Any] | None = None
+    _limit: asyncio.Timeout | None = None
+    """That of the latest run."""
+    _timer: asyncio.TimerHandle | None = None
+    """Ends that run at its deadline, while it lasts."""
 
     async def drive(self, commands: Commands[None]) -> None:
         """Does the same as ``Runner.drive``."""
@@ -73,6 +83,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             raise
         finally:
             self._task = None
+            await drive_async(self._end_loan(), _make)
 
     def _timed(self, step: Callable[[Any], Any], given: Any) -> Any:
         began_s = time.thread_time()
@@ -90,7 +101,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
     async def perform(self, command: Command) -> Any:
         link = self.link
         try:
-            if link is not None:
+            if link is not None and not self._rests:
                 if isinstance(command, Sql):
                     return await link.connection.execute(command)
                 if isinstance(command, HandlerCall):
@@ -115,14 +126,16 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         Once it is cancelled, the errors of its clean-up and the state of its transaction are not its fault."""
         if not self.permit.enter(()):
             raise Released("the process is stopping")
-        assert self.link is not None
-        timeout_s, guard = self.config.consumer.timeout_s, self.link.guard
-        limit = asyncio.timeout(timeout_s)
-        guard.overdue = lambda: self.cancelled or limit.expired()
+        timeout_s = self.config.consumer.timeout_s
+        limit = self._limit = asyncio.timeout(None)
         try:
             async with limit:
-                # A task would have a context of its own too, at the cost of two turns of the event loop.
-                await _stepping(self._call_and_finish(call, orm), context_for(self.group, culprits).run)
+                self._start_timer(timeout_s)
+                try:
+                    # A task would have a context of its own too, at the cost of two turns of the event loop.
+                    await _stepping(self._call_and_finish(call, orm), context_for(self.group, culprits).run)
+                finally:
+                    self._end_run()
         except BaseException as error:
             if self.cancelled:
                 raise self._released() from error
@@ -131,9 +144,15 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         else:
             if self.cancelled:
                 raise self._released()
-            if not (limit.expired() and guard.guarded and (guard.rolled_back or guard.state() is not TransactionIs.OPEN)):
+            if not (limit.expired() and self.link is not None and _has_lost_transaction(self.link.guard)):
                 return None
         return HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}")
+
+    def _end_run(self) -> None:
+        timer, self._timer = self._timer, None
+        if timer is not None:
+            timer.cancel()
+        self.permit.leave()
 
     async def _call_and_finish(self, call: Callable[[], Any], orm: Orm) -> None:
         try:
@@ -142,6 +161,36 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             end_if_forked(self.process)
         if (finishing := orm.finish()) is not None:
             await finishing
+
+    def _bind(self, guard: Guard) -> None:
+        guard.overdue = self._is_overdue
+
+    def _is_overdue(self) -> bool:
+        return self.cancelled or (self._limit is not None and self._limit.expired())
+
+    def _start_timer(self, seconds: float) -> None:
+        self._timer = asyncio.get_running_loop().call_later(seconds, self._time_is_up)
+
+    def _time_is_up(self) -> None:
+        assert self._limit is not None
+        if more_s := self.permit.left_s():
+            self._start_timer(more_s)
+        else:
+            self._timer = None
+            self._limit.reschedule(0)
+
+    @contextmanager
+    def _untimed(self) -> Iterator[None]:
+        if (timer := self._timer) is None:
+            yield
+            return
+        left_s = timer.when() - asyncio.get_running_loop().time()
+        timer.cancel()
+        try:
+            yield
+        finally:
+            if self._timer is timer:  # else a task has waited that its handler has left behind
+                self._start_timer(left_s)
 
     async def wait_for(self, calls: Calls[Any]) -> Any:
         return await drive_async(calls, _make)

@@ -1,7 +1,9 @@
 """Defines how an ORM works on the worker's connection, inside the worker's transaction.
 
-connection_class ─▶ attach ─▶ BEGIN ─▶ enter ─▶ handler ─▶ finish ─▶ release ─▶ COMMIT or ROLLBACK ─▶ leave
-                                         └──────── for each handler ────────┘
+connection_class ─▶ attach ─▶ BEGIN ─▶ enter ─▶ handler ─▶ finish ─▶ release ─▶ COMMIT or ROLLBACK ─▶ leave ─▶ give_back
+                 or borrow               └──────── for each handler ────────┘
+
+A handler with ``effects=True`` may meet several connections in one run, and has none between them.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ Done: TypeAlias = Awaitable[None] | None
 
 
 class Orm:
-    """Stands for no ORM: handlers use the driver's connection. Each connection has an object of its own.
+    """Stands for no ORM: handlers use the driver's connection. Each runner has an object of its own.
 
     An implementation must never commit, roll back or close the connection."""
 
@@ -30,6 +32,16 @@ class Orm:
     def attach(self, driver: object) -> Done:
         """Takes the new connection. No transaction is open. Each handler finds the connection as this leaves it."""
         return None
+
+    def attachment(self) -> object:
+        """Returns what ``attach`` has made for the connection, and another runner needs to use it."""
+        return None
+
+    def borrow(self, driver: object, attachment: object) -> None:
+        """Takes a connection to which an ORM of the same service was attached. No transaction is open."""
+
+    def give_back(self) -> None:
+        """Learns that the connection is another runner's now. No transaction is open."""
 
     def enter(self) -> Done:
         """Joins the open transaction before a handler uses it. May be repeated within one transaction."""
@@ -64,4 +76,5 @@ class Orm:
         return None
 
     def detach(self) -> None:
-        """Learns that the connection is closed. If that has ended a transaction, ``leave`` was not called for it."""
+        """Learns that the connection is closed, and this object is not used again. If that has ended a transaction,
+        ``leave`` was not called for it."""

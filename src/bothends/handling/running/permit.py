@@ -43,6 +43,10 @@ class Permit:
         """Notes that the user code has returned. Returns False if that is too late: the work has gone to another thread."""
         return True
 
+    def left_s(self) -> float:
+        """Returns the seconds that user code has after its deadline, because another handler has kept it from running."""
+        return 0.0
+
     def may_commit(self) -> bool:
         """Returns False if the work must be given back, as when the time to stop is over."""
         return True

@@ -15,6 +15,7 @@ from bothends.handling.running.runner_core import RunnerCore
 from bothends.handling.transactions.commands import Abandoned, Command, Commands, HandlerCall, Released
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import Connection
+from bothends.stores.guard import Guard
 from bothends.stores.steps import Calls, Executor, Sql, Steps, drive, run
 
 __all__ = ["Runner"]
@@ -32,8 +33,8 @@ class Runner(RunnerCore[Connection]):
         it, or a handler may have left it in a state (``SET ROLE``, a pipeline) in which the worker's statements
         fail.
         """
-        self.connect()
         try:
+            self.connect()
             drive(commands, self.perform)
         except Released:
             raise
@@ -41,10 +42,12 @@ class Runner(RunnerCore[Connection]):
             if self.config.store.dialect.has_server:
                 self.close()
             raise
+        finally:
+            drive(self._end_loan(), make)
 
     def perform(self, command: Command) -> Any:
         link = self.link
-        if link is not None:
+        if link is not None and not self._rests:
             link.guard.note_thread()
             if isinstance(command, Sql):
                 return link.connection.execute(command)
@@ -52,6 +55,9 @@ class Runner(RunnerCore[Connection]):
                 with self._log_about(command.deliveries):
                     return drive(self._handle_traced(command, link), make)
         return drive(self._carry_out(command), make)
+
+    def _bind(self, guard: Guard) -> None:
+        guard.note_thread()
 
     def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
         """Python cannot end a thread. So the poll thread watches the time, and ``leave`` tells whether it was first."""

@@ -1,28 +1,27 @@
 """Runs handlers on a database connection. Contains everything that synchronous and asynchronous runners do alike.
 
 A call that has to wait is yielded: ``Runner`` makes it on its thread, ``AsyncRunner`` awaits it on an event loop. Only that
-thread or loop opens, uses and closes the connection.
+thread or loop uses the connection, for as long as the runner has it.
 """
 
 from __future__ import annotations
 
-import contextlib
 import os
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 from bothends.contexts import RUNNING
-from bothends.errors import StoreUnavailable
 from bothends.handling.running import django_writes
+from bothends.handling.running.links import Borrower, Link, LinkOwner
 from bothends.handling.running.middleware import surrounded
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.permit import Permit
-from bothends.handling.running.scope import BatchHandlerScope, EffectsScope, HandlerScope, Link
-from bothends.handling.running.sqlalchemy_orm import listen, orm_of
+from bothends.handling.running.scope import BatchHandlerScope, EffectsScope, HandlerScope
+from bothends.handling.running.sqlalchemy_orm import listen
 from bothends.handling.running.tracing import traced_call
-from bothends.handling.running.unawaited import forgotten, watch, watch_dropped
+from bothends.handling.running.unawaited import forgotten, watch_dropped
 from bothends.handling.transactions.commands import (
     Begin,
     Command,
@@ -40,10 +39,9 @@ from bothends.handling.transactions.commands import (
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, hide_all, log_fields
-from bothends.handling.transactions.writes import add_emitted
 from bothends.stores.connection import AsyncConnection, Connection, PipelineGivenUp, TransactionIs
-from bothends.stores.guard import Guard, Phase, guard_of
-from bothends.stores.steps import Calls, Executor, Sql, Steps
+from bothends.stores.guard import Guard, Phase
+from bothends.stores.steps import Calls, Sql, Steps
 from bothends.telemetry import logs, traces
 
 __all__ = ["RunnerCore"]
@@ -51,10 +49,9 @@ __all__ = ["RunnerCore"]
 K = TypeVar("K", bound=Connection | AsyncConnection)
 
 
-class RunnerCore(ABC, Generic[K]):
-    """Owns one connection and runs handlers on it. Replaces a lost connection."""
+class RunnerCore(LinkOwner[K]):
+    """Runs handlers on its connection."""
 
-    is_async: ClassVar[bool]
     contexts: ClassVar[tuple[Callable[..., object], Callable[..., object]]]
     """The context classes of ordinary handlers and of batch handlers."""
 
@@ -65,14 +62,13 @@ class RunnerCore(ABC, Generic[K]):
         group: str | None = None,
         resources: object = None,
         permit: Permit | None = None,
+        borrower: Borrower | None = None,
     ) -> None:
-        self.config = config
+        super().__init__(config, permit, borrower)
         self.process = os.getpid()
         self.group = config.consumer.name if group is None else group
         """The consumer's full name, as log lines have it."""
         self.resources = resources
-        self.permit = permit or Permit()
-        self.link: Link[K] | None = None
         self._first = Sql("")
         """The statement that began the transaction."""
         self._handlers: dict[int, Callable[[Any, Any], Any]] = {}
@@ -81,14 +77,6 @@ class RunnerCore(ABC, Generic[K]):
         watch_dropped()
 
     # Calls that wait, each runner in its own way. On an asynchronous runner these return coroutines.
-
-    @abstractmethod
-    def wait_for(self, calls: Calls[Any]) -> Any:
-        """Makes the calls that a generator yields."""
-
-    @abstractmethod
-    def ask(self, steps: Steps[Any], executor: Executor | K) -> Any:
-        """Runs statements."""
 
     @abstractmethod
     def pause(self, seconds: float) -> Any: ...
@@ -105,16 +93,18 @@ class RunnerCore(ABC, Generic[K]):
 
     def _handle(self, command: HandlerCall, link: Link[K]) -> Calls[HandlerResult]:
         """Runs one handler, and collects the facts for the verdict."""
-        deliveries, guard = command.deliveries, link.guard
+        deliveries, guard, orm, waited_s = command.deliveries, link.guard, link.orm, self.waited_s
         handler = deliveries[0].handler
         assert handler is not None
 
         scope: HandlerScope
         if command.enter is not None:  # it begins its transaction itself
             guard.move(Phase.OUTSIDE)
-            scope = EffectsScope(self, link, deliveries[0], partial(self._begin, link, command.enter, deliveries[0]))
+            self._outside = True
+            scope = EffectsScope(self, link, deliveries[0], partial(self._begin, command.enter, deliveries[0]))
+            yield from self._rest()
         else:
-            if (entering := link.orm.enter()) is not None:
+            if (entering := orm.enter()) is not None:
                 yield lambda: entering
             guard.move(Phase.HANDLER)
             guard.pipelining = command.pipelined
@@ -123,23 +113,38 @@ class RunnerCore(ABC, Generic[K]):
         if (call := self._handlers.get(id(handler))) is None:
             call = self._handlers[id(handler)] = surrounded(self.config, handler)
         event, ctx = self._arguments(deliveries, scope, batch=handler.batch)
-        run = link.orm.around(partial(call, event, ctx), ctx)
+        run = orm.around(partial(call, event, ctx), ctx)
         RUNNING.set(scope)
         try:
-            error: BaseException | None = yield partial(self._run_user_code, run, link.orm, deliveries)
+            error: BaseException | None = yield partial(self._run_user_code, run, orm, deliveries)
         finally:
             RUNNING.set(None)
-            scope.over = True
+            scope.over, self._outside = True, False
             not_awaited = forgotten(scope.expected) if scope.expected else None
 
         error = not_awaited if error is None else error
         try:
-            if (releasing := link.orm.release()) is not None:
+            if (releasing := orm.release()) is not None:
                 yield lambda: releasing
         except Exception as closing:  # an error of the handler itself counts more
             error = closing if error is None else error
-        guard.put_back()
 
+        if command.enter is None:
+            return (yield from self._result(link, scope, error))
+        assert isinstance(scope, EffectsScope)
+        if self.link is not None:
+            facts = yield from self._result(self.link, scope, error)
+        else:
+            facts = HandlerResult(scope.failed or error, [], TransactionIs.ENDED, begun=False, stopped=scope.failed is not None)
+        if not scope.begun:
+            facts.rows_added = scope.rows_added
+        facts.waited_s = self.waited_s - waited_s
+        return facts
+
+    def _result(self, link: Link[K], scope: HandlerScope, error: BaseException | None) -> Calls[HandlerResult]:
+        """Takes back what a run has changed on its connection, and returns the facts."""
+        guard = link.guard
+        guard.put_back()
         if guard.is_forgotten():  # the next message needs an open connection
             yield from self._close()
             yield from self._connect()
@@ -159,12 +164,16 @@ class RunnerCore(ABC, Generic[K]):
         error = yield partial(self._run_user_code, link.guard.send_pipeline, Orm(), deliveries)
         return _facts(link, _failure(error, link.guard), begun=True)
 
-    def _begin(self, link: Link[K], enter: Callable[[Delivery], Commands[None]], delivery: Delivery) -> Calls[None]:
-        """Carries out ``ctx.begin()`` of a handler with ``effects=True``."""
+    def _begin(self, enter: Callable[[Delivery], Commands[None]], delivery: Delivery) -> Calls[Link[K]]:
+        """Carries out ``ctx.begin()`` of a handler with ``effects=True``. Returns the connection of its transaction."""
+        yield from self._carry_out(Control.FENCE)  # before it waits for a connection
+        link = yield from self._resume()
         with link.guard.own():
             yield partial(self._drive, enter(delivery))
             yield link.orm.enter
         link.guard.move(Phase.HANDLER)
+        self._outside = False
+        return link
 
     def _arguments(self, deliveries: Sequence[Delivery], scope: HandlerScope, *, batch: bool) -> tuple[object, object]:
         """Returns the arguments of the handler: the event or events, and the context."""
@@ -205,20 +214,38 @@ class RunnerCore(ABC, Generic[K]):
     # Other commands
 
     def _carry_out(self, command: Command) -> Calls[Any]:
-        """Carries out any command except ``Sql`` and ``HandlerCall``, which are frequent and handled in ``perform``."""
-        link = self.link
-        if link is None:
-            if command not in (Control.ROLLBACK, Control.SHARED):  # there is nothing to roll back; all else needs a connection
-                raise StoreUnavailable("the connection is closed")
-        elif isinstance(command, Begin):
-            self._first = command.first
-            return (yield partial(link.connection.begin_with, command.first))
-        elif command is Control.FENCE:
+        """Carries out any command. ``perform`` has a shorter way for the frequent ones, while it holds a connection."""
+        if command is Control.FENCE:
             if self.permit.may_begin():
                 return True
             if not self.permit.may_commit():
                 raise Released("the partition was given up, or the process is stopping")
-        elif isinstance(command, Commit):
+        elif isinstance(command, Pause):
+            yield from self._rest()
+            yield partial(self.pause, command.seconds)
+        elif isinstance(command, Exclusive):
+            return self.permit.exclude(command)
+        elif isinstance(command, Lapse):
+            self.permit.lapse_later(command)
+        elif command is Control.SHARED:
+            self.permit.share()
+        elif command is Control.ROLLBACK and self.link is None:
+            if self._orm is not None:  # a run has failed without a transaction
+                yield partial(self._orm.leave, committed=False)
+        else:
+            return (yield from self._on_connection(command, (yield from self._resume())))
+        return None
+
+    def _on_connection(self, command: Command, link: Link[K]) -> Calls[Any]:
+        if isinstance(command, Begin):
+            self._first = command.first
+            return (yield partial(link.connection.begin_with, command.first))
+        if isinstance(command, Sql):
+            return (yield partial(link.connection.execute, command))
+        if isinstance(command, HandlerCall):
+            with self._log_about(command.deliveries):
+                return (yield from self._handle_traced(command, link))
+        if isinstance(command, Commit):
             yield from self._end(link, partial(link.connection.commit_with, command.check), committed=True)
         elif command is Control.COMMIT:
             yield from self._end(link, link.connection.commit, committed=True)
@@ -227,14 +254,6 @@ class RunnerCore(ABC, Generic[K]):
             yield from self._end(link, link.connection.rollback, committed=False)
         elif isinstance(command, SendPipeline):
             return (yield from self._send_pipeline(command.deliveries, link))
-        elif isinstance(command, Pause):
-            yield partial(self.pause, command.seconds)
-        elif isinstance(command, Exclusive):
-            return self.permit.exclude(command)
-        elif isinstance(command, Lapse):
-            self.permit.lapse_later(command)
-        if command is Control.SHARED:
-            self.permit.share()
         return None
 
     def _end(self, link: Link[K], end: Callable[[], object], *, committed: bool) -> Calls[None]:
@@ -250,66 +269,6 @@ class RunnerCore(ABC, Generic[K]):
             yield from self._reconnect(link)
         elif not link.connection.usable():
             yield from self._close()  # a task that a handler left running may hold the driver's lock for ever
-
-    # The connection
-
-    @property
-    def connection(self) -> K | None:
-        return None if self.link is None else self.link.connection
-
-    def connect(self) -> Any:
-        """Opens a connection if there is none that works. Raises StoreUnavailable."""
-        return self.wait_for(self._connect())
-
-    def close(self) -> Any:
-        return self.wait_for(self._close())
-
-    def _connect(self) -> Calls[None]:
-        if self.link is not None and self.link.connection.usable():
-            return
-        yield from self._close()
-        config, store = self.config, self.config.store
-        orm = orm_of(config.consumer, store.dialect, is_async=self.is_async)
-        connection: K = yield partial(
-            store.connect_async if self.is_async else store.connect,
-            name=f"bothends {config.consumer.name}",
-            factory=orm.connection_class(store.guard_class(is_async=self.is_async)),
-        )
-        guard = guard_of(connection.driver)
-        try:
-            yield partial(self.ask, self.permit.connected(guard, connection.driver), connection)
-            yield partial(orm.attach, connection.driver)
-        except BaseException:
-            self.permit.disconnected()
-            yield connection.close
-            raise
-        guard.keep(connection.driver, partial(add_emitted, config), lambda steps: self.ask(steps, connection))
-        if self.is_async:
-            watch(connection.driver, "ctx.connection")
-        self.link = Link(connection, guard, orm)
-
-    def _close(self) -> Calls[None]:
-        link, self.link = self.link, None
-        if link is None:
-            return
-        self.permit.disconnected()
-        link.guard.phase = Phase.FREE  # not ``move``, which needs an open connection
-        with contextlib.suppress(Exception):  # the connection is gone in any case
-            yield link.connection.close
-        link.guard.discard()
-        link.orm.detach()
-
-    def _reconnect(self, old: Link[K]) -> Calls[None]:
-        """Replaces the connection after a handler has left something that cannot be reset: settings of SQLite, or objects
-        in a session of PostgreSQL. The old connection must be closed last, since a database in memory vanishes with its
-        last connection."""
-        self.link = None
-        self.permit.disconnected()
-        try:
-            with contextlib.suppress(StoreUnavailable):  # the next command will raise it again
-                yield from self._connect()
-        finally:
-            yield old.connection.close
 
 
 def _failure(raised: BaseException | None, guard: Guard) -> BaseException | None:

@@ -7,18 +7,17 @@ from __future__ import annotations
 import inspect
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
-from dataclasses import dataclass
 from functools import partial
-from typing import Any, ClassVar, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 
 from msgspec.structs import asdict
 
-from bothends.codecs.outbox_rows import outbox_row, reply_row
+from bothends.codecs.outbox_rows import OutboxRow, outbox_row, reply_row
 from bothends.contexts import RUNNING, Causes, not_allowed, second_reply
 from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.errors import EffectNotAllowed, StoreUnavailable
+from bothends.handling.running.links import Link
 from bothends.handling.running.once import Effects
-from bothends.handling.running.orm import Orm
 from bothends.handling.running.permit import Permit
 from bothends.handling.running.tracing import traced_once
 from bothends.handling.transactions.commands import Pause, Superseded
@@ -28,22 +27,11 @@ from bothends.handling.transactions.replies import ReplyRow, waiting_commands
 from bothends.ids import derived_id
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.faults import StoreFault, cannot_work, fault_of
-from bothends.stores.guard import Guard, too_late
+from bothends.stores.guard import too_late
 from bothends.stores.steps import Calls, Executor, Sql, Steps
 from bothends.telemetry import traces
 
-__all__ = ["BatchHandlerScope", "EffectsScope", "HandlerScope", "Link"]
-
-K = TypeVar("K", bound=Connection | AsyncConnection, covariant=True)
-
-
-@dataclass(frozen=True, slots=True)
-class Link(Generic[K]):
-    """An open connection, with what belongs to it."""
-
-    connection: K
-    guard: Guard
-    orm: Orm
+__all__ = ["BatchHandlerScope", "EffectsScope", "HandlerScope"]
 
 
 class Waiter(Protocol):
@@ -59,6 +47,10 @@ class Waiter(Protocol):
 
     def pause(self, seconds: float) -> Any: ...
 
+    def hold(self) -> Calls[Link[Connection | AsyncConnection]]: ...
+
+    def let_go(self) -> Calls[None]: ...
+
 
 class HandlerScope:
     """The scope of an ordinary handler."""
@@ -72,7 +64,7 @@ class HandlerScope:
     _replied = False
 
     def __init__(self, runner: Waiter, link: Link[Connection | AsyncConnection], delivery: Delivery) -> None:
-        self._runner, self._link = runner, link
+        self.runner, self._link = runner, link
         self._delivery = delivery
         self._deliveries: Sequence[Delivery] = (delivery,)
         self._emitted = 0
@@ -84,7 +76,7 @@ class HandlerScope:
             raise too_late(
                 f"ctx.{what} after the handler has returned: its transaction is over, or another message's; wait in the "
                 f"handler for the tasks and threads that it starts",
-                consumer=self._runner.config.consumer.name,
+                consumer=self.runner.config.consumer.name,
                 id=self._delivery.name[1],
             )
 
@@ -112,7 +104,7 @@ class HandlerScope:
 
     def _emit(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> str:
         self._only_within("emit()")
-        message, consumer = delivery.message, self._runner.config.consumer
+        message, consumer = delivery.message, self.runner.config.consumer
         assert message is not None
         for name, inherited in (("correlation_id", message.correlation_id or message.id), ("traceparent", message.traceparent)):
             if arguments.get(name) is None:
@@ -122,7 +114,7 @@ class HandlerScope:
             event,
             source=outbox.source,
             default_topic=f"{consumer.service.name}.events",
-            derived_id=derived_id(message.source, message.id, self._runner.config.id_name, ordinal),
+            derived_id=derived_id(message.source, message.id, self.runner.config.id_name, ordinal),
             causation_id=message.id,
             repeated_headers=outbox.repeated_headers,
             format=outbox.format,
@@ -131,7 +123,7 @@ class HandlerScope:
         outbox.check(made)
         if (spans := traces.active()) is not None:
             spans.create(made, message)
-        self._link.guard.emitted.append(made)
+        self._keep(made)
         return made.id
 
     def reply(self, answer: object) -> None:
@@ -142,17 +134,20 @@ class HandlerScope:
         if self._replied:
             raise second_reply()
         made = reply_row(answer)
-        self._runner.config.consumer.service.outbox.check_reply(made)
-        self._link.guard.emitted.append(ReplyRow(**asdict(made) | {"source": source, "id": id}))
+        self.runner.config.consumer.service.outbox.check_reply(made)
+        self._keep(ReplyRow(**asdict(made) | {"source": source, "id": id}))
         self._replied = True
+
+    def _keep(self, row: OutboxRow) -> None:
+        self._link.guard.emitted.append(row)
 
     def waiting(self) -> list[str]:
         """Returns the commands that this handler must not ``ask``."""
-        return waiting_commands(self._runner.config.consumer, self._delivery)
+        return waiting_commands(self.runner.config.consumer, self._delivery)
 
     def has_recorded(self, consumer: str, source: str, id: str) -> bool:
         """Returns whether the worker has written this inbox row for the present run."""
-        own = self._runner.config.consumer
+        own = self.runner.config.consumer
         return (
             own.name == consumer
             and own.inbox
@@ -178,19 +173,22 @@ class BatchHandlerScope(HandlerScope):
 
 
 class EffectsScope(HandlerScope):
-    """The scope of a handler with ``effects=True``. ``enter`` begins the transaction. On an asynchronous runner ``begin``
-    and ``once`` return coroutines."""
+    """The scope of a handler with ``effects=True``. ``enter`` begins the transaction, and returns its connection. Until
+    then the runner needs one only for each statement of ``once``, and for ``reading``. On an asynchronous runner ``begin`` and
+    ``once`` return coroutines."""
 
     def __init__(
         self,
         runner: Waiter,
         link: Link[Connection | AsyncConnection],
         delivery: Delivery,
-        enter: Callable[[], Calls[None]],
+        enter: Callable[[], Calls[Link[Connection | AsyncConnection]]],
     ) -> None:
         super().__init__(runner, link, delivery)
         self._enter = enter
         self.begun = False
+        self.rows_added: list[OutboxRow] = []
+        """What the handler has emitted while it had no transaction."""
         self._reading = False
         config = runner.config
         self._effects = Effects(
@@ -214,6 +212,9 @@ class EffectsScope(HandlerScope):
         self._only_open("connection")
         return super().connection()
 
+    def _keep(self, row: OutboxRow) -> None:
+        (self._link.guard.emitted if self.begun else self.rows_added).append(row)
+
     def _only_open(self, what: str) -> None:
         if not self.begun:
             raise EffectNotAllowed(f"ctx.{what} before ctx.begin(): there is no transaction yet; read with ctx.reading()")
@@ -228,27 +229,28 @@ class EffectsScope(HandlerScope):
             raise EffectNotAllowed(f"ctx.{what} within ctx.reading(): leave the block first")
 
     def begin(self) -> Any:
-        return self._runner.wait_for(self._beginning())
+        return self.runner.wait_for(self._beginning())
 
     def _beginning(self) -> Calls[Any]:
         self._only_before("begin()")
         try:
-            yield from self._enter()
+            self._link = yield from self._enter()
         except (Exception, Superseded) as error:
             self.failed = error
             raise
         self.begun = True
+        self._link.guard.emitted += self.rows_added
         return self._link.orm.given(self._link.connection.driver)
 
     def once(self, name: str, call: Any, *, result: Any, key: Any, if_unknown: Any) -> Any:
         self._only_before(f"once({name!r})")
-        if not self._runner.is_async and inspect.iscoroutinefunction(call):
+        if not self.runner.is_async and inspect.iscoroutinefunction(call):
             raise EffectNotAllowed(
                 f"ctx.once({name!r}) got a coroutine function, which this handler cannot await; no call was made: give a plain "
                 f"function, or make the handler `async def`"
             )
         steps, spans = self._once(name, call, result=result, key=key, if_unknown=if_unknown), traces.active()
-        return self._runner.ask(steps if spans is None else traced_once(spans, name, self._delivery, steps), self)
+        return self.runner.ask(steps if spans is None else traced_once(spans, name, self._delivery, steps), self)
 
     def _once(self, name: str, call: Any, **options: Any) -> Any:
         try:
@@ -257,12 +259,23 @@ class EffectsScope(HandlerScope):
             self.failed = error
             raise
 
+    def _hold(self) -> Calls[Link[Connection | AsyncConnection]]:
+        """Gets the connection for statements before ``begin``. ``runner.let_go`` must follow."""
+        try:
+            return (yield from self.runner.hold())
+        except StoreUnavailable as error:
+            self.failed = error
+            raise
+        except Exception as error:
+            self.failed = StoreUnavailable(f"a new connection has failed: {describe_error(error, self._delivery.hide)}")
+            raise
+
     @contextmanager
-    def _own(self) -> Iterator[None]:
+    def _own(self, link: Link[Connection | AsyncConnection]) -> Iterator[None]:
         """Surrounds statements on the worker's connection before ``begin``. Only their errors can show an outage: others
         come from the systems that the handler calls."""
         try:
-            with self._link.guard.own():
+            with link.guard.own():
                 yield
         except Exception as error:
             if cannot_work(error):
@@ -271,45 +284,63 @@ class EffectsScope(HandlerScope):
 
     def execute(self, wanted: Sql | Pause | Callable[[], Any], /) -> Any:
         """Does one step of ``ctx.once``. Its statements run on the worker's connection, while no transaction is open."""
-        return self._runner.wait_for(self._executing(wanted))
+        return self.runner.wait_for(self._executing(wanted))
 
     def _executing(self, wanted: Sql | Pause | Callable[[], Any]) -> Calls[Any]:
-        if isinstance(wanted, Sql):
-            with self._own():
-                running = RUNNING.get()
-                RUNNING.set(None)  # a call that ends after its handler has failed must still store its result
-                try:
-                    return (yield partial(self._link.connection.execute, wanted))
-                except Exception as error:
-                    if fault_of(error) is StoreFault.CONTENTION:  # of this statement, not of the handler's: it costs no attempt
-                        self._link.guard.contended = error
-                    raise
-                finally:
-                    RUNNING.set(running)
-        return (yield partial(self._runner.pause, wanted.seconds) if isinstance(wanted, Pause) else wanted)
+        if not isinstance(wanted, Sql):
+            return (yield partial(self.runner.pause, wanted.seconds) if isinstance(wanted, Pause) else wanted)
+        running = RUNNING.get()
+        RUNNING.set(None)  # a call that ends after its handler has failed must still store its result
+        try:
+            link = yield from self._hold()
+            try:
+                return (yield from self._execute_on(link, wanted))
+            finally:
+                yield from self.runner.let_go()
+        finally:
+            RUNNING.set(running)
+
+    def _execute_on(self, link: Link[Connection | AsyncConnection], statement: Sql) -> Calls[Any]:
+        with self._own(link):
+            try:
+                return (yield partial(link.connection.execute, statement))
+            except Exception as error:
+                if fault_of(error) is StoreFault.CONTENTION:  # of this statement, not of the handler's: it costs no attempt
+                    link.guard.contended = error
+                raise
 
     def reading(self) -> Any:
         self._only_before("reading()")
-        return self._read_async() if self._runner.is_async else self._read()
+        return self._read_async() if self.runner.is_async else self._read()
 
     @contextmanager
     def _read(self) -> Iterator[Any]:
-        with self._own():
-            try:
-                yield self._runner.wait_for(self._reading_begins())
-            finally:
-                self._runner.wait_for(self._reading_ends())
+        wait_for = self.runner.wait_for
+        self._link = wait_for(self._hold())
+        try:
+            with self._own(self._link):
+                try:
+                    yield wait_for(self._reading_begins())
+                finally:
+                    wait_for(self._reading_ends())
+        finally:
+            wait_for(self.runner.let_go())
 
     @asynccontextmanager
     async def _read_async(self) -> AsyncIterator[Any]:
-        with self._own():
-            try:
-                yield await self._runner.wait_for(self._reading_begins())
-            finally:
-                await self._runner.wait_for(self._reading_ends())
+        wait_for = self.runner.wait_for
+        self._link = await wait_for(self._hold())
+        try:
+            with self._own(self._link):
+                try:
+                    yield await wait_for(self._reading_begins())
+                finally:
+                    await wait_for(self._reading_ends())
+        finally:
+            await wait_for(self.runner.let_go())
 
     def _reading_begins(self) -> Calls[Any]:
-        for statement in self._runner.config.store.dialect.begin_reading:
+        for statement in self.runner.config.store.dialect.begin_reading:
             yield partial(self._link.connection.execute, statement)
         self._reading = True
         yield self._link.orm.enter
@@ -320,5 +351,5 @@ class EffectsScope(HandlerScope):
         yield self._link.orm.release
         yield self._link.connection.rollback
         yield partial(self._link.orm.leave, committed=False)
-        for statement in self._runner.config.store.dialect.end_reading:
+        for statement in self.runner.config.store.dialect.end_reading:
             yield partial(self._link.connection.execute, statement)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import cache
 from types import FrameType
 from typing import TYPE_CHECKING, Any, NoReturn, cast
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from bothends.service import Consumer
 
-__all__ = ["check_factory", "listen", "orm_of"]
+__all__ = ["check_factory", "listen", "orm_kind", "orm_of"]
 
 _URLS = {"postgresql": "postgresql+psycopg://", "sqlite": "sqlite://"}
 _ASYNC_URLS = {"postgresql": "postgresql+psycopg://", "sqlite": "sqlite+aiosqlite://"}
@@ -169,8 +169,14 @@ def _before_greenlet() -> FrameType | None:
     return None if parent is None else parent.gr_frame
 
 
+def orm_kind(consumer: Consumer) -> Hashable:
+    """Returns the same for consumers whose ORMs can take turns on one connection."""
+    service = consumer.service
+    return None if consumer.built_in or (service.orm is None and service.session_factory is None) else service
+
+
 def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> Orm:
-    """Returns the ORM for one connection of this consumer."""
+    """Returns the ORM for one runner of this consumer."""
     if consumer.service.orm is not None and not consumer.built_in:
         return cast("Orm", consumer.service.orm(consumer))
     factory = consumer.service.session_factory
@@ -206,10 +212,17 @@ class _AsFound:
 class _Sessions(Orm):
     """Makes sessions on one connection. Warns once when a handler calls ``session.commit()``, which only flushes there."""
 
+    _engine: Any
     _found: _AsFound
 
     def __init__(self, consumer: str, factory: Callable[..., Any], url: str) -> None:
         self._consumer, self._factory, self._url, self._warned = consumer, factory, url, False
+
+    def attachment(self) -> object:
+        return self._engine
+
+    def borrow(self, driver: object, attachment: object) -> None:
+        self._engine = attachment
 
     def given(self, driver: object) -> object:
         return self.session()

@@ -137,6 +137,8 @@ class HandlerResult(Struct):
     """The latest error or cancellation of a statement on the worker's connection, unless it follows from an earlier one."""
     stopped: bool = False
     """Whether ``error`` is the worker's own, which a call of ``ctx`` has met."""
+    waited_s: float = 0.0
+    """The part of the run in which it has waited for connections."""
 
     def is_good(self) -> bool:
         """Returns whether nothing at all went wrong, and the transaction is open."""

@@ -256,7 +256,7 @@ class HandlerTransaction(ABC):
         except NotBegun:
             self.discards.runs.pop()
             raise
-        seconds = pace.clock() - began_s
+        seconds = pace.clock() - began_s - called.waited_s
         pace.ran(head.handler.event.type, seconds, len(deliveries), called.error is not None)
         if enter is None and (self.slowest is None or seconds > self.slowest[0]):
             self.slowest = seconds, head

@@ -12,7 +12,9 @@ from bothends.config.urls import mask, parts_of
 from bothends.core.risks import Risk
 from bothends.errors import ConfigError
 from bothends.stores.connection import AsyncConnection, Connection
+from bothends.stores.connection_limit import ConnectionLimit
 from bothends.stores.contract import OutboxSteps, RelaySteps, Store
+from bothends.stores.postgresql.connection_limit import connection_limit
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
 from bothends.stores.postgresql.groups import PostgresqlGroups
 from bothends.stores.postgresql.hosts import PostgresqlHosts
@@ -20,7 +22,7 @@ from bothends.stores.postgresql.inbox import PostgresqlInbox
 from bothends.stores.postgresql.outbox import PostgresqlOutbox
 from bothends.stores.postgresql.risks import risks
 from bothends.stores.postgresql.sessions import PostgresqlSessions
-from bothends.stores.steps import run
+from bothends.stores.steps import Steps, run
 
 if TYPE_CHECKING:
     from bothends.stores.guard import Guard
@@ -85,6 +87,9 @@ class PostgresqlStore(Store):
         from bothends.stores.postgresql.guard import GuardedAsyncPsycopg, GuardedPsycopg
 
         return GuardedAsyncPsycopg if is_async else GuardedPsycopg
+
+    def connection_limit(self) -> Steps[ConnectionLimit]:
+        return connection_limit()
 
     def risks(self, connection: Connection) -> list[Risk]:
         return run(risks(connection.driver.info.backend_pid), connection) + run(self.sessions.risks(), connection)

@@ -133,6 +133,14 @@ class _Psycopg(Guard):
             return TransactionIs.FAILED
         return _STATES.get(self.pgconn.transaction_status, TransactionIs.FAILED)
 
+    def is_cut(self) -> bool:
+        try:
+            for _ in ("the server's reason", "the end of the stream"):
+                self.pgconn.consume_input()
+        except psycopg.OperationalError:
+            return True
+        return False
+
     def put_back(self) -> None:
         super().put_back()
         if self._registered is not None and self._registered.changed:

@@ -1,0 +1,51 @@
+"""Notices that a consumer's handlers keep waiting for connections, and tells ``health``."""
+
+from __future__ import annotations
+
+import math
+import time
+
+from bothends.stores import warnings
+from bothends.stores.steps import Steps
+from bothends.stores.troubles import Trouble
+from bothends.telemetry import logs
+from bothends.worker.shared_state import SharedState
+
+__all__ = ["ConnectionWaits"]
+
+LONG_S = 10.0
+"""Seconds for which one handler or another must have waited."""
+_GAP_S = 2.0
+"""Seconds without a waiting handler that end such a time."""
+_AGAIN_S = 60.0
+_FIX = (
+    "raise the setting `connections` as far as `bothends doctor` sees room, or give handlers that wait for other systems "
+    "effects=True, with which they hold no connection meanwhile"
+)
+_log = logs.get("worker")
+
+
+class ConnectionWaits:
+    """Only the chores thread uses this."""
+
+    def __init__(self, shared: SharedState) -> None:
+        self._shared = shared
+        self._since_s = self._seen_s = self._told_s = -math.inf
+
+    def report(self) -> Steps[None]:
+        """Must be called about once a second. Sends a statement at most once a minute."""
+        shared, now_s = self._shared, time.monotonic()
+        if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is None:
+            return
+        if now_s - waited_s > self._seen_s + _GAP_S:
+            self._since_s = now_s - waited_s
+        self._seen_s = now_s
+        if now_s - self._since_s < LONG_S or now_s < self._told_s + _AGAIN_S:
+            return
+        what = f"its handlers wait for a connection, since all {len(shared.host.lender)} of their process are in use"
+        yield from warnings.note(
+            shared.config.store.admin, shared.group, Trouble("handlers_wait_for_connections", what, _FIX), 2 * _AGAIN_S
+        )
+        if self._told_s < self._since_s:
+            _log.warning("handlers_wait_for_connections", consumer=shared.group, effect="messages are handled later", do=_FIX)
+        self._told_s = now_s

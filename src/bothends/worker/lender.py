@@ -1,0 +1,199 @@
+"""Puts a lock around ``Lending``, wakes the borrowers, and closes the connections that nobody has borrowed."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import math
+import threading
+import time
+from collections.abc import Callable, Hashable, Sequence
+from contextvars import Context
+from dataclasses import dataclass
+
+from bothends.core.lending import Budget, Lending, Loan, Need, State, budget
+from bothends.handling.running.links import Opened
+from bothends.stores.common.sessions import Session
+from bothends.telemetry import logs
+
+__all__ = ["Lender", "Pooled"]
+
+_FIRST = Budget(1, 1, 1)
+"""Holds until the first connection has told the role's limit: a refusal would come only after the last slot is taken."""
+_CLOSE_S = 2.0
+_log = logs.get("worker")
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Pooled:
+    """A connection of handlers. ``server`` is as in ``SessionSteps``; ``loop`` is set if it is for coroutines."""
+
+    opened: Opened
+    session: Session | None
+    server: str
+    loop: asyncio.AbstractEventLoop | None
+
+
+class Lender:
+    """Lends connections to the handlers of all consumers of one host. Any thread may call any method; only ``leave`` waits."""
+
+    def __init__(self) -> None:
+        self.first_server: str | None = None
+        """That of its first connection."""
+        self._lock = threading.Lock()
+        """Guards all fields below."""
+        self._lending = Lending[Pooled](_FIRST)
+        self._wakes: dict[Loan[Pooled], Callable[[], object]] = {}
+        self._setting: int | None = None
+        self._server: str | None = None
+        self._workers = 0
+        self._kinds: set[Hashable] = set()
+        self._closing: set[concurrent.futures.Future[None]] = set()
+
+    # Workers
+
+    def join(self, setting: int | None) -> None:
+        """Notes a worker, with its setting ``connections``. The smallest of them holds."""
+        with self._lock:
+            self._workers += 1
+            self._setting = min(filter(None, (setting, self._setting)), default=None)
+
+    def leave(self) -> None:
+        """Closes the idle connections with the last worker, and later those that come back."""
+        with self._lock:
+            self._workers -= 1
+            is_last = not self._workers
+            if is_last:
+                self._lending.close_idle()
+                self._kinds.clear()
+        self._follow_up()
+        if is_last:
+            with self._lock:
+                closing = list(self._closing)
+            if closing:
+                concurrent.futures.wait(closing, _CLOSE_S)
+
+    def is_first(self, kind: Hashable) -> bool:
+        """Returns True to the one worker that is to open a connection of this kind before any message has come."""
+        with self._lock:
+            is_new = kind not in self._kinds
+            self._kinds.add(kind)
+            return is_new
+
+    # The pulse
+
+    def sessions(self) -> Sequence[Session]:
+        with self._lock:
+            return [one.session for one in self._lending.connections() if one.session is not None]
+
+    def tick(self) -> None:
+        with self._lock:
+            self._lending.tick(time.monotonic())
+        self._follow_up()
+
+    def longest_wait_s(self, consumer: Hashable) -> float | None:
+        with self._lock:
+            return self._lending.longest_wait_s(consumer, time.monotonic())
+
+    def __len__(self) -> int:
+        with self._lock:
+            return len(self._lending)
+
+    # Borrowers
+
+    def ask(self, consumer: Hashable, kind: Hashable, need: Need) -> Loan[Pooled]:
+        with self._lock:
+            loan = self._lending.ask(consumer, kind, need, time.monotonic())
+        self._follow_up()
+        return loan
+
+    def waits(self, loan: Loan[Pooled], wake: Callable[[], object]) -> bool:
+        """Returns whether the loan is still waited for. ``wake`` is then called once when it is given, from any thread."""
+        with self._lock:
+            if loan.state is State.WAITING:
+                self._wakes[loan] = wake
+            return loan.state is State.WAITING
+
+    def opened(self, loan: Loan[Pooled], pooled: Pooled, limit: float) -> None:
+        """Notes a new connection, and the ``limit`` of its role. Connections to another server than its own are not lent
+        again: there was a failover."""
+        with self._lock:
+            if self._server not in (None, pooled.server):
+                self._lending.close_idle()
+            self._server, self.first_server = pooled.server, self.first_server or pooled.server
+            self._lending.budget = budget(self._setting, limit)
+            self._lending.opened(loan, pooled, time.monotonic())
+        self._follow_up()
+
+    def refused(self, loan: Loan[Pooled], error: Exception) -> bool:
+        """Is as in ``Lending``."""
+        with self._lock:
+            was_limited = math.isfinite(self._lending.ceiling)
+            waits = self._lending.refused(loan, time.monotonic())
+            most = self._lending.ceiling
+        self._follow_up()
+        if waits and not was_limited:
+            _log.warning(
+                "connection_refused",
+                error=error,
+                connections=int(most),
+                effect="the handlers of this process share fewer connections for a while",
+                do="`bothends doctor` compares what workers need with the limits",
+            )
+        return waits
+
+    def give_back(self, loan: Loan[Pooled], *, keep: bool = True) -> None:
+        """Ends a loan. Its connection must be in no use. Closes it unless it is to ``keep``, and fit for another loan."""
+        with self._lock:
+            self._wakes.pop(loan, None)
+            pooled, lending = loan.connection, self._lending
+            if pooled is None or (keep and self._workers and loan.state is State.LENT and pooled.server == self._server):
+                lending.give_back(loan, time.monotonic())
+            else:
+                lending.closing.append(pooled)
+                lending.write_off(loan, time.monotonic())
+        self._follow_up()
+
+    def write_off(self, loan: Loan[Pooled]) -> None:
+        """Ends a loan whose borrower closes the connection, at once or when its abandoned handler returns."""
+        with self._lock:
+            wake = self._wakes.pop(loan, None)
+            self._lending.write_off(loan, time.monotonic())
+        self._follow_up()
+        if wake is not None:
+            wake()
+
+    # Outside the lock
+
+    def _follow_up(self) -> None:
+        """Closes before it wakes, since a woken borrower may open a connection in the place of a closed one."""
+        lending = self._lending
+        with self._lock:
+            closing, lending.closing = lending.closing, []
+            wakes = [wake for loan in lending.granted if (wake := self._wakes.pop(loan, None)) is not None]
+            lending.granted.clear()
+        for pooled in closing:
+            Context().run(self._close, pooled)  # the caller may be within a handler's run
+        for wake in wakes:
+            wake()
+
+    def _close(self, pooled: Pooled) -> None:
+        opened = pooled.opened
+        opened.guard.user = opened.guard.revoked = opened.guard.may_wait = None
+        if pooled.loop is None:
+            try:
+                opened.connection.close()
+            except Exception as error:
+                _log.debug("connection_not_closed", error=error)
+        elif pooled.loop.is_running():
+            future = asyncio.run_coroutine_threadsafe(_close_async(opened), pooled.loop)
+            with self._lock:
+                self._closing = {one for one in self._closing if not one.done()} | {future}
+
+
+async def _close_async(opened: Opened) -> None:
+    try:
+        await opened.connection.close()
+        opened.guard.discard()
+    except Exception as error:
+        _log.debug("connection_not_closed", error=error)

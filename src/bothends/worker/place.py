@@ -1,0 +1,267 @@
+"""Carries out the works of one place in ``InFlight``: makes a batch, runs it until it is done or given back, and settles it. No
+other place runs messages of its keys meanwhile, so a key runs in order while other keys run beside it.
+
+What has to wait is yielded. ``handler_thread.py`` does it on a thread for each place, ``loop_thread.py`` on an event loop.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Generator, Iterable, Sequence
+from typing import NamedTuple, TypeAlias, TypeVar
+
+from bothends.core.backoff import Backoff
+from bothends.core.consuming import HandlerTimeout, describe_error
+from bothends.core.states import Outcome
+from bothends.errors import RegistryError, StoreUnavailable
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.runner import Runner
+from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Commands, Released
+from bothends.handling.transactions.delivery import Delivery, read_envelope, with_body
+from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.schemas import without_schema
+from bothends.handling.transactions.suspects import Name
+from bothends.stores import schema
+from bothends.stores.common.sessions import Session
+from bothends.stores.faults import StoreFault, fault_within
+from bothends.telemetry import logs, outages
+from bothends.worker.borrower import PlaceBorrower, borrows
+from bothends.worker.in_flight import Phase
+from bothends.worker.permit import ThreadPermit
+from bothends.worker.shared_state import SharedState
+from bothends.worker.telling import tell, tell_discards
+from bothends.worker.work import Item, Stall, TimedOut, Work
+
+__all__ = ["Place", "Wait", "Waits"]
+
+T = TypeVar("T")
+
+_LOOK_S = 0.2
+_DATABASE_AGAIN = Backoff(0.05, 1.0)
+_SHRINK, _GROW = 0.7, 1.02
+"""Factors for the size of a place's next batch: after a batch that met a lock, and after one that did not. So the size
+stays the same if one batch of twenty meets a lock.
+
+Smaller batches cost more COMMITs; larger ones run more messages again. Four workers on 1,000 rows were fastest at 24.
+"""
+_AHEAD_STEP, _AHEAD_BYTES = 20, 8_192
+"""Envelopes to decode before checking for the database's answer again; bytes above which a record is not read ahead."""
+_OUTAGES = frozenset({StoreFault.CONTENTION, StoreFault.UNAVAILABLE})
+_log = logs.get("worker")
+
+
+class Wait(NamedTuple):
+    """Waits for so long, or until the place is woken or the worker stops."""
+
+    seconds: float
+
+
+Waits: TypeAlias = "Generator[Commands[None] | Wait, None, T]"
+"""Yields commands for the place's runner, and pauses. The runner's error is thrown in."""
+
+
+class Place:
+    """Is used by one thread at a time. ``wake`` ends a ``Wait``, from any thread. ``cpu_s`` returns the processor time that
+    the place has used."""
+
+    def __init__(self, shared: SharedState, index: int, wake: Callable[[], object], cpu_s: Callable[[], float]) -> None:
+        config = shared.config
+        self._shared, self._monitor, self._config, self._index = shared, shared.monitor, config, index
+        self._wake, self._cpu_used_s = wake, cpu_s
+        self._former: Session | None = None
+        """The session of an abandoned thread, until it is ended."""
+        self._size = float(config.consumer.batch_max)
+        self._cpu_s = 0.0
+        """The processor time when it got its work."""
+        self._ahead: dict[Item, Delivery] = {}
+        self._unread: list[Item] = []
+        """The records that will probably come next: those whose envelope is decoded, and the others."""
+        self._replaying = False
+        """Whether the last batch had duplicates and ran no handler, as after a crash. More duplicates are likely to follow."""
+        self._user = f"{shared.group} {index}"
+        self.permit = ThreadPermit(shared, index, self._read_ahead if config.consumer.format is None else None)
+        self._borrower = PlaceBorrower(shared, self.permit) if borrows(shared) else None
+        kind = AsyncRunner if config.consumer.is_async else Runner
+        self.runner: Runner | AsyncRunner = kind(
+            config, group=shared.group, resources=shared.resources, permit=self.permit, borrower=self._borrower
+        )
+
+    @property
+    def batch_size(self) -> int:
+        """The most records of its next work."""
+        return 1 if self._config.consumer.at_most_once else max(1, int(self._size))
+
+    def connect(self) -> Waits[None]:
+        """Opens a connection while the worker joins its group; else the first message would wait for it."""
+        yield from self._prepare(_only_connect())
+
+    def run(self, work: Work) -> Waits[None]:
+        self.permit.work, self._cpu_s = work, self._cpu_used_s()
+        transaction = (yield from self._batch(work)) if work.lease is None else KeyRetry(self._config, work.lease)
+        work.transaction = transaction
+        if work.items or work.lease is not None:  # else all of its messages wait for earlier runs
+            yield from self._carry_out(work, transaction)
+
+    def take_over(self, timed_out: TimedOut) -> Waits[None]:
+        """Goes on where the abandoned thread was. The transaction decides whether a message is charged."""
+        work = self.permit.work = timed_out.work
+        self._former = timed_out.session
+        assert work.transaction is not None
+        if self.permit.may_commit():  # else a stop has ended the work, say, and no message is to blame
+            error = HandlerTimeout(f"the handler ran longer than timeout_s={self._config.consumer.timeout_s:g}")
+            work.transaction.time_out(timed_out.culprits, error)
+        yield from self._carry_out(work, work.transaction)
+
+    def abandon(self) -> None:
+        """Lets other runs have what this one holds. The poll thread calls this after it has taken the work."""
+        self.permit.stop_sharing()
+        if self._borrower is not None:
+            self._borrower.write_off()
+
+    # Making a batch
+
+    def _batch(self, work: Work) -> Waits[Batch]:
+        """Decodes as many of the records as fit into one transaction, and gives back the others."""
+        envelopes: Iterable[Delivery] = (self._ahead.get(item) or self._envelope(item) for item in work.items)
+        duplicates: set[Name] = set()
+        if self._replaying and len(work.items) > 1:
+            envelopes = list(envelopes)
+            duplicates = yield from self._in_inbox(envelopes)
+        deliveries = self._config.pace.fit(map(with_body, envelopes), duplicates)
+        with self._monitor as in_flight:
+            self._ahead, self._unread = {}, in_flight.shorten(work, len(deliveries))
+        return Batch(self._config, self.permit.unclaimed(deliveries), duplicates)
+
+    def _in_inbox(self, envelopes: Sequence[Delivery]) -> Waits[set[Name]]:
+        """Returns the messages that the inbox has now. This is only a hint: the batch's transaction decides what runs."""
+        found: set[Name] = set()
+
+        def ask() -> Commands[None]:
+            found.update((yield from self._config.store.inbox.known(self._config.number, [one.name for one in envelopes])))
+
+        yield from self._prepare(ask())
+        return found
+
+    def _prepare(self, commands: Commands[None]) -> Waits[None]:
+        """Runs commands that only make the next batch faster. That batch meets and reports a failure that lasts."""
+        try:
+            yield commands
+        except Exception as error:
+            _log.debug("batch_not_prepared", error=error)
+
+    def _envelope(self, item: Item) -> Delivery:
+        config = self._config
+        return read_envelope(config.consumer, item.record if config.registry is None else without_schema(item.record))
+
+    def _read_ahead(self) -> bool:
+        """Decodes a few envelopes of the next records, and returns whether more are left. The records stay queued, so order
+        and revocation are not touched. A transaction may be open: this must be quick, and run no code of the application."""
+        some, self._unread = self._unread[:_AHEAD_STEP], self._unread[_AHEAD_STEP:]
+        self._ahead |= {item: self._envelope(item) for item in some if item.size <= _AHEAD_BYTES}
+        return bool(self._unread)
+
+    # Running it
+
+    def _carry_out(self, work: Work, transaction: Batch | KeyRetry) -> Waits[None]:
+        """Does the work to its end, and tries again after outages of the database. Stops early if it must not be committed."""
+        began_s, failures, registry = time.monotonic(), 0, self._config.registry
+        released = ""
+        while True:
+            try:
+                if self._former is not None:
+                    yield self._end_former(self._former)
+                    self._former = None
+                yield from self._shared_run(transaction)
+                outages.back(self._config.store.url, self._user)
+                if registry is not None:
+                    outages.back(registry.url, self._user)
+                break
+            except Released as error:
+                released = str(error)
+                break
+            except Exception as error:
+                if isinstance(error, StoreUnavailable) and not self.permit.may_commit():
+                    break  # a stop closes a connection that waits, which is no outage
+                failures += 1
+                in_a_run = transaction.discards.lost(error)
+                tell_discards(self._shared, transaction)
+                # If only the run's own connection is lost, the next try succeeds.
+                if not (in_a_run and failures == 1 and isinstance(error, StoreUnavailable)):
+                    self._report(error, Stall(began_s, _told(error)), work, first=failures == 1)
+                if self._goes_on():
+                    yield Wait(_DATABASE_AGAIN.after(failures))
+                if not self._goes_on():
+                    break
+        transaction.discards.given_back(lambda: self.permit.refusal() or released)
+        self._settle(work, transaction, began_s)
+
+    def _shared_run(self, transaction: Batch | KeyRetry) -> Waits[None]:
+        """Runs the transaction's commands, as soon as no crash suspect is exclusive."""
+        try:
+            while not self.permit.start_sharing(self._wake):
+                if not self.permit.may_commit():
+                    raise Released("the partition was given up, or the process is stopping")
+                yield Wait(_LOOK_S)
+            yield transaction.commands()
+        finally:
+            self.permit.stop_sharing()
+
+    def _goes_on(self) -> bool:
+        with self._monitor as in_flight:
+            return in_flight.phase is Phase.RUNNING and in_flight.may_commit(self.permit.work)
+
+    def _end_former(self, session: Session) -> Commands[None]:
+        """Frees the locks of the abandoned thread. Safety does not rest on this: that thread will not commit in any case."""
+        yield from self._config.store.sessions.end(session)
+
+    def _report(self, error: Exception, stall: Stall, work: Work, *, first: bool) -> None:
+        """Reports an error that costs no attempt. Raises ConfigError if the tables do not fit."""
+        store, registry = self._config.store, self._config.registry
+        if misfit := schema.misfit(store, error):
+            raise misfit from error
+        with self._monitor as in_flight:
+            in_flight.stalled(work, stall)
+        if isinstance(error, RegistryError) and registry is not None:
+            outages.lost(registry.url, self._user, error)
+        elif isinstance(error, StoreUnavailable) or fault_within(error) in _OUTAGES:
+            outages.lost(store.url, self._user, error)
+        elif first:
+            _log.critical("engine_broke", exc_info=error, consumer=self._shared.group, effect="the messages are tried again")
+
+    def _settle(self, work: Work, transaction: Batch | KeyRetry, began_s: float) -> None:
+        """Passes on the finished messages to be acknowledged, and takes back the others."""
+        deliveries = transaction.deliveries if isinstance(transaction, Batch) else transaction.done
+        outcomes = [delivery.outcome for delivery in deliveries]
+        counts = Counter({outcome.value: count for outcome in Outcome if (count := outcomes.count(outcome))})
+        done = [item for item, outcome in zip(work.items, outcomes, strict=False) if outcome is not None]
+        now_s, cpu_s = time.monotonic(), self._cpu_used_s()
+        with self._monitor as in_flight:
+            if counts:
+                in_flight.counts.add(counts)
+                in_flight.counts.add_types(deliveries)
+            if done:
+                in_flight.counts.add_duplicates(
+                    done,
+                    [one.outcome is Outcome.DUPLICATE and one.resent is None for one in deliveries if one.outcome is not None],
+                )
+            in_flight.settle(work, done, now_s, cpu_s - self._cpu_s)
+        if work.lease is None:
+            self._replaying = "duplicate" in counts and not any(delivery.begun for delivery in deliveries)
+        if "parked" in counts or work.lease is not None:
+            self._shared.wake.set()
+        tell(self._shared, transaction, deliveries, counts, now_s - began_s)
+        size = self._size * (_SHRINK if transaction.contended else _GROW)
+        self._size = min(max(1.0, size), float(self._config.consumer.batch_max))
+        self.permit.work = Work(self._index)
+
+
+def _only_connect() -> Commands[None]:
+    """Gives no command. A runner connects before it asks for the first."""
+    yield from ()
+
+
+def _told(error: Exception) -> str:
+    """Returns what ``health`` may show of an error. The text of any but the registry's may quote a message."""
+    return describe_error(error) if isinstance(error, RegistryError) else type(error).__name__

@@ -1,0 +1,385 @@
+"""The handlers of a process borrow their connections, and hold none while they wait for another system."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import uuid
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from functools import partial
+from typing import Any
+
+import pytest
+from sqlalchemy import text
+from sqlalchemy.orm import sessionmaker
+
+from bothends import Retry
+from bothends.brokers.memory import MemoryBroker
+from bothends.core import lending
+from bothends.errors import EffectNotAllowed
+from bothends.stores import Store, open_store, warnings
+from bothends.worker import Worker, connection_waits, handler_thread
+from bothends.worker.host import Host
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import LEASE_S, TOPIC, Booked, Desk
+from tests.worker.working import Run, fast_time, join, publish, time_out
+
+pytestmark = [pytest.mark.needs("postgresql"), fast_time]
+
+
+class Process:
+    """Workers that share a host, with an event loop for their coroutines. Each consumer has a broker of its own."""
+
+    def __init__(self, stack: ExitStack, store: Store) -> None:
+        self.stack, self.store, self.host = stack, store, Host(store)
+        self.host.expect(lease_s=2.0)
+        self.loop = stack.enter_context(running_loop())
+        self.brokers: dict[Desk, MemoryBroker] = {}
+        self.workers: dict[Desk, Worker] = {}
+        self.runs: dict[Desk, Run] = {}
+
+    def consumer(self, handler: Any, *, connections: int | None = None, sessions: Any = None, **options: Any) -> Desk:
+        desk = self.stack.enter_context(closing(Desk(self.store)))
+        desk.service.session_factory = sessions
+        desk.declare(handler, **{"batch_max": 1, "timeout_s": HANG_S} | options)
+        broker = self.brokers[desk] = self.stack.enter_context(closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")))
+        broker.create_topic(TOPIC, 1)
+        run = self.runs[desk] = Run(desk, broker, host=self.host, loop=self.loop, connections=connections, lease_s=LEASE_S)
+        self.stack.callback(run.stop)
+        self.workers[desk] = run.worker
+        return desk
+
+    def send(self, desk: Desk, count: int, first: int = 0) -> None:
+        publish(self.brokers[desk], desk, [(str(n), f"key {n}") for n in range(first, first + count)])
+
+    def gate(self) -> threading.Event:
+        """Returns an event that is set at the latest when the test ends."""
+        self.stack.callback((gate := threading.Event()).set)
+        return gate
+
+    def is_waiting(self, desk: Desk) -> bool:
+        return self.host.lender.longest_wait_s(desk.consumer.name) is not None
+
+
+@contextmanager
+def running_loop() -> Iterator[asyncio.AbstractEventLoop]:
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever, daemon=True)
+    thread.start()
+    try:
+        yield loop
+    finally:
+        loop.call_soon_threadsafe(loop.stop)
+        join(thread)
+        loop.run_until_complete(loop.shutdown_default_executor())
+        loop.close()
+
+
+@pytest.fixture
+def process(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[Process]:
+    monkeypatch.setattr(lending, "STARVED_S", 2 * HANG_S)
+    with ExitStack() as stack:
+        yield Process(stack, pg_store)
+
+
+def backends(desk: Desk, state: str = "%") -> list[int]:
+    found = desk.sql(
+        "select pid from pg_stat_activity where datname = current_database() and application_name = 'bothends handlers' "
+        "and state like :state",
+        state=state,
+    )
+    return [pid for (pid,) in found]
+
+
+class Waits:
+    """A handler that notes its backend, and waits in its transaction until the gate opens."""
+
+    def __init__(self) -> None:
+        self.pids: list[int] = []
+        self.gate = threading.Event()
+
+    def handle(self, event: Any, ctx: Any) -> None:
+        self.pids.append(ctx.connection.info.backend_pid)
+        assert self.gate.wait(HANG_S)
+
+
+@pytest.fixture
+def waits(process: Process) -> Iterator[Waits]:
+    yield (made := Waits())
+    made.gate.set()
+
+
+def handled(desk: Desk) -> int:
+    return len(desk.rows("id", "inbox"))
+
+
+def test_many_consumers_share_eight_connections(process: Process, waits: Waits) -> None:
+    desks = [process.consumer(waits.handle) for _ in range(5)]
+    for desk in desks:
+        process.send(desk, 6)
+    until(lambda: len(waits.pids) == 8 and all(map(process.is_waiting, desks[2:])))
+    waits.gate.set()
+    until(lambda: sum(map(handled, desks)) == 30)
+    assert (len(waits.pids), len(set(waits.pids))) == (30, 8)
+
+
+def test_a_given_concurrency_is_so_many_transactions_at_once(process: Process, waits: Waits) -> None:
+    other, wide = process.consumer(waits.handle), process.consumer(waits.handle, concurrency=12)
+    process.send(wide, 20)
+    process.send(other, 4)
+    until(lambda: len(set(waits.pids)) == 16)
+
+
+def test_the_setting_limits_all_and_health_names_it(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lending, "STARVED_S", 0.0)
+    monkeypatch.setattr(connection_waits, "LONG_S", 0.0)
+    wide, other = (process.consumer(waits.handle, concurrency=n, connections=3) for n in (12, None))
+    process.send(wide, 12)
+    until(lambda: len(waits.pids) == 3)
+    process.send(other, 1)
+    found = until(lambda: dict(other.run(warnings.lasting(other.store.admin))).get(other.consumer.name))
+    assert (found.kind, "`connections`" in found.fix, len(waits.pids)) == ("handlers_wait_for_connections", True, 3)
+
+
+def test_slow_handlers_starve_no_other_consumer(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
+    for desk in [process.consumer(waits.handle) for _ in range(3)]:
+        process.send(desk, 4)
+    until(lambda: len(waits.pids) == 8)
+    quick = process.consumer(lambda event: None)
+    process.send(quick, 5)
+    until(lambda: process.is_waiting(quick))
+    monkeypatch.setattr(lending, "STARVED_S", 0.0)
+    until(lambda: handled(quick) == 5)
+    assert len(waits.pids) <= 9, "only a consumer that holds none gets an extra connection"
+
+
+def test_idle_threads_and_surplus_connections_end(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(handler_thread, "IDLE_S", 0.01)
+    desk = process.consumer(waits.handle)
+    process.send(desk, 4)
+    until(lambda: len(set(waits.pids)) == 4)
+    monkeypatch.setattr(lending, "IDLE_S", 0.0)
+    waits.gate.set()
+    until(lambda: handled(desk) == 4 and len(backends(desk)) == 1)
+    until(lambda: not [thread for thread in threading.enumerate() if thread.name.startswith("bothends-thread")])
+    process.send(desk, 1, first=4)
+    until(lambda: handled(desk) == 5)
+    assert waits.pids[4:] == backends(desk)
+
+
+def test_handlers_of_all_kinds_take_turns_within_one_count(process: Process) -> None:
+    async def coroutine(event: Any, ctx: Any) -> None:
+        await ctx.connection.execute("select 1")
+
+    desks = [
+        process.consumer(coroutine, connections=1),
+        process.consumer(lambda event, ctx: ctx.connection.execute("select 1"), connections=1),
+        process.consumer(lambda event, ctx: ctx.session.execute(text("select 1")), connections=1, sessions=sessionmaker()),
+    ]
+    for desk in desks:
+        process.send(desk, 5)
+    until(lambda: (len(process.host.lender) <= 1 or pytest.fail("too many")) and sum(map(handled, desks)) == 15)
+    assert [desk.rows("id", "parked") for desk in desks] == [[]] * 3
+
+
+def test_emitted_events_belong_to_the_consumer_that_has_the_connection(process: Process) -> None:
+    def emit(event: Any, ctx: Any) -> None:
+        ctx.emit(Booked(event.order))
+        with ctx.connection.transaction():  # the guard writes them before a savepoint
+            pass
+
+    desks = [process.consumer(emit, connections=1, inbox=inbox) for inbox in (True, False)]
+    for desk in desks:
+        process.send(desk, 1)
+        until(partial(desk.sql, f"select 1 from {desk.table('outbox')} where source = :source", source=desk.service.source))
+    remembered = [
+        desk.sql(f"select count(*) from {desk.table('given_ids')} where source = :source", source=desk.service.source)
+        for desk in desks
+    ]
+    assert remembered == [[(0,)], [(1,)]], "only a consumer without an inbox has its ids remembered"
+
+
+@pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
+def test_calls_that_wait_outside_hold_no_connection(process: Process, is_async: bool) -> None:
+    count, calls, gate = (200 if is_async else 20), list[str](), process.gate()
+
+    def plain(event: Any, ctx: Any) -> None:
+        with ctx.reading() as connection:
+            connection.execute("select 1")
+        ctx.emit(Booked(event.order))
+        ctx.once("call", lambda key: (calls.append(key), gate.wait(HANG_S))[1], result=bool)
+        ctx.begin().execute("select 1")
+
+    async def call(key: str) -> bool:
+        calls.append(key)
+        return await opened.wait()
+
+    async def coroutine(event: Any, ctx: Any) -> None:
+        async with ctx.reading() as connection:
+            await connection.execute("select 1")
+        ctx.emit(Booked(event.order))
+        await asyncio.gather(ctx.once("one", call, result=bool), ctx.once("other", call, result=bool))
+        await (await ctx.begin()).execute("select 1")
+
+    opened = asyncio.Event()
+    desk = process.consumer(coroutine if is_async else plain, effects=True, concurrency=count)
+    process.stack.callback(lambda: (gate.set(), process.loop.call_soon_threadsafe(opened.set)))
+    process.send(desk, count)
+    until(lambda: len(calls) == count * (1 + is_async))
+    assert len(backends(desk)) <= 8
+    assert not process.host.lender._lending._lent
+    assert sum(thread.name.startswith(("bothends-thread", "bothends-tasks")) for thread in threading.enumerate()) == (
+        1 if is_async else count
+    )
+    gate.set()
+    process.loop.call_soon_threadsafe(opened.set)
+    until(lambda: handled(desk) == count)
+    emitted = desk.sql(f"select count(*) from {desk.table('outbox')} where source = :source", source=desk.service.source)
+    assert (len(calls), len(set(calls)), emitted, desk.rows("id", "parked")) == (len(calls), len(calls), [(count,)], [])
+
+
+def test_a_connection_that_was_cut_during_a_call_costs_nothing(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As by a proxy, or by ``idle_session_timeout``. The result of the call must be stored."""
+    monkeypatch.setattr("bothends.worker.borrower._FRESH_S", 0.0)
+    calls: list[str] = []
+
+    def call(key: str) -> None:
+        calls.append(key)
+        for pid in backends(desk):
+            desk.sql("select pg_terminate_backend(:pid, 90000)", pid=pid)
+
+    done = threading.Event()
+    desk = process.consumer(lambda event, ctx: (ctx.once("call", call, result=type(None)), done.set()), effects=True)
+    process.send(desk, 1)
+    assert done.wait(HANG_S)
+    until(lambda: handled(desk))
+    assert (len(calls), desk.rows("state", "effects"), desk.rows("id", "parked")) == (1, [("completed",)], [])
+
+
+@pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
+def test_waiting_for_a_connection_counts_for_no_timeout(process: Process, waits: Waits, is_async: bool) -> None:
+    outside, gate = threading.Event(), process.gate()
+
+    def plain(event: Any, ctx: Any) -> None:
+        outside.set()
+        assert gate.wait(HANG_S)
+        ctx.begin()
+
+    async def coroutine(event: Any, ctx: Any) -> None:
+        outside.set()
+        assert await asyncio.to_thread(gate.wait, HANG_S)
+        await ctx.begin()
+
+    desk = process.consumer(coroutine if is_async else plain, effects=True, connections=1, retry=Retry(attempts=1))
+    process.send(desk, 1)
+    assert outside.wait(HANG_S)
+    process.send(process.consumer(waits.handle), 1)
+    until(lambda: waits.pids)
+    gate.set()
+    until(lambda: process.is_waiting(desk))
+    worker, before = process.workers[desk], process.loop.time
+    with worker.monitor as in_flight:
+        [work] = in_flight.unsettled()
+        work.waits_since_s -= 2 * HANG_S
+        work.deadline_s -= 2 * HANG_S
+    process.loop.time = lambda: before() + 2 * HANG_S
+    turns = worker.turns
+    until(lambda: worker.turns > turns + 2)
+    asyncio.run_coroutine_threadsafe(asyncio.sleep(0.001), process.loop).result(HANG_S)
+    waits.gate.set()
+    until(lambda: handled(desk))
+    assert desk.rows("reason", "dead_letters") == []
+
+
+def test_an_abandoned_handler_keeps_no_connection_from_others(process: Process, waits: Waits) -> None:
+    stuck = process.consumer(waits.handle, connections=1, retry=Retry(attempts=1))
+    pids: list[int] = []
+    other = process.consumer(lambda event, ctx: pids.append(ctx.connection.info.backend_pid))
+    process.send(stuck, 1)
+    until(lambda: waits.pids)
+    process.send(other, 1)
+    until(lambda: process.is_waiting(other))
+    [thread] = process.workers[stuck]._crew.threads.values()
+    time_out(process.workers[stuck])
+    assert until(lambda: stuck.rows("reason", "dead_letters")) == [("handler_timeout",)]
+    waits.gate.set()
+    assert thread.join(HANG_S)
+    process.send(other, 1, first=1)
+    until(lambda: handled(other) == 2)
+    assert waits.pids[0] not in pids
+
+
+@pytest.mark.parametrize("meanwhile", ["idle", "another's"])
+def test_a_connection_that_was_kept_is_refused(process: Process, waits: Waits, meanwhile: str) -> None:
+    kept: list[Any] = []
+    errors: list[str] = []
+
+    def use() -> None:
+        with pytest.raises(EffectNotAllowed, match="kept from an earlier run") as raised:
+            kept[0].execute("select 1")
+        errors.append(str(raised.value))
+
+    desk = process.consumer(lambda event, ctx: use() if kept else kept.append(ctx.connection))
+    process.send(desk, 1)
+    until(lambda: handled(desk) and not process.host.lender._lending._lent)
+    if meanwhile == "idle":
+        use()
+    else:
+        process.send(process.consumer(waits.handle), 1)
+        assert until(lambda: waits.pids) == [kept[0].info.backend_pid]
+        process.send(desk, 1, first=1)
+    until(lambda: errors)
+
+
+def test_a_stop_gives_back_what_waits_for_a_connection(process: Process, waits: Waits) -> None:
+    process.send(process.consumer(waits.handle, connections=1), 1)
+    until(lambda: waits.pids)
+    desk = process.consumer(waits.handle)
+    process.send(desk, 3)
+    until(lambda: process.is_waiting(desk))
+    process.runs[desk].stop()
+    assert (len(waits.pids), process.is_waiting(desk), desk.rows("id", "runs")) == (1, False, [])
+
+
+@pytest.fixture
+def limited(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
+    """Returns a function that makes a process whose role has a limit."""
+    monkeypatch.setattr(lending, "STARVED_S", 0.0)
+    role = f"role_{uuid.uuid4().hex}"
+    with closing(pg_store.connect()) as admin, ExitStack() as stack:
+        admin.driver.execute(f"create role {role} login in role pg_read_all_data, pg_write_all_data")
+        stack.callback(admin.driver.execute, f"drop role {role}")
+
+        def limit(most: int) -> None:
+            admin.driver.execute(f"alter role {role} connection limit {most}")
+
+        yield Process(stack, open_store(pg_store.url.replace("postgres@", f"{role}@"))), limit
+
+
+def test_the_limit_of_the_role_is_read_before_it_is_reached(limited: Any) -> None:
+    (process, limit), waits = limited, Waits()
+    limit(18)
+    desks = [process.consumer(waits.handle) for _ in range(6)]
+    process.stack.callback(waits.gate.set)
+    for desk in desks:
+        process.send(desk, 1)
+    until(lambda: len(waits.pids) == 4 and sum(map(process.is_waiting, desks)) == 2)
+    waits.gate.set()
+    until(lambda: sum(map(handled, desks)) == 6)
+    assert len(set(waits.pids)) == 4
+
+
+def test_a_refused_connection_makes_handlers_share_fewer(limited: Any, caplog: pytest.LogCaptureFixture) -> None:
+    (process, limit), waits = limited, Waits()
+    desk = process.consumer(waits.handle)
+    process.stack.callback(waits.gate.set)
+    process.send(desk, 2)
+    until(lambda: len(waits.pids) == 2)
+    limit(1)
+    process.send(desk, 6, first=2)
+    until(lambda: process.is_waiting(desk))
+    waits.gate.set()
+    until(lambda: handled(desk) == 8)
+    assert len(waits.pids) == 8
+    assert {record.event for record in caplog.records} - {"host_connection_refused"} == {"connection_refused"}
