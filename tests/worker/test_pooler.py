@@ -1,6 +1,8 @@
 """Handlers behind PgBouncer, whose sessions take turns: they find what they find without it, and leave nothing to others."""
 
 import asyncio
+import threading
+import uuid
 from contextlib import ExitStack, closing
 
 import psycopg
@@ -8,7 +10,8 @@ import pytest
 from sqlalchemy import Engine, event, text
 from sqlalchemy.orm import sessionmaker
 
-from bothends import Service
+from bothends import Retry, Service
+from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.transactions.batch import Batch
@@ -17,7 +20,9 @@ from bothends.stores.connection import is_pooled
 from bothends.stores.postgresql.pipeline import Pipeline
 from bothends.stores.steps import Sql
 from tests.suite.pgbouncer import SESSION_STATE, on_each_session
-from tests.worker.conftest import Desk, Placed, prepared
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import TOPIC, Desk, Placed, prepared
+from tests.worker.working import join, publish, session_is_over, time_out, working
 
 pytestmark = pytest.mark.needs("postgresql", "pgbouncer")
 
@@ -230,3 +235,29 @@ def test_a_full_pool_does_not_keep_a_new_connection_waiting(pooled, pg_store, is
         hog.execute("select 1")
         with pytest.raises(StoreUnavailable, match=r"that the pool is large enough|timeout expired"):
             asyncio.run(store.connect_async()) if is_async else store.connect()
+
+
+@pytest.mark.parametrize("waits_in", ["python", "a statement"])
+def test_the_transaction_of_a_handler_that_has_run_out_of_time_is_ended(desk, waits_in):
+    stuck, may_return = [], threading.Event()
+
+    def handler(event, ctx):
+        desk.note(ctx)
+        ctx.connection.execute("set application_name = 'mine'")
+        if ctx.attempt == 1:
+            stuck.append((threading.current_thread(), ctx.connection.execute("select pg_backend_pid()").fetchone()[0]))
+            may_return.wait(HANG_S) if waits_in == "python" else ctx.connection.execute("select pg_sleep(600)")
+
+    desk.declare(handler, retry=Retry(attempts=2, first_s=0.01), timeout_s=HANG_S, concurrency=1)
+    with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, desk, [("1", "a")])
+        with working(desk, broker) as worker:
+            [(thread, pid)] = until(lambda: stuck)
+            event = "ClientRead" if waits_in == "python" else "PgSleep"
+            until(lambda: desk.sql("select wait_event from pg_stat_activity where pid = :pid", pid=pid) == [(event,)])
+            time_out(worker)
+            until(lambda: session_is_over(desk, pid) and desk.attempts())
+            may_return.set()
+            join(thread)
+    assert desk.attempts() == [("1", 2)]
