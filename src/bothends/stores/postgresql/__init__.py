@@ -11,7 +11,7 @@ from bothends.config import passwords
 from bothends.config.urls import mask, parts_of
 from bothends.core.risks import Risk
 from bothends.errors import ConfigError
-from bothends.stores.connection import AsyncConnection, Connection
+from bothends.stores.connection import AsyncConnection, Connection, is_pooled
 from bothends.stores.connection_limit import ConnectionLimit
 from bothends.stores.contract import OutboxSteps, RelaySteps, Store
 from bothends.stores.postgresql.connection_limit import connection_limit
@@ -92,7 +92,7 @@ class PostgresqlStore(Store):
         return connection_limit()
 
     def risks(self, connection: Connection) -> list[Risk]:
-        return run(risks(connection.driver.info.backend_pid), connection) + run(self.sessions.risks(), connection)
+        return run(risks(pooled=is_pooled(connection)), connection) + run(self.sessions.risks(), connection)
 
     def log_tables(self, time_left: Callable[[float], float]) -> LogTables:
         from bothends.stores.postgresql.log_tables import PostgresqlLogTables

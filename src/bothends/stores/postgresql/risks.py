@@ -14,7 +14,7 @@ _SETTINGS = """select name, reset_val from pg_settings where name in (
     'fsync', 'full_page_writes', 'synchronous_commit', 'synchronous_standby_names', 'default_transaction_isolation',
     'server_encoding')"""
 # A WAL sender with a database serves logical decoding, such as a relay. One without serves a standby.
-_SERVER = """select pg_backend_pid(), pg_is_in_recovery(), exists (
+_SERVER = """select pg_is_in_recovery(), exists (
     select from pg_stat_replication r join pg_stat_activity a using (pid) where a.datid is null),
     coalesce(current_setting('neon.timeline_id', true), '') <> ''"""
 _HASTY_ROLES = """
@@ -39,15 +39,23 @@ _OBJECTS = """
     where not tgisinternal and tgenabled in ('O', 'A')
     union all select proname, 'a function' from pg_proc where pronamespace = (select oid from space)"""
 
+_POOLER = Risk(
+    "warning",
+    "pooler",
+    "the URL leads to a connection pooler: workers get no notifications, relays may be unable to read the log, and a setting "
+    "or session lock that a handler makes within a database function reaches the pooler's other clients",
+    "make its pool larger than the handlers' connections of all replicas together, or heartbeats wait behind handlers",
+)
+
 
 def objects(schema: str) -> Sql:
     return Sql(_OBJECTS, {"schema": schema})
 
 
-def risks(announced_pid: int) -> Steps[list[Risk]]:
-    """Returns the server's risks. ``announced_pid`` is the process id that the driver got at login. A pooler makes one up."""
+def risks(*, pooled: bool) -> Steps[list[Risk]]:
+    """Returns the server's risks, and with ``pooled`` those of a pooler in front of it."""
     settings: dict[str, str] = dict((yield Sql(_SETTINGS)).rows)
-    [(pid, is_standby, has_standby, is_neon)] = (yield Sql(_SERVER)).rows
+    [(is_standby, has_standby, is_neon)] = (yield Sql(_SERVER)).rows
     if is_neon:  # its commits wait for its storage service, and the server's own disk is only a cache
         settings |= {"fsync": "on", "full_page_writes": "on"}
     found = [
@@ -88,15 +96,8 @@ def risks(announced_pid: int) -> Steps[list[Risk]]:
                 "set synchronous_standby_names and synchronous_commit = on, or never promote that standby",
             )
         )
-    if pid != announced_pid:
-        found.append(
-            Risk(
-                "warning",
-                "pooler",
-                "the URL leads to a connection pooler, but workers need a server session of their own",
-                "connect relays and workers directly to PostgreSQL; your application may keep the pooler",
-            )
-        )
+    if pooled:
+        found.append(_POOLER)
     if (isolation := settings["default_transaction_isolation"]) in ("repeatable read", "serializable"):
         found.append(
             Risk(
