@@ -34,6 +34,7 @@ from bothends.stores.steps import Sql
 from bothends.worker import Worker, host_connections, verifier
 from bothends.worker.host import Host
 from bothends.worker.host_connections import Rank
+from bothends.worker.in_flight import InFlight
 from bothends.worker.isolation import Isolation
 from bothends.worker.verifier import Verifier
 from tests.models.simulation import SimulatedConnection, SimulatedStore, Threading
@@ -41,8 +42,6 @@ from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared
 from tests.worker.simulated import Stage, staged
 from tests.worker.working import fast_time, publish, working
-
-pytestmark = pytest.mark.needs("postgresql")
 
 STATEMENTS_MAX = 270
 """In an idle minute."""
@@ -324,3 +323,35 @@ def test_a_transaction_that_is_lost_does_not_go_on_without_it(desk: Desk) -> Non
                 step()
         connection.rollback()
         assert connection.execute(Sql("select 1")).rows == [(1,)]
+
+
+def test_a_retry_that_another_process_has_parked_starts_on_time(sqlite_store: Store, broker: Broker) -> None:
+    ran_s = list[float]()
+
+    def fails_once(event: Placed, ctx: Any) -> None:
+        ran_s.append(time.time())
+        if ctx.attempt == 1:
+            raise TimeoutError
+
+    with staged(), closing(Desk(sqlite_store)) as desk:
+        desk.declare(fails_once, retry=Retry(first_s=30.0))
+        with working(desk, broker):
+            publish(broker, desk, [("1", "a")])
+            until(lambda: desk.rows("id", "parked"))
+        [(due_s,)] = desk.rows("next_at", "blocked_keys")
+        with working(desk, broker):
+            until(lambda: len(ran_s) == 2)
+    assert 0 <= ran_s[1] - due_s < 0.1, "simulated seconds"
+
+
+def test_a_worker_that_stops_gives_up_the_retries_that_it_has_not_begun(
+    sqlite_store: Store, broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with staged(), closing(Desk(sqlite_store)) as desk:
+        desk.declare(lambda event, ctx: 1 / 0, retry=Retry(first_s=5.0))
+        with working(desk, broker):
+            publish(broker, desk, [("1", "a")])
+            until(lambda: desk.rows("id", "parked"))
+            monkeypatch.setattr(InFlight, "hand_out", lambda *_: None)
+            until(lambda: desk.rows("lease_until", "blocked_keys") != [(None,)])
+        assert desk.rows("lease_until", "blocked_keys") == [(None,)]

@@ -181,6 +181,7 @@ class Maintenance:
                 yield True
         except Exception as error:
             connection.rollback()
+            self._busy = True  # so the next round succeeds only if it can lease
             self.due_at = self._rest_until = time.monotonic() + self._failed(error)
         else:
             now = time.monotonic()
@@ -219,10 +220,19 @@ class Maintenance:
             if self.applications:
                 self._change(self._inbox.leaves(self.number, self.application, process_name()))
             self._change(self.troubles.end())
+            self._give_up_keys()
         except Exception as error:
             self._connection.rollback()
             _log.debug("last_round_failed", error=error)
         self.has_ended = True
+
+    def _give_up_keys(self) -> None:
+        """Lets other workers have the retries that no thread has begun, before their leases end."""
+        with self._monitor as in_flight:
+            running = [work.lease for work in in_flight.unsettled()]
+            waiting = [lease for lease in in_flight.duties().leases if lease not in running]
+        for lease in waiting:
+            self._change(self._inbox.give_up(self.number, lease))
 
     def _failed(self, error: Exception) -> float:
         """Returns the seconds until the next round."""
