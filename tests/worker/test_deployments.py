@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 import threading
 from collections.abc import Iterator
@@ -102,6 +103,9 @@ class Deployment:
     def done(self) -> list[tuple[str, str]]:
         return self.database.execute("select consumer, id from done order by seq").fetchall()
 
+    def dead_letters(self) -> list[tuple[str, str]]:
+        return self.database.execute("select message_id, reason from bothends.dead_letters").fetchall()
+
     def wait_until(self, found: Any, ids: Any) -> None:
         wanted = {(consumer, id) for consumer in CONSUMERS for id in ids}
         until(
@@ -158,3 +162,22 @@ def test_each_slow_handler_begins_once(deployment: Deployment, turns: int, turn_
     for consumer in CONSUMERS:
         assert all(done.index((consumer, f"slow-{n}")) < done.index((consumer, f"behind-{n}")) for n in range(turns))
     assert [line for worker in deployment.workers for line in worker.lines("run_discarded")] == []
+
+
+@pytest.mark.parametrize("deployment", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+def test_the_claim_of_a_frozen_process_ends_with_its_heartbeats(deployment: Deployment) -> None:
+    """No supervisor kills it here, and its claims would last for hours."""
+    deployment.join()
+    deployment.send({"slow": "key"}, is_slow=True)
+    deployment.wait_until(deployment.begun, ["slow"])
+    deployment.join()
+    frozen = [deployment.workers[0].process.pid, *(line["pid"] for line in deployment.workers[0].lines("ready"))]
+    try:
+        for pid in frozen:
+            os.kill(pid, signal.SIGSTOP)
+        (deployment.folder / "finish").touch()
+        until(lambda: ("plain", "slow") in deployment.done())
+        assert until(deployment.dead_letters) == [("slow", "outcome_unknown")]
+    finally:
+        for pid in reversed(frozen):
+            os.kill(pid, signal.SIGCONT)
