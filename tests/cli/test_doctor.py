@@ -100,6 +100,43 @@ def test_a_question_that_the_database_denies_is_a_finding(
     assert "--grants" in risk["fix"]
 
 
+@pytest.mark.parametrize(
+    ("limit", "declared", "setting", "said"),
+    [
+        (20, "", None, None),
+        (20, "concurrency=30, ", None, "may need 40 connections (30 for handlers and 10 others in each)"),
+        (20, "concurrency=30, ", 9, None),
+        (14, "", None, "the role's limit is 14"),
+    ],
+)
+def test_workers_that_may_need_more_connections_than_their_role_has(
+    bothends: Cli,
+    project: Path,
+    pg_database: str,
+    monkeypatch: pytest.MonkeyPatch,
+    *,
+    limit: int,
+    declared: str,
+    setting: int | None,
+    said: str | None,
+) -> None:
+    (project / "shop.py").write_text(SHOP.replace("owner=", f"{declared}owner="))
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", pg_database)
+    set_up(bothends)
+    role = f"small_{uuid.uuid4().hex[:12]}"
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", pg_database.replace("postgres@", f"{role}@"))
+    if setting is not None:
+        monkeypatch.setenv("BOTHENDS_CONNECTIONS", str(setting))
+    with psycopg.connect(pg_database, autocommit=True) as admin:
+        admin.execute(f"create role {role} login connection limit {limit} in role pg_read_all_data, pg_write_all_data")
+        try:
+            risks = bothends.json("doctor", "--ignore", "fsync", "--ignore", "full-page-writes")["risks"]
+        finally:
+            admin.execute(f"drop role {role}")
+    found = [risk for risk in risks if risk["rule"] == "connections"]
+    assert [(said in risk["what"], "alter role" in risk["fix"]) for risk in found] == [(True, True)] * bool(said)
+
+
 def test_warnings_fail_only_a_strict_run_and_can_be_accepted(bothends: Cli, project: Path) -> None:
     (project / "shop.py").write_text(
         SHOP.replace('owner="team-stock", retry=Retry(attempts=2, first_s=0.01, then="hold")', "at_most_once=True")

@@ -370,6 +370,7 @@ class Service:
             aliases: Former names of this consumer, whose inbox and consumer group it keeps: ``"stock"``, or with service and
                 prefix ``"eu-inventory.stock"``. Workers with the old and the new name may run at the same time.
             concurrency: Most messages, each of another key, that one process handles at once. Default: 4, on SQLite 1.
+                Given, it adds so many connections to those that consumers share, except for handlers with ``effects=True``.
             batch_max: The most messages in one transaction, 1 to 10,000.
             at_most_once: Acknowledges messages before they are handled. Those that a dying process has not finished are lost.
             ordered: False is needed for a queue that keeps no order, such as those of RabbitMQ.

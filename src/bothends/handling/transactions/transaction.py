@@ -184,10 +184,11 @@ class HandlerTransaction(ABC):
             while not self.config.suspects.enter(delivery.name, suspect):
                 yield from _pause_unbegun(_CROWD_AGAIN.after(tries := tries + 1, self.config.random()))
             return Turn.SHARED
-        turn: Turn
-        while (turn := (yield Exclusive(whole))) is Turn.WAIT:
+        while True:
+            turn: Turn = yield Exclusive(whole)
+            if turn is not Turn.WAIT:
+                return turn
             yield from _pause_unbegun(_TURN_AGAIN.after(tries := tries + 1))
-        return turn
 
     def _unmark_start(self) -> Commands[None]:
         if self.run is not None:
