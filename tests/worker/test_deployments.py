@@ -56,8 +56,34 @@ def outside(task: Task, ctx) -> None:
     ctx.begin()
     ctx.connection.execute("insert into done (consumer, id) values ('calling', %s)", [ctx.message.id])
 """
+MANY_CALLS = """
+import asyncio
+shop.consumers.clear()
+calling = shop.consumer("calling", owner="team", timeout_s=3600, concurrency=1000)
+may_finish = []
+
+async def finish():
+    while not Path("finish").exists():
+        await asyncio.sleep(0.1)
+
+@calling.handle(Task, effects=True)
+async def waits(task: Task, ctx) -> None:
+    async def call(key):
+        with open("begun", "a") as begun:
+            begun.write(f"{os.getpid()} {ctx.message.id}\\n")
+        may_finish[:] = may_finish or [asyncio.ensure_future(finish())]
+        await may_finish[0]
+        return key
+
+    await ctx.once("work", call, result=str, if_unknown="repeat")
+    await ctx.begin()
+    await ctx.connection.execute("insert into done (consumer, id) values ('calling', %s)", [ctx.message.id])
+"""
 CONSUMERS = ("calling", "plain")
 QUICK_KEYS = 6
+on_postgresql = pytest.mark.parametrize(
+    "deployment", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True
+)
 
 
 class Deployment:
@@ -164,7 +190,7 @@ def test_each_slow_handler_begins_once(deployment: Deployment, turns: int, turn_
     assert [line for worker in deployment.workers for line in worker.lines("run_discarded")] == []
 
 
-@pytest.mark.parametrize("deployment", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+@on_postgresql
 def test_the_claim_of_a_frozen_process_ends_with_its_heartbeats(deployment: Deployment) -> None:
     """No supervisor kills it here, and its claims would last for hours."""
     deployment.join()
@@ -181,3 +207,17 @@ def test_the_claim_of_a_frozen_process_ends_with_its_heartbeats(deployment: Depl
     finally:
         for pid in reversed(frozen):
             os.kill(pid, signal.SIGCONT)
+
+
+@on_postgresql
+def test_after_a_kill_amid_a_thousand_calls_all_of_them_run_at_once_again(deployment: Deployment) -> None:
+    with (deployment.folder / "shop.py").open("a") as app:
+        app.write(MANY_CALLS)
+    deployment.join()
+    deployment.send({str(n): f"key-{n}" for n in range(1000)})
+    until(lambda: len(deployment.begun()) == 1000)
+    os.kill(int(deployment.begun()[0][0]), signal.SIGKILL)
+    until(lambda: len(deployment.begun()) == 2000, said=lambda: f"{len(deployment.begun())} have begun")
+    (deployment.folder / "finish").touch()
+    until(lambda: len(deployment.done()) >= 1000)
+    assert sorted(id for _, id in deployment.done()) == sorted(deployment.sent)
