@@ -113,7 +113,6 @@ class Site:
             "app": "bench.replicas.with_bothends:service",
             "database_url": url,
             "broker_url": self._broker or url,
-            "group_prefix": self.shape.prefix,
             "runtime_dir": self.folder / "run",
             "log_format": "json",
             **settings,

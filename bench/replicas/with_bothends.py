@@ -44,7 +44,7 @@ async def call(consumer: int, task: Task, ctx: Any) -> None:
     await (await ctx.begin()).execute(INSERT, [consumer, task.id, began])
 
 
-service = Service("bench")
+service = Service(f"{shape.prefix}shop")
 for number in range(shape.consumers):
     declared = service.consumer(f"c{number}", topic=shape.topics[number % len(shape.topics)], concurrency=shape.concurrency)
     declared.handle(Task, effects=shape.handler == "call")(partial(globals()[shape.handler], number))

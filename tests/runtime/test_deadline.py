@@ -72,6 +72,14 @@ def test_a_neighbour_gets_the_time_back_in_which_it_could_not_run(process: Proce
     assert not deadline.computed_since(21.0)
 
 
+def test_a_wait_for_a_connection_moves_the_deadline_by_its_length(process: Process) -> None:
+    deadline.enter("a", 30.0)
+    process.passes(100, beats=True)
+    deadline.postpone("a", 90.0)
+    deadline.postpone("has returned", 900.0)
+    assert (process.page.covers(119.0), process.page.covers(120.0)) == (True, False)
+
+
 def test_a_handler_gets_no_time_back_that_only_it_can_have_taken(process: Process) -> None:
     deadline.enter("computes", 30.0)
     process.passes(20)

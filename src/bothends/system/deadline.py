@@ -15,13 +15,24 @@ import os
 import threading
 import time
 
-__all__ = ["QUIET_S", "Page", "attach", "beat", "computed_since", "detach", "enter", "leave", "left_s", "new_memory"]
+__all__ = [
+    "QUIET_S",
+    "Page",
+    "attach",
+    "beat",
+    "computed_since",
+    "detach",
+    "enter",
+    "leave",
+    "left_s",
+    "new_memory",
+    "postpone",
+]
 
 QUIET_S = 1.0
 """Seconds without a heartbeat from which a process counts as standing still."""
 _LATE_S = 2.0
 """Seconds by which a supervisor that runs may be late in noting that its child computes."""
-_FORGET_S = 60.0
 _DEADLINE, _VOUCHED, _SIZE = 0, 1, 16
 
 
@@ -78,6 +89,14 @@ class _Runs:
             if deadline_s > self._times[_DEADLINE]:
                 self._times[_DEADLINE] = deadline_s
 
+    def postpone(self, run: object, seconds: float) -> None:
+        with self._lock:
+            if time.monotonic() - self._ran_at > QUIET_S:
+                self._catch_up()
+            if run in self._deadlines:
+                self._deadlines[run] += seconds
+                self._times[_DEADLINE] = max(self._times[_DEADLINE], self._due(run))
+
     def leave(self, run: object) -> None:
         with self._lock:
             if time.monotonic() - self._ran_at > QUIET_S:
@@ -91,9 +110,6 @@ class _Runs:
     def beat(self) -> None:
         with self._lock:
             self._catch_up()
-            for run in [run for run in self._deadlines if self._due(run) < self._ran_at - _FORGET_S]:  # it is stuck
-                del self._deadlines[run]
-                self._lost_s.pop(run, None)
             self._publish()
 
     def left_s(self, run: object) -> float:
@@ -172,6 +188,12 @@ def enter(run: object, deadline_s: float) -> None:
     """Notes that user code begins, and may run until ``deadline_s`` (monotonic seconds). ``run`` is any hashable object."""
     if (runs := _runs) is not None:
         runs.enter(run, deadline_s)
+
+
+def postpone(run: object, seconds: float) -> None:
+    """Moves the deadline of a run that has waited for a connection."""
+    if (runs := _runs) is not None:
+        runs.postpone(run, seconds)
 
 
 def leave(run: object) -> None:

@@ -76,16 +76,16 @@ class ThreadPermit(Permit):
     @contextmanager
     def waiting(self) -> Iterator[None]:
         """Surrounds the time until the runner has a connection."""
-        work = self.work
+        work, since_s = self.work, time.monotonic()
         with self._monitor as in_flight:
-            in_flight.wait_for_connection(work, time.monotonic())
+            in_flight.wait_for_connection(work, since_s)
         try:
             yield
         finally:
             with self._monitor as in_flight:
                 in_flight.got_connection(work, time.monotonic())
-            if self._is_entered and work is self.work:
-                deadline.enter(work, work.deadline_s)
+            if self._is_entered:
+                deadline.postpone(work, time.monotonic() - since_s)
 
     def patience_s(self, waited_s: float) -> float:
         """Returns for how long the runner may wait for a connection before it asks again. Raises Released or
