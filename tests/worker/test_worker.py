@@ -341,26 +341,26 @@ def test_nothing_runs_before_the_start_markers_of_dead_workers_are_read(
     broker: Broker,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Meanwhile a thread looks for work by itself, and must not find the message that ended the last process."""
+    """Meanwhile the crew looks for work, and must not find the message that ended the last process."""
     ran: list[str] = []
     early: list[bool] = []
     looks: list[tuple[InFlight, int, object]] = []
     inbox = type(desk.store.inbox)
-    read, hand_out = inbox.open_runs, InFlight.hand_out
+    read, next_place = inbox.open_runs, InFlight.next_place
 
-    def look(in_flight: InFlight, *arguments: Any) -> Any:
-        work = hand_out(in_flight, *arguments)
-        looks.append((in_flight, len(in_flight), work))
-        return work
+    def look(in_flight: InFlight) -> int | None:
+        place = next_place(in_flight)
+        looks.append((in_flight, len(in_flight), place is not None))
+        return place
 
     def open_runs(self: Any, *arguments: Any) -> Any:
-        until(lambda: bool(looks))  # the thread connects first
+        until(lambda: bool(looks))
         if looks[0][0].partitions:
             until(lambda: any(waiting for _, waiting, _ in looks))
             early.append(any(work for _, _, work in looks))
         return (yield from read(self, *arguments))
 
-    monkeypatch.setattr(InFlight, "hand_out", look)
+    monkeypatch.setattr(InFlight, "next_place", look)
     monkeypatch.setattr(inbox, "open_runs", open_runs)
     desk.declare(lambda event, ctx: ran.append(ctx.message.id), concurrency=1)
     publish(broker, desk, [("1", "a")])
