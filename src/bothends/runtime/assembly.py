@@ -17,6 +17,7 @@ from bothends.admin.topics import declared, needs_broker, partitions_of
 from bothends.app import App, OutboxOf
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
+from bothends.brokers.database import DatabaseBroker
 from bothends.codecs.manifests import group_for
 from bothends.config.resolving import need_broker, need_database, need_source
 from bothends.config.settings import Settings
@@ -176,7 +177,8 @@ class Assembly:
     def _shared_broker(self, settings: Settings) -> Broker | None:
         """Returns the workers' client if the broker is a database, whose connections count. Of any other one, probes and
         verifier have clients of their own, on which they can wait without delaying anyone."""
-        return self.broker(settings) if need_broker(settings).startswith("postgres") else None
+        broker = self.broker(settings)
+        return broker if isinstance(broker, DatabaseBroker) else None
 
     def _connect_briefly(self, key: tuple[str, str], *, name: str = "bothends") -> Connection:
         return self._hosts[key].connect_briefly(name=name) if key in self._hosts else self._stores[key].connect(name=name)

@@ -10,18 +10,15 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING
 
 from bothends.stores import schema
 from bothends.stores.common.hosts import Look
 from bothends.stores.steps import run
 from bothends.worker.host_connections import ANSWER_S, Rank
+from bothends.worker.host_state import HostState
 from bothends.worker.maintenance import Maintenance, pause_until_look_s, process_name
 from bothends.worker.pulse import Pulse
 from bothends.worker.redriving import Redriver
-
-if TYPE_CHECKING:
-    from bothends.worker.host import Host
 
 __all__ = ["Chores"]
 
@@ -37,7 +34,7 @@ class Chores:
     """Runs the host's threads, from the first worker that joins until the last one has left. Fields are the chores thread's
     own, unless they say otherwise."""
 
-    def __init__(self, host: Host, first: Maintenance) -> None:
+    def __init__(self, host: HostState, first: Maintenance) -> None:
         self._host, self._store = host, host.store
         self._lock = threading.Lock()
         self._members: tuple[Maintenance, ...] = (first,)

@@ -1,86 +1,28 @@
-"""Holds what the workers of one process share, as far as they use the same store: the pulse (``pulse.py``), the chores
-(``chores.py``), the database's clock, and the connections of all that is no handler (``host_connections.py``)."""
+"""Runs the pulse (``pulse.py``) and the chores (``chores.py``) for the workers of one process that use the same store."""
 
 from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Sequence
-from typing import Protocol
 
 from bothends.stores import Store
-from bothends.stores.common.sessions import Session
-from bothends.stores.connection import Connection
 from bothends.worker.chores import Chores
-from bothends.worker.database_clock import DatabaseClock
-from bothends.worker.host_connections import HostConnections, Rank
-from bothends.worker.lender import Lender
+from bothends.worker.host_state import HostState
 from bothends.worker.maintenance import Maintenance
 
-__all__ = ["Host", "Pool"]
+__all__ = ["Host"]
 
 _LEAVE_S, _LEAVE_EACH_S = 1.0, 0.05
 """Seconds for which a worker waits for its last report, and more for each other worker, since they take turns."""
 
 
-class Pool(Protocol):
-    """Has connections that belong to no single worker. The pulse thread calls both methods, so neither may wait."""
-
-    def sessions(self) -> Sequence[Session]:
-        """Returns the sessions that must be renewed."""
-
-    def tick(self) -> None:
-        """Is called about once a second while a worker runs, also during an outage."""
-
-
-class _Wake(threading.Event):
-    """Also sets ``woken``."""
-
-    def __init__(self, woken: threading.Event) -> None:
-        super().__init__()
-        self._woken = woken
-
-    def set(self) -> None:
-        super().set()
-        self._woken.set()
-
-
-class Host:
+class Host(HostState):
     """One for each process and store. Its threads run while a worker does. Any thread may use it."""
 
     def __init__(self, store: Store) -> None:
-        self.store = store
-        self.lender = Lender()
-        self.pools: list[Pool] = [self.lender]
-        """Must be complete before the first worker runs."""
-        self.connections = HostConnections(store)
-        self.woken = threading.Event()
-        """The chores thread waits for it."""
-        self.shortest_lease_s, self.longest_lease_s = float("inf"), 0.0
-        """Of its workers. The pulse beats for the first, and sessions last for the second."""
-        self.clock = DatabaseClock(self.shortest_lease_s)
+        super().__init__(store)
         self._lock = threading.Lock()
         self._chores: Chores | None = None
-
-    def expect(self, lease_s: float) -> None:
-        """Notes the lease of a worker that will run. Must be called for all before the first one does."""
-        self.longest_lease_s = max(self.longest_lease_s, lease_s)
-        if lease_s < self.shortest_lease_s:
-            self.shortest_lease_s, self.clock = lease_s, DatabaseClock(lease_s / 2)
-
-    def connect(self, *, name: str = "bothends") -> Connection:
-        """Stands for ``Store.connect``. On a server the connection is shared, so nothing may be kept in its session."""
-        return self.connections.borrower(Rank.PATIENT) if self.store.dialect.has_server else self.store.connect(name=name)
-
-    def connect_briefly(self, *, name: str = "bothends") -> Connection:
-        """Does the same for a few quick statements, which then do not wait behind a slow user of ``connect``."""
-        if not self.store.dialect.has_server:
-            return self.store.connect(name=name)
-        return self.connections.borrower(Rank.PROMPT, needs_name=False)
-
-    def new_wake(self) -> threading.Event:
-        """Returns a worker's ``SharedState.wake``."""
-        return _Wake(self.woken)
 
     def admit(self, member: Maintenance) -> None:
         with self._lock:

@@ -13,7 +13,6 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING
 
 from bothends.core.liveness import SessionWatch
 from bothends.stores.connection import Connection
@@ -22,10 +21,8 @@ from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Result, Sql, drive, run
 from bothends.telemetry import logs
 from bothends.worker.host_connections import ANSWER_S, Rank
+from bothends.worker.host_state import HostState
 from bothends.worker.shared_state import SharedState
-
-if TYPE_CHECKING:
-    from bothends.worker.host import Host
 
 __all__ = ["Pulse"]
 
@@ -36,7 +33,7 @@ _log = logs.get("worker")
 class Pulse:
     """Beats for ``workers`` until ``ended`` is set. Fields are the pulse thread's own, unless they say otherwise."""
 
-    def __init__(self, host: Host, workers: Callable[[], Sequence[SharedState]], ended: threading.Event) -> None:
+    def __init__(self, host: HostState, workers: Callable[[], Sequence[SharedState]], ended: threading.Event) -> None:
         self._host, self._store, self._workers, self._ended = host, host.store, workers, ended
         self._every_s = host.shortest_lease_s / 4
         self._watch = SessionWatch(host.shortest_lease_s)

@@ -6,15 +6,12 @@ import asyncio
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.worker.database_clock import DatabaseClock
+from bothends.worker.host_state import HostState
 from bothends.worker.isolation import Isolation
 from bothends.worker.monitor import Monitor
-
-if TYPE_CHECKING:
-    from bothends.worker.host import Host
 
 __all__ = ["SharedState"]
 
@@ -35,6 +32,6 @@ class SharedState:
     resources: object
     observe: Callable[[object], None]
     """Gets the records of ``events.py``, from handler threads."""
-    host: Host
+    host: HostState
     wake: threading.Event
     """Set by any thread when messages were parked or partitions assigned. The chores thread waits for it."""

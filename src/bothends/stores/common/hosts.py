@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, ClassVar, NamedTuple, Protocol
+from typing import ClassVar, NamedTuple, Protocol
 
 from bothends.codecs.manifests import Manifest
 from bothends.stores import verifying
+from bothends.stores.common.effects import EffectSteps
+from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.sequences import JOB
 from bothends.stores.connection import Connection
+from bothends.stores.dialect import AdminSteps
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Steps
-
-if TYPE_CHECKING:
-    from bothends.stores.contract import Store
 
 __all__ = ["Connect", "HostSteps", "Look", "News", "Report"]
 
@@ -23,6 +23,12 @@ class Connect(Protocol):
     """``Store.connect``, or a function that lends a connection in its stead."""
 
     def __call__(self, *, name: str = ...) -> Connection: ...
+
+
+class _Store(Protocol):
+    admin: AdminSteps
+    inbox: InboxSteps
+    effects: EffectSteps
 
 
 class News(NamedTuple):
@@ -75,7 +81,7 @@ class HostSteps:
     seen_every_s: ClassVar[float] = 10.0
     """Seconds after which a worker says again that it is alive."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: _Store) -> None:
         self._store, self._texts = store, store.admin
 
     def look(self, consumers: Collection[int]) -> Steps[Look]:
