@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import uuid
 from collections.abc import Iterator
 from contextlib import closing
@@ -10,7 +11,11 @@ from typing import Any
 import pytest
 
 from bothends import Retry, Transient
-from bothends.brokers.contract import Broker
+from bothends.admin import resets
+from bothends.admin.audit import Actor, Refused
+from bothends.admin.console import Database
+from bothends.admin.consumers import consumer_row
+from bothends.brokers.contract import Broker, StartAt
 from bothends.brokers.memory import MemoryBroker
 from bothends.stores.common import inbox
 from bothends.stores.steps import run
@@ -18,8 +23,9 @@ from bothends.system.processes import this_process
 from bothends.worker import Worker
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed
+from tests.worker.looking import assigned
 from tests.worker.test_fences import only_postgresql, only_sqlite
-from tests.worker.working import fast_time, lag, publish, working
+from tests.worker.working import Run, fast_time, lag, publish, real_time, working
 
 pytestmark = fast_time
 
@@ -148,3 +154,56 @@ def test_a_lease_that_has_run_out_stays_with_the_live_worker_that_runs_its_key(d
     assert leased(other.name, claim_s=0.0) == [b"a", b"b"]
     other.close()
     until(lambda: leased("next") == [b"a", b"b"])
+
+
+def reset_to_the_end(desk: Desk, broker: Broker) -> None:
+    database, to = Database("shop", desk.store, desk.connection), StartAt("latest")
+    row = database.ask(consumer_row(desk.store.admin, desk.config.consumer.name))
+    resets.reset(database, broker, row, resets.moves(broker, row, [TOPIC], to, None), Actor("anna", ""), to)
+
+
+@real_time
+def test_a_run_that_a_reset_has_not_seen_does_not_commit_after_it(
+    desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Here it begins while the reset waits for the group to be empty. That of a frozen worker is not seen either."""
+    begun, go_on, runs, set_position = threading.Event(), threading.Event(), list[Run](), broker.set_position
+
+    def handler(event: Placed, ctx: Any) -> None:
+        begun.set()
+        assert go_on.wait(HANG_S)
+        ctx.begin()
+        desk.note(ctx)
+
+    def once_the_worker_has_left(*given: Any) -> None:
+        runs.append(Run(desk, broker))
+        assert begun.wait(HANG_S)
+        runs[0].ask_to_stop()
+        until(lambda: not assigned(runs[0].worker))
+        set_position(*given)
+
+    monkeypatch.setattr("bothends.worker.worker.REVOKE_S", 0.0)
+    monkeypatch.setattr(broker, "set_position", once_the_worker_has_left)
+    desk.declare(handler, effects=True, timeout_s=HANG_S)
+    publish(broker, desk, [("1", "a")])
+    try:
+        reset_to_the_end(desk, broker)
+    finally:
+        go_on.set()
+        runs[0].stop()
+    assert desk.effects() == []
+
+
+@only_postgresql
+def test_a_reset_is_refused_while_a_worker_with_a_heartbeat_runs_a_handler(desk: Desk, broker: Broker) -> None:
+    begun, go_on = threading.Event(), threading.Event()
+    desk.declare(lambda event, ctx: (begun.set(), go_on.wait(HANG_S)), timeout_s=HANG_S)
+    desk.sql(f"delete from {desk.table('sessions')} returning 1")  # those of earlier tests, which the reset would watch
+    publish(broker, desk, [("1", "a")])
+    with working(desk, broker, lease_s=4.0):
+        try:
+            assert begun.wait(HANG_S)
+            with pytest.raises(Refused, match="still runs"):
+                reset_to_the_end(desk, broker)
+        finally:
+            go_on.set()

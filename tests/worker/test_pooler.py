@@ -18,11 +18,12 @@ from bothends.handling.transactions.batch import Batch
 from bothends.stores import open_store
 from bothends.stores.connection import is_pooled
 from bothends.stores.postgresql.pipeline import Pipeline
-from bothends.stores.steps import Sql
+from bothends.stores.steps import Sql, run
 from tests.suite.pgbouncer import SESSION_STATE, on_each_session
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared
-from tests.worker.working import join, publish, session_is_over, time_out, working
+from tests.worker.test_claims import reset_to_the_end
+from tests.worker.working import join, lag, publish, session_is_over, time_out, working
 
 pytestmark = pytest.mark.needs("postgresql", "pgbouncer")
 
@@ -220,6 +221,26 @@ def test_settings_that_an_orm_makes_at_connecting_hold_in_each_transaction(desk)
     finally:
         event.remove(Engine, "connect", connected)
     assert found == ["public, bothends"] + ["a;bnorth :x"] * SESSIONS
+
+
+def killed_elsewhere(desk, *, lease_s, age_s=0.0):
+    """Leaves the heartbeat and the start marker of a worker of another host, which message 1 has killed while it ran alone."""
+    name = f"elsewhere:{uuid.uuid4().hex}:1"
+    with closing(desk.store.connect()) as connection:
+        run(desk.store.sessions.of(name).open(connection.driver, lease_s), connection)
+        marker = run(desk.store.inbox.mark_start(desk.config.number, name, '[["orders","1"]]', alone=True), connection)
+    desk.sql(
+        "update bothends.runs set opened = opened - make_interval(secs => :s) where id = :id returning 1", s=age_s, id=marker
+    )
+
+
+def test_a_killed_worker_does_not_prevent_a_reset(desk):
+    killed_elsewhere(desk.declare(lambda event, ctx: None), lease_s=0.2)
+    with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, desk, [("1", "a")])
+        reset_to_the_end(desk, broker)
+        assert lag(desk, broker) == 0
 
 
 def test_options_in_the_url_are_explained(desk):

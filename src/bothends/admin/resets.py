@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from datetime import datetime
@@ -16,10 +17,11 @@ from bothends.admin.topics import has_manifests
 from bothends.brokers.contract import Broker, Lag, Partition, StartAt
 from bothends.codecs import resent
 from bothends.codecs.cloudevents import from_record
+from bothends.core.liveness import SessionWatch
 from bothends.errors import ConfigError, Undecodable
 from bothends.message import Message, Record, RecordPosition
 from bothends.service import Consumer
-from bothends.stores import answered
+from bothends.stores import Store, answered
 from bothends.stores.carried_over import carried
 from bothends.stores.consumers import Recorded
 from bothends.stores.steps import Steps
@@ -29,6 +31,8 @@ __all__ = ["LOOKED_AT_MAX", "Effect", "Move", "effect", "moves", "reset", "targe
 
 LOOKED_AT_MAX = 100_000
 """Largest number of records that are read to predict the result of a reset."""
+_LOOK_S, _WATCH_LEASE_S = 0.1, 4.0
+"""Seconds between two looks at the heartbeats, and the lease of that watch."""
 Note = Callable[[], Steps[None]]
 
 
@@ -152,8 +156,9 @@ def reset(
     """Sets the positions, and writes the audit row. Events that it skips do not count as missing. Records that it reads
     again after their position was lost are old copies. ``to`` is the target of the ``moves``.
 
-    Raises Refused while a handler runs. Its worker may have left the group, and would commit out of order."""
-    if busy := sorted({run.worker for run in database.ask(database.store.inbox.markers(consumer.id, "")) if run.is_working}):
+    Raises Refused while a handler runs, although its worker may have left the group. A run that this does not see, as that of
+    a frozen worker, cannot commit afterwards: it would do so out of order."""
+    if busy := _busy_workers(database, consumer):
         raise Refused(
             f"a handler of {consumer.name} still runs in {', '.join(busy[:3])} (host:process:start); stop its workers, and "
             "wait until they have ended"
@@ -170,10 +175,31 @@ def reset(
             notes += _going_back(database, broker, consumer, back)
     for move in moves:
         broker.set_position(consumer.group, RecordPosition(move.lag.topic, move.lag.partition, move.to))
+        database.transact(partial(_void_markers, database.store, consumer))  # at once, since the next move may fail
     for note in notes:
         database.transact(note)
     detail = {"moves": [move.as_json() for move in moves[:100]]}
     database.transact(lambda: audit(database.store.admin, actor, "consumers reset", consumer.name, detail))
+
+
+def _busy_workers(database: Database, consumer: Recorded) -> list[str]:
+    """Returns the workers that run a handler. Behind a pooler a killed one seems to, until somebody has watched its heartbeats
+    stand still. All who watch may be stopped, so this does it, until each heartbeat has changed or is gone."""
+    store, watch, began_s = database.store, SessionWatch(_WATCH_LEASE_S), time.monotonic()
+    still = set(database.ask(store.sessions.heartbeats()))
+    while True:
+        busy = sorted({run.worker for run in database.ask(store.inbox.markers(consumer.id, "")) if run.is_working})
+        if not (busy and still) or time.monotonic() - began_s > 2 * max(one.lease_s for one in still) + _WATCH_LEASE_S:
+            return busy
+        database.ask(store.sessions.end_frozen(watch, time.monotonic))
+        time.sleep(_LOOK_S)
+        still &= set(database.ask(store.sessions.heartbeats()))
+
+
+def _void_markers(store: Store, consumer: Recorded) -> Steps[None]:
+    runs = yield from store.inbox.markers(consumer.id, "")
+    for worker in sorted({run.worker for run in runs}):
+        yield from store.inbox.void(worker, [run.id for run in runs if run.worker == worker])
 
 
 def _skipping(
