@@ -234,6 +234,17 @@ def killed_elsewhere(desk, *, lease_s, age_s=0.0):
     )
 
 
+def test_a_crash_is_charged_although_nobody_has_watched_the_heartbeat_since(desk):
+    desk.declare(lambda event, ctx: desk.note(ctx), retry=Retry(crashes=1))
+    killed_elsewhere(desk, lease_s=0.2, age_s=3600.0)
+    with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, desk, [("1", "a")])
+        with working(desk, broker, lease_s=2.0):
+            until(lambda: lag(desk, broker) == 0)
+    assert (desk.effects(), desk.rows("reason", "dead_letters")) == ([], [("worker_lost",)])
+
+
 def test_a_killed_worker_does_not_prevent_a_reset(desk):
     killed_elsewhere(desk.declare(lambda event, ctx: None), lease_s=0.2)
     with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:

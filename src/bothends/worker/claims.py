@@ -22,13 +22,15 @@ _LOOK_S = 0.25
 """Seconds between two looks at the markers while a record is held back."""
 _LOOK_SHARE = 20
 """Those looks take at most a twentieth of the time."""
+_WATCHED_LEASES = 2
+"""The pulse needs up to so many leases to find that a worker behind a pooler has died."""
 
 
 class Claims:
     """Belongs to the thread that does the worker's maintenance."""
 
     def __init__(self, shared: SharedState) -> None:
-        self._config, self._monitor = shared.config, shared.monitor
+        self._config, self._monitor, self._host = shared.config, shared.monitor, shared.host
         self._ends_at: dict[int, float] = {}
         """For each marker of a working process, when it stops being a claim (monotonic seconds)."""
         self._suspected: set[int] = set()
@@ -65,11 +67,15 @@ class Claims:
 
     def _claims_among(self, runs: Sequence[OpenRun]) -> list[OpenRun]:
         """A claim ends by this process's clock, which no jump of the database's prolongs. It also ends by the marker's age,
-        which does not begin again for each new reader."""
+        which does not begin again for each new reader. But first this process must have watched the worker's heartbeats:
+        perhaps nobody has since it died, and a crash is not charged while it seems to live."""
         consumer, most_s, now = self._config.consumer, self._config.claim_s, time.monotonic()
         if not consumer.inbox or consumer.at_most_once:  # no run outlasts its partition, or none is repeated
             return []
+        least_s = _WATCHED_LEASES * self._host.longest_lease_s
         self._ends_at = {
-            run.id: self._ends_at.get(run.id, now + most_s - max(0.0, run.age_s)) for run in runs if run.is_working
+            run.id: self._ends_at.get(run.id, now + max(least_s, most_s - max(0.0, run.age_s)))
+            for run in runs
+            if run.is_working
         }
         return [run for run in runs if now < self._ends_at.get(run.id, now)]
