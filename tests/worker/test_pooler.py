@@ -223,6 +223,25 @@ def test_settings_that_an_orm_makes_at_connecting_hold_in_each_transaction(desk)
     assert found == ["public, bothends"] + ["a;bnorth :x"] * SESSIONS
 
 
+def test_they_hold_after_an_earlier_handler_of_the_transaction_has_changed_a_setting(desk):
+    found = []
+
+    def connected(driver, _record):
+        driver.execute("set app.tenant = 'blue'")
+
+    def handler(event, ctx):
+        found.append(ctx.session.scalar(text("select current_setting('app.tenant')")))
+        ctx.session.execute(text("set local work_mem = '8MB'"))
+
+    desk.service = Service(desk.service.name, session_factory=sessionmaker())
+    event.listen(Engine, "connect", connected)
+    try:
+        assert desk.declare(handler).deliver(desk.record("a"), desk.record("b")) == ["processed"] * 2
+    finally:
+        event.remove(Engine, "connect", connected)
+    assert found == ["blue"] * 2
+
+
 def killed_elsewhere(desk, *, lease_s, age_s=0.0):
     """Leaves the heartbeat and the start marker of a worker of another host, which message 1 has killed while it ran alone."""
     name = f"elsewhere:{uuid.uuid4().hex}:1"

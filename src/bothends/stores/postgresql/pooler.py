@@ -114,9 +114,9 @@ class Pooler:
         named = [] if self._key is None else [Sql(f"select pg_advisory_xact_lock({self._key})")]
         return [*named, *self.corrections, *self.setup]
 
-    def after_reset(self) -> list[Sql]:
+    def after_reset(self) -> list[Sql | Bound]:
         """Returns what must follow RESET ALL in a transaction."""
-        return [self._keep, *self.corrections]
+        return [self._keep, *self.corrections, *self.setup]
 
     def before_commit(self, *, occupied: bool) -> list[Sql]:
         """``occupied`` is as in ``Guard``. What a rollback would not undo is undone here, since the COMMIT may fail."""
