@@ -1,6 +1,7 @@
 """Which thread gets a message: one while handlers compute, all while they wait, and never two for one key."""
 
 import asyncio
+import sys
 import threading
 import uuid
 from contextlib import closing
@@ -131,6 +132,37 @@ def test_a_key_goes_to_another_thread_whole_and_only_when_none_of_it_runs():
     flight.settle(second, [], 0.15)
     flight.settle(first, first.items, 0.15)
     assert [offsets(flight.hand_out(index, 100, 0.15)) for index in (0, 1)] == [[2, 4], [3, 5]]
+
+
+def lines_per_event(places):
+    """Returns the lines of Python that ``InFlight`` runs for an event, while all places wait and each key has more records."""
+    flight, lines = InFlight(places, 100, coroutines=True), 0
+    flight.assign([Partition("t", 0)])
+    flight.checked(1)
+    records = [Record(RecordPosition("t", 0, n), None, b"", (), 0) for n in range(3 * places)]
+    flight.take_in(records, [("t", b"%d" % (n // 3)) for n in range(3 * places)])
+    works = [flight.hand_out(index, 1, 0.0) for index in range(places)]
+    flight.time_out(1.0)
+
+    def count(*_):
+        nonlocal lines
+        lines += 1
+        return count
+
+    before = sys.gettrace()
+    sys.settrace(count)
+    try:
+        for work in works:
+            flight.settle(work, work.items, 5.0)
+            assert offsets(flight.hand_out(flight.next_place(), 1, 5.0)) == [offsets(work)[0] + 1]
+            flight.time_out(6.0)
+    finally:
+        sys.settrace(before)
+    return lines / places
+
+
+def test_an_event_costs_no_more_with_many_places():
+    assert lines_per_event(400) < 1.1 * lines_per_event(20)
 
 
 def share_alone(alone_share, together_share, seconds=60, gain=4.0, **options):

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
-from itertools import chain, islice
+from itertools import chain, count, islice
 
 from bothends.brokers.contract import Partition
 from bothends.handling.transactions.suspects import Name
@@ -28,6 +29,9 @@ class Dispatcher:
     A message is *claimed* while a run that began under an earlier assignment may still commit it, in this worker or another.
     Its record is *held back*: it keeps its key as if it ran, but no thread has it.
 
+    A search for records that are ready *sets aside* those whose key it finds held, until that key is free. So it takes no
+    longer with a thousand keys that run than with four.
+
     ``now_s`` must always be the time of the same monotonic clock."""
 
     def __init__(self) -> None:
@@ -35,8 +39,13 @@ class Dispatcher:
         """The keys whose retry is due. They go before the records, unless those have waited too long for a turn."""
         self._passed_over_s: float | None = None
         """Since when retries have gone before records that could have run."""
-        self._queue: OrderedDict[Item, DispatchKey | Item] = OrderedDict()
-        """Each record with its key. One without a key is its own."""
+        self._queue: OrderedDict[Item, int] = OrderedDict()
+        """Each record with its rank. Ranks rise along the queue."""
+        self._ranks = count()
+        self._line: list[Item] = []
+        """The records that are not set aside, by rank."""
+        self._aside: defaultdict[DispatchKey | Item, list[Item]] = defaultdict(list)
+        """The others, by their key. A record without a key is its own."""
         self._running: set[Item] = set()
         self._held: set[DispatchKey | Item] = set()
         self._claimed_elsewhere: Set[Name] = frozenset()
@@ -54,24 +63,27 @@ class Dispatcher:
         """The number of records that no thread has."""
         return len(self._queue) - len(self._running)
 
-    def add(self, items: Iterable[Item]) -> None:
+    def add(self, items: Sequence[Item]) -> None:
         if not self.waiting:
             self._turn = None
-        self._queue.update((item, item.key or item) for item in items)
+        self._queue.update(zip(items, self._ranks, strict=False))
+        self._line += items
 
     def drop(self, gone: Callable[[Item], bool]) -> None:
         """Drops these records, except those that a thread has."""
+        self._aside.clear()
         for item in [item for item in self._queue if gone(item) and item not in self._running]:
             del self._queue[item]
             if item in self._held_back:
                 self._let_go(item)
+        self._line = list(self._queue)
 
     def next_lease(self, now_s: float) -> Lease | None:
         """Takes the first lease of whose key nothing runs, unless it is the records' turn. Call ``hold`` for it."""
         lease = next((lease for lease in self.leases if _key_of(lease) not in self._held), None)
         if lease is None:
             return None
-        if next(self._ready(), None) is None:
+        if not self._ready(1):
             self._passed_over_s = None
         elif self._passed_over_s is None:
             self._passed_over_s = now_s
@@ -86,7 +98,7 @@ class Dispatcher:
         The thread gets its share of the keys, and leaves the others to the other threads, unless all is ``soon_done``."""
         self._passed_over_s = None
         self._take_turns(now_s)
-        found = list(islice(self._ready(), most * min(free, _SHARES_MAX)))
+        found = self._ready(most * min(free, _SHARES_MAX))
         if free > 1 and not soon_done(len(found)):
             keys = list(dict.fromkeys(item.key or item for item in found))
             share = set(keys[: -(-len(keys) // free)])
@@ -95,20 +107,15 @@ class Dispatcher:
 
     def has_ready(self) -> bool:
         """Returns whether a record or a lease waits of whose key nothing runs."""
-        return any(_key_of(lease) not in self._held for lease in self.leases) or next(self._ready(), None) is not None
+        return any(_key_of(lease) not in self._held for lease in self.leases) or bool(self._ready(1))
 
     def ready_keys(self, most: int) -> int:
         """Returns how many threads could begin with the records that wait, up to ``most``."""
-        keys: set[DispatchKey | Item] = set()
-        for item in self._ready():
-            if len(keys) == most:
-                break
-            keys.add(item.key or item)
-        return len(keys)
+        return min(most, len({item.key or item for item in self._ready(len(self._line))})) if most else 0
 
-    def likely_next(self, count: int) -> list[Item]:
+    def likely_next(self, most: int) -> list[Item]:
         """Returns the first records that no thread has."""
-        return list(islice((item for item in self._queue if item not in self._running), count))
+        return list(islice((item for item in self._queue if item not in self._running), most))
 
     def hold(self, work: Work) -> None:
         """Keeps the keys of this work from other threads."""
@@ -118,7 +125,7 @@ class Dispatcher:
     def release(self, work: Work, done: Sequence[Item] = ()) -> None:
         """Ends ``hold``. The records that are not ``done`` wait in their old places."""
         self._running.difference_update(work.items)
-        self._held.difference_update(_keys_of(work))
+        self._free(_keys_of(work), done)
         for item in done:
             del self._queue[item]
 
@@ -169,20 +176,41 @@ class Dispatcher:
 
     def _let_go(self, item: Item) -> None:
         del self._held_back[item]
-        self._held.remove(item.key or item)
+        self._free([item.key or item])
 
     # Order
 
-    def _ready(self) -> Iterator[Item]:
-        held = self._held
-        return (item for item, key in self._queue.items() if key not in held)
+    def _ready(self, most: int) -> list[Item]:
+        """Returns the first records whose key is not held."""
+        line, held = self._line, self._held
+        found: list[Item] = []
+        seen = 0
+        while some := line[seen : seen + most - len(found)]:
+            seen += len(some)
+            if not held:
+                return some
+            for item in some:
+                key = item.key or item
+                (self._aside[key] if key in held else found).append(item)
+        line[:seen] = found
+        return found
+
+    def _free(self, keys: Sequence[DispatchKey | Item], done: Sequence[Item] = ()) -> None:
+        """Ends the hold of these keys. Their records get their places in the line again, except those that are ``done``."""
+        self._held.difference_update(keys)
+        back = [item for key in keys for item in self._aside.pop(key, ())] if self._aside else []
+        if back or done:
+            rank = self._queue.__getitem__
+            end = bisect(self._line, max(map(rank, chain(back, done))), key=rank)
+            gone = set(done)
+            self._line[:end] = sorted([item for item in chain(self._line[:end], back) if item not in gone], key=rank)
 
     def _take_turns(self, now_s: float) -> None:
         """A poll may bring hundreds of records of one partition. So a partition that has had its time goes behind the others.
         The order within a partition never changes."""
-        head = next(self._ready(), None)
-        if head is None:
+        if not (ready := self._ready(1)):
             return
+        head = ready[0]
         if self._turn is None or self._turn[0] != head.partition:
             self._turn = head.partition, now_s
         elif now_s - self._turn[1] > _TURN_S:
@@ -190,9 +218,9 @@ class Dispatcher:
             for item in self._queue:
                 by_partition[item.partition].append(item)
             first = by_partition.pop(head.partition)
-            for item in chain(*by_partition.values(), first):
-                self._queue.move_to_end(item)
-            self._turn = next(self._ready()).partition, now_s
+            self._queue = OrderedDict(zip(chain(*by_partition.values(), first), self._ranks, strict=False))
+            self._line.sort(key=self._queue.__getitem__)
+            self._turn = self._ready(1)[0].partition, now_s
 
 
 def _key_of(lease: Lease) -> DispatchKey:

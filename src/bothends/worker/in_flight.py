@@ -69,7 +69,7 @@ class Phase(enum.IntEnum):
 class _Thread:
     """A place, which runs one work at a time: a thread, or a task for coroutines. After a timeout a new thread has it."""
 
-    __slots__ = ("began_s", "seen", "server", "session", "slow", "work")
+    __slots__ = ("began_s", "seen", "server", "session", "work")
 
     def __init__(self) -> None:
         self.work: Work | None = None
@@ -80,8 +80,6 @@ class _Thread:
         self.began_s = 0.0
         self.seen = (math.inf, 0.0)
         """The deadline of its work, which changes with each message, and when that value was first seen."""
-        self.slow = False
-        """Whether its work has not got on, or has been overdue, for ``SOON_S``. Another thread may then work in its stead."""
 
 
 class InFlight:
@@ -117,6 +115,10 @@ class InFlight:
         self._vacant = list(range(threads))
         """A heap of the places without work."""
         self._working: dict[int, _Thread] = {}
+        self._quick: dict[int, _Thread] = {}
+        """Those of them that are not *slow*. A slow one's work has not got on, or has been overdue, for ``SOON_S``. Another
+        thread may then work in its stead."""
+        self._coroutines = coroutines
         self._assignment = 0
         """The number of the newest assignment."""
         self._checked = -1
@@ -252,7 +254,7 @@ class InFlight:
 
     def computes_for_s(self) -> float:
         """Returns for how long the waiting records will keep the interpreter busy. 0 if handlers wait."""
-        if not self._width.alone or any(thread.slow for thread in self._working.values()):
+        if not self._width.alone or len(self._quick) < len(self._working):
             return 0.0
         return self._width.seconds_for(self._dispatcher.waiting)
 
@@ -288,16 +290,16 @@ class InFlight:
         for each. Also notes which threads are slow, so it must be called often. ``left_s`` returns the seconds that
         a work has after its deadline."""
         found = []
-        for thread in self._working.values():
+        for index, thread in list((self._quick if self._coroutines else self._working).items()):  # coroutines time themselves
             old = thread.work
             if old is None or (old.waits_since_s is not None and self.phase is not Phase.HALTED):
                 continue
-            if not thread.slow:
+            if index in self._quick:
                 if thread.seen[0] != old.deadline_s:
                     thread.seen = old.deadline_s, now_s
                 due_s = thread.began_s + _OVERDUE * self._width.seconds_for(len(old.items))
                 if now_s - min(thread.seen[1], due_s) >= SOON_S:
-                    thread.slow = True
+                    del self._quick[index]
                     self._offer()
             if not old.culprits or old.deadline_s > now_s:
                 continue
@@ -332,7 +334,7 @@ class InFlight:
         """Returns the only place that may get work now, if any waits."""
         if self.phase is not Phase.RUNNING or self._checked != self._assignment or self._jam is not None:
             return None
-        return self._first_free() if self._dispatcher.waiting or self._dispatcher.leases else None
+        return self._first_free() if self._has_waiting() else None
 
     def has_ready(self) -> bool:
         """Returns whether some of the waiting work could begin."""
@@ -351,8 +353,9 @@ class InFlight:
             thread.work = Work(index, items, assignments=frozenset(map(_ASSIGNMENT, items)))
         else:
             return None
-        self._working[heapq.heappop(self._vacant)] = thread
-        thread.began_s, thread.seen, thread.slow = now_s, (math.inf, now_s), False
+        heapq.heappop(self._vacant)
+        self._working[index] = self._quick[index] = thread
+        thread.began_s, thread.seen = now_s, (math.inf, now_s)
         self._dispatcher.hold(thread.work)
         self._offer()
         return thread.work
@@ -454,11 +457,12 @@ class InFlight:
                 self._drop_foreign()
         if work.lease is not None:
             self._end_lease(work.lease)
-        if self._first_free() != work.thread:  # else it is about to ask
+        if self._has_waiting() and self._first_free() != work.thread:  # else it is about to ask
             self._offer()
 
     def _vacate(self, work: Work) -> None:
         thread = self._working.pop(work.thread)
+        self._quick.pop(work.thread, None)
         assert thread.work is work
         thread.work = None
         heapq.heappush(self._vacant, work.thread)
@@ -540,15 +544,18 @@ class InFlight:
         first, width, waiting = self._vacant[0], self._width, self._dispatcher.waiting
         may_be_soon = not self._dispatcher.leases and width.soon_done(waiting)
         if first and (width.alone or may_be_soon):
-            for index, thread in self._working.items():
-                is_ahead = index < first and not thread.slow
+            for index, thread in self._quick.items():
+                is_ahead = index < first
                 if is_ahead and thread.work is not None and (width.alone or width.soon_done(len(thread.work.items) + waiting)):
                     return None
         return first
 
+    def _has_waiting(self) -> bool:
+        return bool(self._dispatcher.waiting or self._dispatcher.leases)
+
     def _offer(self) -> None:
         """Wakes the threads if one of them may have something to do."""
-        if (self._dispatcher.waiting or self._dispatcher.leases) and self._first_free() is not None:
+        if self._has_waiting() and self._first_free() is not None:
             self.news = True
 
     # The maintenance thread
