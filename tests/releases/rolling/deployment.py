@@ -127,6 +127,23 @@ class Deployment:
             assert run.stop() == 0, run.said()
         self._live[code] = []
 
+    @contextmanager
+    def stopping(self, code):
+        """Sends SIGTERM before the block, and waits for the ends after it."""
+        runs, self._live[code] = self._live[code], []
+        for run in runs:
+            run.process.terminate()
+            run.line_with('"stopping"')
+        yield
+        for run in runs:
+            assert run.process.wait(HANG_S) == 0, run.said()
+
+    def slow_down(self, code):
+        (self._folder / f"slow-{code}").touch()
+
+    def speed_up(self, code):
+        (self._folder / f"slow-{code}").unlink()
+
     def forget_groups(self):
         for name in self._names:
             self._broker.forget(name)

@@ -2,7 +2,8 @@
 
 ``charge`` calls a gateway for each order and emits an event, which ``ledger`` books. The file ``journal`` stands for the world
 outside the database: no rollback takes a line back. While the file ``jam-old`` or ``jam-new`` exists, that code fails for a
-third of the accounts in each consumer.
+third of the accounts in each consumer. While ``slow-old`` or ``slow-new`` exists, it does not finish with one account
+in each.
 """
 
 import itertools
@@ -62,12 +63,21 @@ def fail_sometimes(consumer, jammed, order, ctx):
         raise RuntimeError("fails once")
 
 
-@shop.consumer("charge", retry=PATIENT).handle(Ordered, effects=True)
+def linger(consumer, account, order):
+    slow = Path(f"slow-{CODE}")
+    if order.account == account and slow.exists():
+        note(f"{consumer} slow", order)
+        while slow.exists():
+            time.sleep(PAUSE_S)
+
+
+@shop.consumer("charge", retry=PATIENT, timeout_s=600).handle(Ordered, effects=True)
 def charge(order, ctx):
     def call(key):
         if order.declined:
             raise Permanent("the card is declined", reason="declined")
         note("called", order, key)
+        linger("charge", 0, order)
         return f"receipt of {key}"
 
     def find(key):
@@ -89,7 +99,7 @@ def charge(order, ctx):
     fail_sometimes("charge", 0, order, ctx)
 
 
-@shop.consumer("ledger", retry=PATIENT).handle(Charged)
+@shop.consumer("ledger", retry=PATIENT, timeout_s=600).handle(Charged)
 def book(order, ctx):
     sql(
         ctx.connection,
@@ -99,6 +109,7 @@ def book(order, ctx):
         CODE,
         ctx.message.id,
     )
+    linger("ledger", 1, order)
     fail_sometimes("ledger", 1, order, ctx)
 
 

@@ -67,6 +67,33 @@ def test_nothing_is_lost_or_doubled(release, request, tmp_path, topic_prefix, da
         audit(shop)
 
 
+@needs("postgresql")
+@pytest.mark.parametrize(("leaving", "joining"), [("old", "new"), ("new", "old")], ids=["upgrade", "rollback"])
+def test_slow_handlers_take_effect_once_while_the_other_code_takes_over(tmp_path, pg_database, leaving, joining):
+    """One handler waits in its call and one in its transaction, from before the other code joins until their process stops.
+    PostgreSQL is the broker."""
+    with deployed(ROLLING[-1], tmp_path, "shop", pg_database, pg_database, "poll") as shop:
+        shop.command("old", "schema", "apply")
+        shop.command("old", "topics", "create")
+        shop.command("new", "schema", "apply")
+        shop.slow_down(leaving)
+        shop.start(leaving, 1)
+        shop.until(lambda: all(shop.journal(f"{consumer} slow") for consumer in CONSUMERS))
+        shop.start(joining, 1)
+        shop.see_work(joining)
+
+        shop.stop_producer(leaving)
+        with shop.stopping(leaving):
+            if leaving == "new":  # the release keeps its partitions until its handlers have ended
+                shop.see_work(joining)
+            shop.speed_up(leaving)
+        shop.stop_producer(joining)
+        shop.until_none_left(lambda: unfinished(shop))
+        shop.see_all_read()
+        shop.stop(joining)
+        audit(shop)
+
+
 def orders_of(lines):
     return {line.order for line in lines}
 
