@@ -6,12 +6,13 @@ import asyncio
 import threading
 import uuid
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from typing import Any
 
 import pytest
 from sqlalchemy import text
+from sqlalchemy.ext.asyncio import async_sessionmaker
 from sqlalchemy.orm import sessionmaker
 
 from bothends import Retry
@@ -23,7 +24,7 @@ from bothends.worker import Worker, connection_waits, handler_thread
 from bothends.worker.host import Host
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Booked, Desk
-from tests.worker.working import Run, fast_time, join, publish, time_out
+from tests.worker.working import Run, fast_time, join, publish, real_time, time_out
 
 pytestmark = [pytest.mark.needs("postgresql"), fast_time]
 
@@ -90,6 +91,11 @@ def backends(desk: Desk, state: str = "%") -> list[int]:
         state=state,
     )
     return [pid for (pid,) in found]
+
+
+def cut_all(desk: Desk) -> None:
+    for pid in backends(desk):
+        desk.sql("select pg_terminate_backend(:pid, 90000)", pid=pid)
 
 
 class Waits:
@@ -246,8 +252,7 @@ def test_a_connection_that_was_cut_during_a_call_costs_nothing(process: Process,
 
     def call(key: str) -> None:
         calls.append(key)
-        for pid in backends(desk):
-            desk.sql("select pg_terminate_backend(:pid, 90000)", pid=pid)
+        cut_all(desk)
 
     done = threading.Event()
     desk = process.consumer(lambda event, ctx: (ctx.once("call", call, result=type(None)), done.set()), effects=True)
@@ -340,6 +345,44 @@ def test_a_stop_gives_back_what_waits_for_a_connection(process: Process, waits: 
     until(lambda: process.is_waiting(desk))
     process.runs[desk].stop()
     assert (len(waits.pids), process.is_waiting(desk), desk.rows("id", "runs")) == (1, False, [])
+
+
+@real_time
+@pytest.mark.parametrize("has_session", [False, True], ids=["driver", "session"])
+def test_a_reading_that_is_cancelled_at_its_end_leaves_nothing_behind(store: Store, has_session: bool) -> None:
+    statement, left = text if has_session else str, list[object]()
+
+    async def reads(event: Any, ctx: Any) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None) as limit, ctx.reading() as given:
+                await given.execute(statement("select 1"))
+                limit.reschedule(0)
+        assert limit.expired()
+        outside.set()
+        await asyncio.to_thread(gate.wait, HANG_S)
+        await writes(await ctx.begin())
+
+    async def writes(given: Any) -> None:
+        try:
+            await given.execute(statement("delete from stock"))
+            left.append(None)
+        except Exception as error:
+            left.append(error)
+
+    async def other(event: Any, ctx: Any) -> None:
+        await writes(ctx.session if has_session else ctx.connection)
+
+    with ExitStack() as stack:
+        process, outside = Process(stack, store), threading.Event()
+        gate, options = process.gate(), {"connections": 1, "sessions": async_sessionmaker() if has_session else None}
+        desks = [process.consumer(reads, effects=True, **options), process.consumer(other, **options)]
+        process.send(desks[0], 1)
+        assert outside.wait(HANG_S)
+        process.send(desks[1], 1)
+        until(lambda: any(left) or handled(desks[1]))
+        gate.set()
+        until(lambda: any(left) or handled(desks[0]))
+        assert left == [None, None]
 
 
 @pytest.fixture

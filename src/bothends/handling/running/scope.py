@@ -347,7 +347,20 @@ class EffectsScope(HandlerScope):
         return self._link.orm.given(self._link.connection.driver)
 
     def _reading_ends(self) -> Calls[None]:
+        """Goes to its end even if it is cancelled, or else the connection is never lent again: it may be read-only still, or
+        known to the ORM."""
         self._reading = False
+        try:
+            yield from self._leave_reading()
+        except BaseException:
+            try:
+                yield from self._leave_reading()
+            except BaseException:  # the first error tells more
+                self._link.guard.occupied = True
+            raise
+
+    def _leave_reading(self) -> Calls[None]:
+        """May be repeated."""
         yield self._link.orm.release
         yield self._link.connection.rollback
         yield partial(self._link.orm.leave, committed=False)
