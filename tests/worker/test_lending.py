@@ -385,6 +385,27 @@ def test_a_reading_that_is_cancelled_at_its_end_leaves_nothing_behind(store: Sto
         assert left == [None, None]
 
 
+def test_a_lock_that_a_reading_takes_stays_with_its_run(process: Process) -> None:
+    outside, gate, answers = threading.Event(), process.gate(), list[bool]()
+
+    def locks(event: Any, ctx: Any) -> None:
+        with ctx.reading() as connection:
+            connection.execute("select pg_advisory_lock(7)")
+        outside.set()
+        assert gate.wait(HANG_S)
+
+    def tries(event: Any, ctx: Any) -> None:
+        answers.extend(ctx.connection.execute("select pg_try_advisory_xact_lock(7)").fetchone())
+
+    desk, other = process.consumer(locks, effects=True), process.consumer(tries)
+    process.send(desk, 1)
+    assert outside.wait(HANG_S)
+    process.send(other, 1)
+    assert until(lambda: answers) == [False]
+    gate.set()
+    until(lambda: desk.sql("select pg_try_advisory_xact_lock(7)") == [(True,)])
+
+
 @pytest.fixture
 def limited(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     """Returns a function that makes a process whose role has a limit."""

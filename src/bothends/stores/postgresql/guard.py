@@ -210,16 +210,16 @@ class _Psycopg(Guard):
         return error
 
     def _behind(self, pooler: Pooler, sending: Any) -> Any:
-        """Watches what users' code leaves in the session outside a handler's transaction: within ``ctx.reading()``, and while
-        an ORM sets the connection up. Returns the generator to wait for."""
-        if self.phase is Phase.OUTSIDE:
-            self.occupied = self.occupied or _leaves((_text_of(sending) or "")[:_READ_CHARS])[1]
-        elif self.phase is Phase.FREE and self.pgconn.transaction_status == _IDLE and not self.pgconn.pipeline_status:
+        """Watches what users' code leaves in the session while an ORM sets the connection up. Returns the generator to wait
+        for."""
+        if self.phase is Phase.FREE and self.pgconn.transaction_status == _IDLE and not self.pgconn.pipeline_status:
             return recording(self, pooler, sending, alters=_leaves((_text_of(sending) or "")[:_READ_CHARS])[0])
         return sending
 
     def _must_write(self, sending: Any) -> bool:
         if self.phase is not Phase.HANDLER:
+            if self.phase is Phase.OUTSIDE:  # within ``ctx.reading()``, whose rollback takes back settings, but no lock
+                self.occupied = self.occupied or _leaves((_text_of(sending) or "")[:_READ_CHARS])[1]
             return False
         if self.pgconn.transaction_status == _IDLE:
             self.refuse_after_the_end()
