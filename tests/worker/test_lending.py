@@ -406,6 +406,19 @@ def test_a_lock_that_a_reading_takes_stays_with_its_run(process: Process) -> Non
     until(lambda: desk.sql("select pg_try_advisory_xact_lock(7)") == [(True,)])
 
 
+def test_an_extra_connection_in_steady_use_starves_no_other_kind() -> None:
+    loans = lending.Lending[str](lending.Budget(1, 9, 9))
+    loans.opened(loans.ask("slow", "plain", lending.Need.BEGIN, 0.0), "first", 0.0)
+    quick = loans.ask("quick", "plain", lending.Need.BEGIN, 0.0)
+    loans.tick(now_s := lending.STARVED_S)
+    loans.opened(quick, "extra", now_s)
+    other = loans.ask("other", "coroutines", lending.Need.BEGIN, now_s)
+    for _ in range(3):
+        loans.give_back(quick, now_s := now_s + lending.STARVED_S / 2)
+        quick = loans.ask("quick", "plain", lending.Need.BEGIN, now_s)
+    assert (other.state, len(loans)) == (lending.State.LENT, 2)
+
+
 @pytest.fixture
 def limited(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     """Returns a function that makes a process whose role has a limit."""

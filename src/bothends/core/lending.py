@@ -253,7 +253,8 @@ class Lending(Generic[L]):
                 continue
             loan = loans[0]
             if loan.need is not Need.OWN and self._shared >= self.budget.shared:
-                is_starved = now_s - max(self._moved_s, loan.asked_s) >= STARVED_S
+                # An idle one of another kind can be replaced. Its loans must not count, or they would keep this one waiting.
+                is_starved = now_s - (loan.asked_s if idle_kinds else max(self._moved_s, loan.asked_s)) >= STARVED_S
                 if account.holds or self._shared >= self.budget.with_extras or not (is_starved or loan.kind in idle_kinds):
                     continue
             swaps = bool(idle_kinds) and loan.kind not in idle_kinds
