@@ -18,7 +18,7 @@ from sqlalchemy.orm import sessionmaker
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
 from bothends.core import lending
-from bothends.errors import EffectNotAllowed
+from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.stores import Store, open_store, warnings
 from bothends.worker import Worker, connection_waits, handler_thread
 from bothends.worker.host import Host
@@ -417,6 +417,100 @@ def test_an_extra_connection_in_steady_use_starves_no_other_kind() -> None:
         loans.give_back(quick, now_s := now_s + lending.STARVED_S / 2)
         quick = loans.ask("quick", "plain", lending.Need.BEGIN, now_s)
     assert (other.state, len(loans)) == (lending.State.LENT, 2)
+
+
+def paying(process: Process, call: Any, *, is_async: bool = False) -> Desk:
+    """Returns a consumer that has been sent one message, for which it calls this once."""
+
+    def plain(event: Any, ctx: Any) -> None:
+        ctx.once("pay", lambda key: call(), result=type(None))
+
+    async def coroutine(event: Any, ctx: Any) -> None:
+        await ctx.once("pay", lambda key: asyncio.to_thread(call), result=type(None))
+
+    process.send(desk := process.consumer(coroutine if is_async else plain, effects=True, connections=1), 1)
+    return desk
+
+
+def test_a_call_counts_as_running_until_its_result_is_stored(process: Process, waits: Waits) -> None:
+    """Else its lease would run out, and its task be cancelled, while it waits for a connection."""
+    outside, gate = threading.Event(), process.gate()
+    desk = paying(process, lambda: (outside.set(), gate.wait(HANG_S))[0], is_async=True)
+    assert outside.wait(HANG_S)
+    process.send(process.consumer(waits.handle), 1)
+    until(lambda: waits.pids)
+    gate.set()
+    until(lambda: process.is_waiting(desk))
+    with process.workers[desk].monitor as in_flight:
+        [work] = in_flight.unsettled()
+        work.void = "a failover"
+        assert (len(in_flight.duties().effects), in_flight.must_cancel(work)) == (1, False)
+    waits.gate.set()
+    until(lambda: desk.rows("state", "effects") == [("completed",)])
+
+
+@pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
+def test_a_result_outlasts_a_few_refused_connections(process: Process, monkeypatch: pytest.MonkeyPatch, is_async: bool) -> None:
+    monkeypatch.setattr("bothends.worker.borrower._FRESH_S", 0.0)
+    refusals, method = list[StoreUnavailable](), "connect_async" if is_async else "connect"
+    connect, made = getattr(process.store, method), threading.Event()
+
+    def refuse(**options: Any) -> Any:
+        if refusals and options["name"] == "bothends handlers":
+            raise refusals.pop()
+        return connect(**options)
+
+    def call() -> None:
+        assert made.wait(HANG_S)
+        refusals.extend(StoreUnavailable("too many connections") for _ in range(2))
+        cut_all(desk)
+        called.set()
+
+    monkeypatch.setattr(process.store, method, refuse)
+    called = threading.Event()
+    desk = paying(process, call, is_async=is_async)
+    made.set()
+    assert called.wait(HANG_S)
+    until(lambda: handled(desk))
+    assert (refusals, desk.rows("state", "effects"), desk.rows("reason", "dead_letters")) == ([], [("completed",)], [])
+
+
+def test_after_a_failover_results_are_stored_and_no_call_begins(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The messages are read again. A new call would count as made then, although lost ones of its key are made after it."""
+    monkeypatch.setattr("bothends.worker.borrower._FRESH_S", 0.0)
+    gates, waiting, calls, ended = {"0": process.gate(), "1": process.gate()}, list[str](), list[str](), list[str]()
+
+    def handler(event: Any, ctx: Any) -> None:
+        def wait(_: object) -> None:
+            waiting.append(id)
+            assert gates[id].wait(HANG_S)
+
+        if (id := ctx.message.id) in ended:
+            return
+        try:
+            if id == "0":
+                ctx.once("pay", wait, result=type(None))
+            else:
+                wait(None)
+            ctx.once("ship", calls.append, result=type(None))
+        finally:
+            ended.append(id)
+
+    def server() -> Any:
+        yield from ()
+        return "another"
+
+    desk = process.consumer(handler, effects=True)
+    with process.workers[desk].monitor as in_flight:
+        in_flight._goes_back = True
+    process.send(desk, 2)
+    until(lambda: len(waiting) == 2)
+    monkeypatch.setattr(process.store.sessions, "server", server)
+    cut_all(desk)
+    for id, gate in gates.items():
+        gate.set()
+        until(partial(ended.count, id))
+    assert (desk.rows("name, state", "effects"), calls) == ([("pay", "completed")], [])
 
 
 @pytest.fixture

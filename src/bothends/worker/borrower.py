@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import threading
 import time
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import AbstractContextManager
 from functools import partial
 
+from bothends.core.backoff import Backoff
 from bothends.core.lending import Loan, Need, State
 from bothends.errors import StoreUnavailable
 from bothends.handling.running.links import Opened
@@ -26,6 +28,8 @@ __all__ = ["PlaceBorrower", "borrows", "kind_of"]
 
 _FRESH_S = 0.05
 """Seconds of idleness after which a connection is checked before it is used."""
+_STORE_AGAIN, _STORE_TRIES = Backoff(0.05, 0.5), 25
+"""For about ten seconds the outcome of a call waits for a database that takes no connection."""
 
 
 def borrows(shared: SharedState) -> bool:
@@ -121,6 +125,13 @@ class PlaceBorrower:
     def refused(self, error: StoreUnavailable) -> bool:
         assert self._loan is not None
         return self._lender.refused(self._loan, error)
+
+    def again_in_s(self, failures: int) -> float | None:
+        """Only the outcome of a call is worth waiting for, since it is unknown unless it is stored. All else can run again."""
+        if not self._permit.work.effects or failures > _STORE_TRIES:
+            return None
+        self._permit.patience_s(math.inf)
+        return _STORE_AGAIN.after(failures, self._shared.config.random())
 
     def give_back(self) -> None:
         loan, self._loan = self._loan, None

@@ -59,6 +59,10 @@ class ThreadPermit(Permit):
             in_flight.connected(self.work.thread, session)
             could_commit = in_flight.may_commit(self.work)
             in_flight.reached(self.work, server, self._shared.host.lender.first_server)
+            if self.work.effects:  # the outcome of a call is stored in any case
+                return
+            if self._is_entered and self.work.void is not None:  # its next call would be out of order
+                raise StoreUnavailable(self.work.void)
             if could_commit and not in_flight.may_commit(self.work):
                 raise StoreUnavailable("the database has failed over or was restarted, so the messages are read again")
 

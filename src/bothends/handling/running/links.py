@@ -75,6 +75,9 @@ class Borrower(Protocol):
     def refused(self, error: StoreUnavailable) -> bool:
         """Notes that no connection could be opened. Returns True if the loan waits for one that is open."""
 
+    def again_in_s(self, failures: int) -> float | None:
+        """Returns the pause before another ``ask``, after ``refused`` has returned False so often. None if it is an outage."""
+
     def give_back(self) -> None:
         """Ends the loan, if there is one."""
 
@@ -112,6 +115,9 @@ class LinkOwner(ABC, Generic[K]):
     @abstractmethod
     def ask(self, steps: Steps[Any], executor: Executor | Any) -> Any:
         """Runs statements."""
+
+    @abstractmethod
+    def pause(self, seconds: float) -> Any: ...
 
     def _bind(self, guard: Guard) -> None:
         """Tells the guard of a connection which this runner has just got about the run that goes on."""
@@ -213,6 +219,7 @@ class LinkOwner(ABC, Generic[K]):
             raise
 
     def _wait_for_loan(self, borrower: Borrower) -> Calls[None]:
+        failures = 0
         while True:
             yield borrower.wait
             if (opened := borrower.take()) is not None:
@@ -221,8 +228,12 @@ class LinkOwner(ABC, Generic[K]):
             try:
                 connection = yield from self._open()
             except StoreUnavailable as error:
-                if not borrower.refused(error):
+                if borrower.refused(error):
+                    continue
+                if (pause_s := borrower.again_in_s(failures := failures + 1)) is None:
                     raise
+                yield partial(self.pause, pause_s)
+                borrower.ask()
             else:
                 link = yield from self._set_up(connection)
                 with link.guard.own():

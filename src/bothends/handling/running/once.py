@@ -71,7 +71,7 @@ class Effects:
     hide: Callable[[str], str] = str
     """Redacts the text of an error."""
     calling: Callable[[EffectKey], AbstractContextManager[object]] = nullcontext
-    """Surrounds each call. The call's lease must be renewed meanwhile."""
+    """Surrounds each call until its outcome is stored, which may wait for a connection. Its lease must be renewed meanwhile."""
     unknown: dict[str, OutcomeUnknown] = field(default_factory=dict)
     """The calls with ``if_unknown="hold"`` that this run has begun, and whose outcome is not known, by name."""
     _used: set[str] = field(default_factory=set)
@@ -100,7 +100,8 @@ class Effects:
             run = stored
         if if_unknown == "hold":
             self.unknown[name] = _unknown(name, wanted_key)
-        made: bytes = yield from self._call(effect, wanted_key, call, codec, run)
+        with self.calling(effect):
+            made: bytes = yield from self._call(effect, wanted_key, call, codec, run)
         self.unknown.pop(name, None)
         return _decoded(codec, made, name)
 
@@ -159,8 +160,7 @@ class Effects:
     def _call(self, effect: EffectKey, key: str, call: Callable[[str], Any], codec: Codec, run: int) -> _Script:
         returned = False
         try:
-            with self.calling(effect):
-                value = yield partial(call, key)
+            value = yield partial(call, key)
             returned = True
             stored = _encoded(codec, value, effect.name)
         except Permanent as error:

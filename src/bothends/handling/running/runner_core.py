@@ -79,9 +79,6 @@ class RunnerCore(LinkOwner[K]):
     # Calls that wait, each runner in its own way. On an asynchronous runner these return coroutines.
 
     @abstractmethod
-    def pause(self, seconds: float) -> Any: ...
-
-    @abstractmethod
     def _drive(self, commands: Commands[None]) -> Any:
         """Carries out commands on the open connection."""
 
