@@ -20,6 +20,7 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.core import lending
 from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.stores import Store, open_store, warnings
+from bothends.stores.postgresql.connection import PostgresqlAsyncConnection
 from bothends.worker import Worker, connection_waits, handler_thread
 from bothends.worker.host import Host
 from tests.waiting import HANG_S, until
@@ -473,6 +474,39 @@ def test_a_result_outlasts_a_few_refused_connections(process: Process, monkeypat
     assert called.wait(HANG_S)
     until(lambda: handled(desk))
     assert (refusals, desk.rows("state", "effects"), desk.rows("reason", "dead_letters")) == ([], [("completed",)], [])
+
+
+@pytest.mark.parametrize("lost", ["in its statement", "while the runner closes it"])
+def test_a_call_that_outlives_its_handler_keeps_no_loan(process: Process, monkeypatch: pytest.MonkeyPatch, lost: str) -> None:
+    monkeypatch.setattr("bothends.worker.borrower._FRESH_S", HANG_S)
+    tasks, calls, opened, close = list[Any](), asyncio.Event(), asyncio.Event(), PostgresqlAsyncConnection.close
+
+    async def call(key: str) -> bool:
+        calls.set()
+        return await opened.wait()
+
+    async def handler(event: Any, ctx: Any) -> None:
+        tasks.append(asyncio.ensure_future(ctx.once("call", call, result=bool, if_unknown="repeat")))
+        await calls.wait()
+        if lost == "while the runner closes it":
+            await (await ctx.begin()).execute("select pg_advisory_lock(8)")
+
+    async def end_call() -> None:
+        opened.set()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def close_slowly(connection: PostgresqlAsyncConnection) -> None:
+        if not opened.is_set():
+            await end_call()
+        await close(connection)
+
+    monkeypatch.setattr(PostgresqlAsyncConnection, "close", close_slowly)
+    process.send(desk := process.consumer(handler, effects=True), 1)
+    until(lambda: handled(desk))
+    until(lambda: not process.workers[desk]._crew.threads[0]._busy)
+    cut_all(desk)
+    asyncio.run_coroutine_threadsafe(end_call(), process.loop).result(HANG_S)
+    assert not process.host.lender._lending._lent
 
 
 def test_after_a_failover_results_are_stored_and_no_call_begins(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:

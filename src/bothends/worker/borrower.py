@@ -138,8 +138,14 @@ class PlaceBorrower:
         if loan is not None:
             self._lender.give_back(loan, keep=self._permit.returned())
 
+    def closing(self) -> AbstractContextManager[object]:
+        ending = contextlib.ExitStack()
+        if (loan := self._loan) is not None:
+            ending.callback(self._lender.write_off, loan)
+        return ending
+
     def write_off(self) -> None:
-        """The poll thread calls this too, when it abandons the runner's thread."""
+        """The poll thread calls this when it abandons the runner's thread."""
         if (loan := self._loan) is not None:
             self._lender.write_off(loan)
 

@@ -81,8 +81,8 @@ class Borrower(Protocol):
     def give_back(self) -> None:
         """Ends the loan, if there is one."""
 
-    def write_off(self) -> None:
-        """Ends the loan of a connection that the runner closes."""
+    def closing(self) -> AbstractContextManager[object]:
+        """Surrounds the closing of the loan's connection, and ends that loan. Another holder may get a new one meanwhile."""
 
 
 class LinkOwner(ABC, Generic[K]):
@@ -103,6 +103,8 @@ class LinkOwner(ABC, Generic[K]):
         """Counts what holds the borrowed connection. A list, since several threads may change it."""
         self._rests = borrower is not None
         """Whether the commands hold no connection, so that the next one which needs it must borrow it."""
+        self._has_ended = False
+        """Whether the last command is done, so that only what a handler has left running may hold a connection."""
         self._outside = False
         """Whether a handler with ``effects=True`` runs, and has not begun its transaction."""
 
@@ -140,6 +142,7 @@ class LinkOwner(ABC, Generic[K]):
         return self.wait_for(self._close())
 
     def _connect(self) -> Calls[None]:
+        self._has_ended = False
         if self.link is not None and not self.link.connection.usable():
             yield from self._close()
         if self._borrower is not None:
@@ -176,7 +179,8 @@ class LinkOwner(ABC, Generic[K]):
         return self.link
 
     def let_go(self) -> Calls[None]:
-        """Ends one ``hold``. A connection that is not as it was lent stays, since it tells what has become of the run."""
+        """Ends one ``hold``. A connection that is not as it was lent stays until the last command, since it tells what has
+        become of the run."""
         if (borrower := self._borrower) is None:
             return
         self._holders.pop()
@@ -185,6 +189,8 @@ class LinkOwner(ABC, Generic[K]):
         yield borrower.lock
         try:
             self._give_back(borrower)
+            if self._has_ended:
+                yield from self._close_unheld()
         finally:
             borrower.unlock()
 
@@ -196,7 +202,11 @@ class LinkOwner(ABC, Generic[K]):
 
     def _end_loan(self) -> Calls[None]:
         """Gives the connection back after the last command, or closes it."""
+        self._has_ended = True
         yield from self._rest()
+        yield from self._close_unheld()
+
+    def _close_unheld(self) -> Calls[None]:
         if self._borrower is not None and self.link is not None and not self._holders:
             yield from self._close()
 
@@ -298,6 +308,7 @@ class LinkOwner(ABC, Generic[K]):
         return link
 
     def _close(self) -> Calls[None]:
+        closing = nullcontext() if self._borrower is None else self._borrower.closing()  # while no other loan can begin
         link, orm, self.link, self._orm = self.link, self._orm, None, None
         if self._borrower is not None and not self._rests:
             self._rests = True
@@ -305,13 +316,10 @@ class LinkOwner(ABC, Generic[K]):
         if link is not None:
             self.permit.disconnected()
             link.guard.phase = Phase.FREE  # not ``move``, which needs an open connection
-            try:
+            with closing:
                 with contextlib.suppress(Exception):  # the connection is gone in any case
                     yield link.connection.close
                 link.guard.discard()
-            finally:
-                if self._borrower is not None:
-                    self._borrower.write_off()
         if orm is not None:
             orm.detach()
 
