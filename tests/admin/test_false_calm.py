@@ -18,9 +18,10 @@ from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.errors import RegistryError
+from bothends.handling.running.runner import Runner
 from bothends.web import User, inputs, views
 from bothends.web.backend import Backend, Visit
-from bothends.worker import handler_thread, maintenance
+from bothends.worker import maintenance
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, prepared
@@ -48,7 +49,7 @@ def test_a_worker_that_tries_the_same_messages_for_ever_says_why(
     def found() -> list[Any]:
         return [one for row in desk.run(status.consumer_status(shelf.admin)) for one in of_consumer(row)]
 
-    monkeypatch.setattr(handler_thread.HandlerThread, "_perform", fail)
+    monkeypatch.setattr(Runner, "drive", fail)
     monkeypatch.setattr(maintenance, "_STALL_S", 0.0)
     with closing(Desk(prepared(shelf.store.url))) as desk, closing(open_broker(f"embedded:///{tmp_path}/log.db")) as broker:
         desk.declare(lambda event: None)
