@@ -10,6 +10,7 @@ import traceback
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from functools import partial
@@ -41,7 +42,7 @@ from tests.models.simulation import SimulatedConnection, SimulatedStore, Threadi
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared
 from tests.worker.simulated import Stage, staged
-from tests.worker.working import fast_time, publish, working
+from tests.worker.working import Run, fast_time, publish, working
 
 STATEMENTS_MAX = 270
 """In an idle minute."""
@@ -288,6 +289,32 @@ def test_a_locked_row_of_one_consumer_stops_no_other_and_is_a_trouble(
         until(lambda: not desk.run(troubles.noted(desk.store.admin)))
     processed = "select processed from bothends.consumers where name = :name"
     assert desk.sql(processed, name=desk.consumer.name) == [(1,)]
+
+
+@fast_time
+def test_a_start_that_waits_for_a_locked_row_lets_other_consumers_start(
+    pg_database: str, broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bothends.worker.registration._LOCK_S", 0.2)
+    host = Host(prepared(pg_database))
+    with closing(Desk(host.store)) as locked, closing(Desk(host.store)) as other, ThreadPoolExecutor(1) as pool:
+        locked.declare(lambda event, ctx: locked.note(ctx))
+        other.declare(lambda event, ctx: other.note(ctx))
+        Run(locked, broker).stop()
+        publish(broker, other, [("1", "a")])
+        with psycopg.connect(pg_database) as operator:
+            operator.execute("select from bothends.consumers for update")
+            starting = pool.submit(Run, locked, broker, host=host)
+            until(
+                lambda: other.sql(
+                    "select 1 from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"
+                )
+            )
+            with working(other, broker, host=host):
+                until(lambda: other.effects() == ["1"])
+        run = starting.result(HANG_S)
+        until(lambda: locked.effects() == ["1"])
+        run.stop()
 
 
 def test_a_slow_borrower_gets_the_others_a_third_connection_for_a_while(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:

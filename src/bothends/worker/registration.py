@@ -41,6 +41,8 @@ from bothends.worker.troubles import note_start
 __all__ = ["Registration", "check", "claim", "register"]
 
 _PING_S = 5.0
+_LOCK_S, _FROZEN_S = 1.0, 30.0
+"""Seconds for which a start waits for a lock, and may stand still with one. The process's other starts wait meanwhile."""
 _log = logs.get("worker")
 
 
@@ -118,6 +120,7 @@ def register(
         beginnings = Beginnings(store.admin, consumer, prefix, known, there)
         beginnings.ask_broker(broker, group, partial(run, executor=connection))
         connection.begin()
+        run(store.admin.give_way(_LOCK_S, _FROZEN_S), connection)
         run(store.markers.lock_consumer(consumer.name), connection)
         row = run(
             inbox.register(
