@@ -26,7 +26,7 @@ from bothends.app import observed, of
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.brokers.memory import MemoryBroker
 from bothends.codecs import manifests
-from bothends.errors import StoreUnavailable
+from bothends.errors import ConfigError, StoreUnavailable
 from bothends.runtime.assembly import Assembly
 from bothends.runtime.purger import Purger
 from bothends.stores import Store, open_store, troubles
@@ -315,6 +315,39 @@ def test_a_start_that_waits_for_a_locked_row_lets_other_consumers_start(
         run = starting.result(HANG_S)
         until(lambda: locked.effects() == ["1"])
         run.stop()
+
+
+@fast_time
+@pytest.mark.parametrize("error", [ConfigError("the group belongs to another database"), OSError()], ids=repr)
+def test_a_worker_whose_subscription_breaks_while_a_handler_runs_leaves_its_host(
+    desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch, error: Exception
+) -> None:
+    began, may_end, polls = threading.Event(), threading.Event(), list[None]()
+
+    def waits(event: Placed, ctx: Any) -> None:
+        desk.note(ctx)
+        began.set()
+        assert may_end.wait(HANG_S)
+
+    def broken(*_: object) -> None:
+        polls.append(None)
+        if len(polls) > 2:
+            may_end.set()
+        raise error
+
+    desk.declare(waits)
+    run = Run(desk, broker)
+    publish(broker, desk, [("1", "a")])
+    assert began.wait(HANG_S)
+    monkeypatch.setattr(run.worker._subscription, "poll", broken)
+    try:
+        until(run.failed)
+        assert run.worker._maintenance.leaves, "the host would report it as alive for ever"
+        assert desk.effects() == (["1"] if isinstance(error, ConfigError) else [])
+    finally:
+        may_end.set()
+        with pytest.raises(type(error)):
+            run.stop()
 
 
 def test_a_slow_borrower_gets_the_others_a_third_connection_for_a_while(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,6 +14,7 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from typing import TypeVar
@@ -26,7 +27,7 @@ from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.core.capacity import Room
 from bothends.core.lending import THREADS
 from bothends.core.stopping import rollback_s
-from bothends.errors import Blame, PositionLost, PublishError, StoreUnavailable
+from bothends.errors import Blame, ConfigError, PositionLost, PublishError, StoreUnavailable
 from bothends.events import queue_of
 from bothends.handling.running.middleware import check_middleware
 from bothends.handling.transactions.consumer_config import ConsumerConfig
@@ -494,6 +495,14 @@ class Worker:
         return min(most_s, time.monotonic() - began_s)
 
     def _drain(self, stop_timeout_s: float) -> None:
+        """Ends this worker, whatever fails meanwhile: its host may go on, and would report it as alive."""
+        with ExitStack() as at_last:
+            at_last.callback(self.host.dismiss, self._maintenance)
+            at_last.callback(self._leave_group)
+            at_last.callback(self._halt, stop_timeout_s)
+            self._finish_runs(stop_timeout_s)
+
+    def _finish_runs(self, stop_timeout_s: float) -> None:
         """Lets running batches finish. Messages that no thread has begun are left to the other members of the group."""
         halt_at_s, leave_at_s = time.monotonic() + stop_timeout_s, time.monotonic() + REVOKE_S
         with self.monitor as in_flight:
@@ -507,13 +516,13 @@ class Worker:
             self._keep_membership()
             if time.monotonic() >= leave_at_s:
                 self._make_way()
+
+    def _halt(self, stop_timeout_s: float) -> None:
         with self.monitor as in_flight:
             late = in_flight.halt()
         self._crew.replace(late)
         self._crew.join(time.monotonic() + rollback_s(stop_timeout_s))
         self._crew.close()
-        self._leave_group()
-        self.host.dismiss(self._maintenance)
 
     def _make_way(self) -> None:
         """Lets other workers go on with all keys but those of the last runs. It leaves a log's group, unless a run needs its
@@ -539,7 +548,7 @@ class Worker:
         self._balance(subscription)
         try:
             return subscription.poll(1, 0.0)
-        except (PublishError, PositionLost) as error:
+        except (PublishError, PositionLost, ConfigError) as error:
             _log.debug("last_polls_failed", error=error)
             return []
 
