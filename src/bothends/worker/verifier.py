@@ -169,12 +169,14 @@ class Verifier:
     # Reading and comparing
 
     def _serve(self, stop: threading.Event) -> None:
-        subscribed = [reader for reader in self._serving() if reader.topics]
+        """Waits once at most, in the last poll: on queues, quiet time counts only between rounds that follow closely."""
+        subscribed, wait_s = [reader for reader in self._serving() if reader.topics], _POLL_S
         for reader in subscribed:
             with self._failing([reader]):
-                reader.poll(_POLL_S / len(subscribed))
+                reader.poll(wait_s if reader is subscribed[-1] else 0.0)
                 if reader.fetched and (len(subscribed) == 1 or reader.heartbeats() is None):
                     reader.receive(self._connection())
+                    wait_s = 0.0
         self._receive_heartbeats()
         for reader in self._serving():
             if reader.must_compare() and not stop.is_set():
