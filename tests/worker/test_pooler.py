@@ -36,6 +36,8 @@ LEFT = {
     "a cursor": "declare mine cursor with hold for select 1",
     "a listener": "listen news",
     "a temporary table": "create temp table scratch (n int)",
+    "a temporary view": "create or replace temporary view scratch as select 1",
+    "a table in pg_temp": "create table pg_temp.scratch (n int)",
 }
 
 

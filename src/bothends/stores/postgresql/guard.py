@@ -41,7 +41,8 @@ _READ_CHARS = 2_000
 """Characters of a statement that are searched for changes of settings."""
 _SETTINGS = re.compile(
     r"(?:^|;)(?:\s|--[^\n]*\n|/\*(?>.*?\*/))*+"
-    r"(?:set|reset|discard|create\s+(?:(?:local|global)\s+)?temp(?:orary)?)\b|\bset_config\b|\binto\s+temp",
+    r"(?:set|reset|discard|create\s+(?:or\s+replace\s+)?(?:(?:local|global)\s+)?temp(?:orary)?)\b"
+    r"|\bset_config\b|\binto\s+(?:(?:local|global)\s+)?temp|\bpg_temp\b",
     re.I | re.S,
 )
 _COMMIT = re.compile(r"\s*(?:commit|end)\b", re.I)
