@@ -255,8 +255,9 @@ def killed_elsewhere(desk, *, lease_s, age_s=0.0):
     )
 
 
-def test_a_crash_is_charged_although_nobody_has_watched_the_heartbeat_since(desk):
-    desk.declare(lambda event, ctx: desk.note(ctx), retry=Retry(crashes=1))
+@pytest.mark.parametrize("inbox", [True, False])
+def test_a_crash_is_charged_although_nobody_has_watched_the_heartbeat_since(desk, inbox):
+    desk.declare(lambda event, ctx: desk.note(ctx), retry=Retry(crashes=1), inbox=inbox)
     killed_elsewhere(desk, lease_s=0.2, age_s=3600.0)
     with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
         broker.create_topic(TOPIC, 1)

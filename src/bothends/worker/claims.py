@@ -70,8 +70,10 @@ class Claims:
         which does not begin again for each new reader. But first this process must have watched the worker's heartbeats:
         perhaps nobody has since it died, and a crash is not charged while it seems to live."""
         consumer, most_s, now = self._config.consumer, self._config.claim_s, time.monotonic()
-        if not consumer.inbox or consumer.at_most_once:  # no run outlasts its partition, or none is repeated
+        if consumer.at_most_once:  # no run is repeated
             return []
+        if not consumer.inbox:  # no run outlasts its partition, so only a suspect's death is waited for
+            runs, most_s = [run for run in runs if run.alone or run.lapses], 0.0
         least_s = _WATCHED_LEASES * self._host.longest_lease_s
         self._ends_at = {
             run.id: self._ends_at.get(run.id, now + max(least_s, most_s - max(0.0, run.age_s)))

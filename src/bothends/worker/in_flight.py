@@ -371,7 +371,7 @@ class InFlight:
                 self._drop_foreign()
         return self._dispatcher.likely_next(count) if len(self._working) == 1 else []
 
-    def name(self, work: Work, names: Sequence[Name]) -> Sequence[int]:
+    def name(self, work: Work, names: Sequence[Name], *, has_inbox: bool = True) -> Sequence[int]:
         """Notes by which names the inbox knows the records; it knows none without an id. Takes back those that are claimed,
         and later ones of their keys. Returns the indexes of the others. If none is left, the work has ended."""
         kept: Sequence[int] = range(len(names))
@@ -383,7 +383,7 @@ class InFlight:
             if not kept:
                 self._vacate(work)
                 self._offer()
-        if _NAMELESS not in names and self._owns(work):
+        if has_inbox and _NAMELESS not in names and self._owns(work):
             work.names = names
         return kept
 

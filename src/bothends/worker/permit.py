@@ -119,10 +119,8 @@ class ThreadPermit(Permit):
     def unclaimed(self, deliveries: list[Delivery]) -> list[Delivery]:
         """Returns those of the work's messages that need not wait for an earlier run, and gives back the others. If none is
         left, the work has ended."""
-        if not self._config.consumer.inbox:
-            return deliveries
         with self._monitor as in_flight:
-            kept = in_flight.name(self.work, [delivery.name for delivery in deliveries])
+            kept = in_flight.name(self.work, [one.name for one in deliveries], has_inbox=self._config.consumer.inbox)
         return deliveries if len(kept) == len(deliveries) else [deliveries[index] for index in kept]
 
     def may_begin(self) -> bool:
