@@ -60,13 +60,14 @@ class Budget(NamedTuple):
     most: float
 
 
-def budget(setting: int | None, limit: float) -> Budget:
+def budget(setting: int | None, limit: float, each: int = 1) -> Budget:
     """Returns the budget for the setting ``connections``. Without one, it leaves room below ``limit``, the connections that
-    the role may have: half of them, unless ``concurrency`` asks for more."""
+    the role may have: half of them, unless ``concurrency`` asks for more. If a loan can take ``each`` connections,
+    as many are left as there are loans."""
     if setting is not None:
         return Budget(setting, setting, setting)
     most = max(1, limit - OTHER_CONNECTIONS)
-    half = most if math.isinf(most) else max(1, most // 2)
+    half = most if math.isinf(most) else max(1, most // (each + 1))
     return Budget(int(min(SHARED, half)), half, most)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar, copy_context
@@ -19,7 +20,7 @@ from bothends.errors import EffectNotAllowed
 from bothends.handling.running.django_writes import JUDGE, is_write
 from bothends.handling.running.orm import Orm
 from bothends.service import Consumer, name_of
-from bothends.stores.django_connections import forget_session, lent, typed
+from bothends.stores.django_connections import dialect_of, forget_session, lent, typed
 from bothends.stores.guard import Guard
 from bothends.telemetry import logs
 
@@ -28,6 +29,8 @@ __all__ = ["HANDLER", "DjangoOrm", "after_transaction", "call_after_commit", "or
 HANDLER: ContextVar[object | None] = ContextVar("bothends_django_handler", default=None)
 """The ``ctx`` of the handler that has called this code."""
 _ALWAYS: ContextVar[list[Callable[[], object]]] = ContextVar("bothends_django_always")
+_KEEPING = threading.Lock()
+"""Is held by the one runner whose thread keeps a connection of Django's to the service's database between transactions."""
 _log = logs.get("django")
 
 
@@ -118,6 +121,8 @@ class DjangoOrm(Orm):
         """Django's own connection, while the alias leads to ``_lent``."""
         self._aging = False
         """Whether one of Django's own connections has stayed open since the last transaction."""
+        self._keeps = False
+        """Whether it holds ``_KEEPING``."""
 
     def connection_class(self, guarded: type[Guard]) -> type[Guard]:
         return typed(guarded)
@@ -215,10 +220,38 @@ class DjangoOrm(Orm):
                     if not callback():
                         self._close_old()
         self._aging = self._close_old()
+        if self._aging or self._keeps:
+            self._close_surplus()
 
     def detach(self) -> None:
-        if self._afterwards:
-            self.leave(committed=False)
+        try:
+            if self._afterwards:
+                self.leave(committed=False)
+        finally:
+            self._stop_keeping()
+        if self._displaced is None:  # else a handler runs, and may use them
+            self._close_own()
+
+    def _close_surplus(self) -> None:
+        """With ``CONN_MAX_AGE`` each thread would keep the connection of its callbacks, beyond the budget of the process."""
+        own = self._displaced or connections[self._alias]
+        if own.connection is None or own.in_atomic_block or dialect_of(own) == "sqlite":
+            self._stop_keeping()
+        elif not self._keeps:
+            self._keeps = _KEEPING.acquire(blocking=False)
+            if not self._keeps:
+                own.close()
+
+    def _stop_keeping(self) -> None:
+        if self._keeps:
+            self._keeps = False
+            _KEEPING.release()
+
+    def _close_own(self) -> None:
+        """Closes the connections that Django has opened for this thread, which may be about to end."""
+        for connection in connections.all(initialized_only=True):
+            if not connection.in_atomic_block:
+                connection.close()
 
     def _close_old(self) -> bool:
         """Closes Django's own connections if they are broken or too old, as before and after a request. Returns whether one

@@ -65,6 +65,9 @@ class BorrowingOrm(DjangoOrm):
         """Does nothing: they are the test's, and hold its transactions."""
         return nullcontext()
 
+    def _close_own(self) -> None:
+        """Does nothing: they are the test's."""
+
     def given(self, driver: object) -> object:
         return self._own.connection
 

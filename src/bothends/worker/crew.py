@@ -53,7 +53,8 @@ class Crew:
     def start(self, connections: int | None) -> None:
         """``connections`` is the setting."""
         shared, config = self._shared, self._shared.config
-        shared.host.lender.join(connections)
+        # Django opens a connection of its own for a run's ``on_commit`` callbacks, before the loan ends.
+        shared.host.lender.join(connections, 1 if config.consumer.service.orm is None else 2)
         has_use = bool(config.consumer.topics) and config.store.dialect.has_server
         connects = has_use and shared.host.lender.is_first(kind_of(config.consumer))
         with shared.monitor as in_flight:

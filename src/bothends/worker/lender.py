@@ -45,6 +45,7 @@ class Lender:
         self._lending = Lending[Pooled](_FIRST)
         self._wakes: dict[Loan[Pooled], Callable[[], object]] = {}
         self._setting: int | None = None
+        self._each = 1
         self._server: str | None = None
         self._workers = 0
         self._kinds: set[Hashable] = set()
@@ -52,9 +53,11 @@ class Lender:
 
     # Workers
 
-    def join(self, setting: int | None) -> None:
-        """Notes a worker, with its setting ``connections``. The smallest of them holds."""
+    def join(self, setting: int | None, each: int = 1) -> None:
+        """Notes a worker, with its setting ``connections``. The smallest of them holds, and the largest ``each`` of
+        ``budget``."""
         with self._lock:
+            self._each = max(self._each, each)
             self._workers += 1
             self._setting = min(filter(None, (setting, self._setting)), default=None)
 
@@ -121,7 +124,7 @@ class Lender:
             if self._server not in (None, pooled.server):
                 self._lending.close_idle()
             self._server, self.first_server = pooled.server, self.first_server or pooled.server
-            self._lending.budget = budget(self._setting, limit)
+            self._lending.budget = budget(self._setting, limit, self._each)
             self._lending.opened(loan, pooled, time.monotonic())
         self._follow_up()
 
