@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from contextvars import Context
+from contextvars import copy_context
 
 from bothends.handling.transactions.delivery import log_fields
 from bothends.system import deadline
@@ -39,6 +39,8 @@ class Crew:
 
     def __init__(self, shared: SharedState, size: int, exit: Callable[[int], object] | None) -> None:
         self._shared, self._size, self._exit = shared, size, exit
+        self._context = copy_context()
+        """What threads inherit, such as Sentry's scopes: the poll thread's, though a handler's run may start them."""
         self._is_async = shared.config.consumer.is_async
         self.threads: dict[int, CrewThread] = {}
         """By place; one serves all places of coroutines. Guarded by the monitor's lock, like the next two."""
@@ -87,7 +89,7 @@ class Crew:
 
     def _start(self, index: int, thread: CrewThread) -> None:
         try:
-            Context().run(thread.start)  # the caller may be within a handler's run, of which the thread must inherit nothing
+            self._context.run(thread.start)
         except RuntimeError as error:
             self._error = error
         else:
