@@ -7,7 +7,6 @@ import math
 import resource
 import selectors
 import socket
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing
@@ -44,6 +43,8 @@ async def charge(order: Ordered, ctx) -> None:
         reader, writer = await asyncio.open_connection("127.0.0.1", {port})
         try:
             writer.write(f"{{key}} {{order.account}} {{order.number}}\\n".encode())
+            await asyncio.sleep({call_s})
+            writer.write(b"!")
             return int(await reader.readline())
         finally:
             writer.close()
@@ -60,17 +61,17 @@ ORDERS = 3
 
 
 class Gateway:
-    """Charges once for each idempotency key, when the call comes. Answers after ``call_s``, as long as it has ``answers`` left.
-    It works only within ``serve``."""
+    """Charges once for each idempotency key, when the call comes. Answers when the caller sends "!" to say that the call has
+    lasted long enough, as long as it has ``answers`` left. It works only within ``serve``."""
 
-    def __init__(self, call_s: float) -> None:
+    def __init__(self) -> None:
         self.answers: float = 0
         self.charges: dict[str, tuple[int, int, int]] = {}
         """Account, number and receipt by key, in the order of their first calls."""
         self.calls: list[tuple[int, int]] = []
-        self.waiting: dict[socket.socket, tuple[float, int]] = {}
-        """The calls whose caller lives and has no answer, each with the time of its answer and its receipt."""
-        self._call_s = call_s
+        self.waiting: dict[socket.socket, int] = {}
+        """The calls whose caller lives and has no answer, each with its receipt."""
+        self._due: set[socket.socket] = set()
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=4096)
         self.port = self._listener.getsockname()[1]
         self._selector = selectors.DefaultSelector()
@@ -85,8 +86,8 @@ class Gateway:
                     self._selector.register(self._listener.accept()[0], selectors.EVENT_READ)
                 else:
                     self._read(one.fileobj)
-        for caller, (due_s, receipt) in list(self.waiting.items()):
-            if self.answers > 0 and due_s <= time.monotonic():
+        for caller, receipt in list(self.waiting.items()):
+            if self.answers > 0 and caller in self._due:
                 self.answers -= 1
                 caller.sendall(b"%d\n" % receipt)
                 self._hang_up(caller)
@@ -95,14 +96,19 @@ class Gateway:
         if not (line := caller.recv(1000)):
             self._hang_up(caller)
             return
-        key, *order = line.decode().split()
+        if line.endswith(b"!"):
+            self._due.add(caller)
+        if line == b"!":
+            return
+        key, *order = line.removesuffix(b"!").decode().split()
         account, number = map(int, order)
         self.calls.append((account, number))
         *_, receipt = self.charges.setdefault(key, (account, number, len(self.charges)))
-        self.waiting[caller] = time.monotonic() + self._call_s, receipt
+        self.waiting[caller] = receipt
 
     def _hang_up(self, caller: socket.socket) -> None:
         self.waiting.pop(caller, None)
+        self._due.discard(caller)
         self._selector.unregister(caller)
         caller.close()
 
@@ -116,12 +122,12 @@ class Shop:
     """``bothends work`` with a backlog. Whenever the test waits, it counts the worker's connections and threads."""
 
     def __init__(self, stack: ExitStack, folder: Path, url: str, calls: int, call_s: float) -> None:
-        self.gateway = stack.enter_context(closing(Gateway(call_s)))
+        self.gateway = stack.enter_context(closing(Gateway()))
         self.connections = self.threads = 0
         """The most so far."""
         self._killed: list[int] = []
         """The sessions of killed workers, which the server may list for a moment longer."""
-        (folder / "shop.py").write_text(APP.format(calls=calls, port=self.gateway.port))
+        (folder / "shop.py").write_text(APP.format(calls=calls, call_s=call_s, port=self.gateway.port))
         (folder / "bothends.toml").write_text(f'app = "shop"\ndatabase_url = "{url}"\nbroker_url = "{url}"\n')
         apply(open_store(url))
         assert Running(folder, "topics", "create").process.wait(HANG_S) == 0

@@ -20,7 +20,7 @@ from bothends.errors import EffectNotAllowed
 from bothends.handling.running.django_writes import JUDGE, is_write
 from bothends.handling.running.orm import Orm
 from bothends.service import Consumer, name_of
-from bothends.stores.django_connections import dialect_of, forget_session, lent, typed
+from bothends.stores.django_connections import forget_session, lent, typed
 from bothends.stores.guard import Guard
 from bothends.telemetry import logs
 
@@ -235,7 +235,7 @@ class DjangoOrm(Orm):
     def _close_surplus(self) -> None:
         """With ``CONN_MAX_AGE`` each thread would keep the connection of its callbacks, beyond the budget of the process."""
         own = self._displaced or connections[self._alias]
-        if own.connection is None or own.in_atomic_block or dialect_of(own) == "sqlite":
+        if own.connection is None or own.in_atomic_block:
             self._stop_keeping()
         elif not self._keeps:
             self._keeps = _KEEPING.acquire(blocking=False)
