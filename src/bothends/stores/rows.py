@@ -109,6 +109,9 @@ class EffectRow(NamedTuple):
     """True if the call is in progress and its worker's lease has not ended."""
 
 
+_NAMED_BY_TEXT = msgspec.msgpack.Decoder(list[tuple[str, bytes]])
+
+
 def pack_headers(headers: Headers) -> bytes:
     """Packs headers as MessagePack ``[[name, bytes], ...]``. A name that is not UTF-8 is packed as its original bytes."""
     rows: list[tuple[str | bytes, bytes]] = []
@@ -123,5 +126,8 @@ def pack_headers(headers: Headers) -> bytes:
 
 def unpack_headers(packed: bytes) -> Sequence[tuple[str, bytes]]:
     """Reverses ``pack_headers``. Names that are not UTF-8 come back with ``surrogateescape``."""
-    rows = msgspec.msgpack.decode(packed, type=list[tuple[Any, bytes]])  # Any: text or raw bytes, as packed
+    try:
+        return _NAMED_BY_TEXT.decode(packed)
+    except msgspec.ValidationError:
+        rows = msgspec.msgpack.decode(packed, type=list[tuple[Any, bytes]])  # Any: text or raw bytes, as packed
     return [(n.decode("utf-8", "surrogateescape") if isinstance(n, bytes) else n, v) for n, v in rows]

@@ -521,8 +521,7 @@ class InFlight:
             del self._leases[lease.key]
 
     def _owns(self, work: Work) -> bool:
-        owned = self._owned
-        return self._acknowledged_first or all(owned.get(partition) == number for partition, number in work.assignments)
+        return self._acknowledged_first or self._owned.items() >= work.assignments
 
     def _disown(self) -> None:
         """Lets go of partitions that were taken away. Their begun runs claim their messages, since a partition can return."""

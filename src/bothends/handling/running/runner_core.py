@@ -127,7 +127,10 @@ class RunnerCore(LinkOwner[K]):
             error = closing if error is None else error
 
         if command.enter is None:
-            return (yield from self._result(link, scope, error))
+            if guard.altered or guard.is_forgotten():
+                return (yield from self._result(link, scope, error))
+            guard.put_back()
+            return _facts(link, _failure(error, guard), begun=True)  # the same, without a generator for each message
         assert isinstance(scope, EffectsScope)
         if self.link is not None:
             facts = yield from self._result(self.link, scope, error)
