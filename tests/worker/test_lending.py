@@ -123,9 +123,12 @@ def handled(desk: Desk) -> int:
 
 def test_many_consumers_share_eight_connections(process: Process, waits: Waits) -> None:
     desks = [process.consumer(waits.handle) for _ in range(5)]
-    for desk in desks:
+    for desk in desks[:2]:
         process.send(desk, 6)
-    until(lambda: len(waits.pids) == 8 and all(map(process.is_waiting, desks[2:])))
+    until(lambda: len(waits.pids) == 8)  # else any consumer may get all that it asks for, and not wait
+    for desk in desks[2:]:
+        process.send(desk, 6)
+    until(lambda: all(map(process.is_waiting, desks[2:])))
     waits.gate.set()
     until(lambda: sum(map(handled, desks)) == 30)
     assert (len(waits.pids), len(set(waits.pids))) == (30, 8)
