@@ -6,6 +6,7 @@ import asyncio
 import threading
 import uuid
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from typing import Any
@@ -548,6 +549,47 @@ def test_after_a_failover_results_are_stored_and_no_call_begins(process: Process
         gate.set()
         until(partial(ended.count, id))
     assert (desk.rows("name, state", "effects"), calls) == ([("pay", "completed")], [])
+
+
+@pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
+def test_after_a_failover_no_call_begins_beside_one_that_runs(process: Process, is_async: bool) -> None:
+    """The refusal waits for the running call: the end of the handler would leave its outcome unknown."""
+    paying, void, paid, calls, ended = threading.Event(), process.gate(), process.gate(), list[str](), list[object]()
+
+    def pay(_: str) -> None:
+        paying.set()
+        assert paid.wait(HANG_S)
+
+    def plain(event: Any, ctx: Any) -> None:
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(ctx.once, "pay", pay, result=type(None))
+            assert void.wait(HANG_S)
+            try:
+                ctx.once("ship", calls.append, result=type(None))
+            finally:
+                ended.append(paid.is_set())
+
+    async def coroutine(event: Any, ctx: Any) -> None:
+        async def ship() -> None:
+            assert await asyncio.to_thread(void.wait, HANG_S)
+            await ctx.once("ship", calls.append, result=type(None))
+
+        try:
+            await asyncio.gather(ctx.once("pay", partial(asyncio.to_thread, pay), result=type(None)), ship())
+        finally:
+            ended.append(paid.is_set())
+
+    process.send(desk := process.consumer(coroutine if is_async else plain, effects=True), 1)
+    assert paying.wait(HANG_S)
+    with process.workers[desk].monitor as in_flight:
+        [work] = in_flight.unsettled()
+        work.void = "a failover"
+        in_flight.expire()
+    void.set()
+    until(lambda: calls or ("ship", "not_sent") in desk.rows("name, state", "effects"))
+    paid.set()
+    until(lambda: ended and ("pay", "completed") in desk.rows("name, state", "effects"))
+    assert (calls, ended, desk.rows("id", "parked"), desk.rows("reason", "dead_letters")) == ([], [True], [], [])
 
 
 @pytest.fixture

@@ -153,6 +153,10 @@ class ThreadPermit(Permit):
         with self._monitor as in_flight:
             return in_flight.refusal(self.work)
 
+    def void(self) -> str | None:
+        with self._monitor:
+            return self.work.void
+
     def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
         self._note_call(self.work, effect, True)
         ending = ExitStack()

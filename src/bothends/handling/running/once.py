@@ -8,6 +8,7 @@ do. ``core/effecting.py`` makes that decision.
 from __future__ import annotations
 
 import inspect
+import math
 import shlex
 import uuid
 from collections.abc import Callable, Generator
@@ -19,14 +20,14 @@ from typing import Any, Literal
 from bothends.codecs.json import Codec, codec_for
 from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.core.effecting import EffectMove, EffectState, next_move
-from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, NotSent, Permanent, Undecodable
+from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, NotSent, Permanent, StoreUnavailable, Undecodable
 from bothends.events import NotDone
 from bothends.handling.transactions.commands import Pause
 from bothends.stores.contract import EffectSteps
 from bothends.stores.rows import EffectKey, EffectRow
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["KEY_MAX", "NAME_MAX", "RESULT_MAX", "Effects", "effect_key"]
+__all__ = ["KEY_MAX", "NAME_MAX", "RESULT_MAX", "Effects", "RunIsVoid", "effect_key"]
 
 NAME_MAX = 100
 KEY_MAX = 255
@@ -39,6 +40,10 @@ _QUOTED_MAX = 300
 _SPACE = uuid.UUID("5f0c9d4e-6c2b-5d0e-9d52-3c8a1c1f7b11")
 
 IfUnknown = Literal["hold", "repeat"] | Callable[[str], Any]
+
+
+class RunIsVoid(StoreUnavailable):
+    """The run is out of date, so it begins no call."""
 
 
 def effect_key(consumer: str, source: str, id: str, name: str) -> str:
@@ -72,9 +77,14 @@ class Effects:
     """Redacts the text of an error."""
     calling: Callable[[EffectKey], AbstractContextManager[object]] = nullcontext
     """Surrounds each call until its outcome is stored, which may wait for a connection. Its lease must be renewed meanwhile."""
+    void: Callable[[], str | None] = lambda: None
+    """Returns why the run is out of date, if it is. Its next call could then come before those of earlier messages."""
+    timeout_s: float = 0.0
+    """Most seconds for which a void run waits for its other calls."""
     unknown: dict[str, OutcomeUnknown] = field(default_factory=dict)
     """The calls with ``if_unknown="hold"`` that this run has begun, and whose outcome is not known, by name."""
     _used: set[str] = field(default_factory=set)
+    _running: set[str] = field(default_factory=set)
 
     def once(
         self,
@@ -86,7 +96,7 @@ class Effects:
         if_unknown: IfUnknown,
     ) -> _Script:
         """Makes the call, or returns its stored result. The connection must be in no transaction. Raises what ``call`` raises,
-        EffectNotAllowed, and OutcomeUnknown (``if_unknown="hold"``)."""
+        EffectNotAllowed, RunIsVoid, and OutcomeUnknown (``if_unknown="hold"``)."""
         self._check(name, key)
         _check_call(name, call)
         codec: Codec = codec_for(result)  # type: ignore[arg-type]
@@ -98,15 +108,31 @@ class Effects:
             if not isinstance(stored, int):
                 return _decoded(codec, stored, name)
             run = stored
+        if (why := self.void()) is not None:
+            yield from self._refuse(effect, run, why)
         if if_unknown == "hold":
             self.unknown[name] = _unknown(name, wanted_key)
-        with self.calling(effect):
-            made: bytes = yield from self._call(effect, wanted_key, call, codec, run)
+        self._running.add(name)
+        try:
+            with self.calling(effect):
+                made: bytes = yield from self._call(effect, wanted_key, call, codec, run)
+        finally:
+            self._running.discard(name)
         self.unknown.pop(name, None)
         return _decoded(codec, made, name)
 
     def _start(self, effect: EffectKey, key: str) -> Steps[int | None]:
         return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s)
+
+    def _refuse(self, effect: EffectKey, run: int, why: str) -> _Script:
+        """Raises RunIsVoid, but only after the run's other calls: the end of the handler would leave their outcome unknown."""
+        with self.calling(effect):
+            yield from self._end(effect, run, EffectState.NOT_SENT, why)
+        for _ in range(math.ceil(self.timeout_s / _WAIT_S)):
+            if not self._running:
+                break
+            yield Pause(_WAIT_S)
+        raise RunIsVoid(why)
 
     def _take_over(self, effect: EffectKey, key: str, if_unknown: IfUnknown, codec: Codec) -> Generator[Any, Any, int | bytes]:
         """Returns the stored result of a known effect, or the number of this run if it may make the call now."""

@@ -51,6 +51,10 @@ class Permit:
         """Returns False if the work must be given back, as when the time to stop is over."""
         return True
 
+    def void(self) -> str | None:
+        """Returns why the work is out of date, as after a failover, or None. No call of ``ctx.once`` may begin then."""
+        return None
+
     def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
         """Surrounds a call of ``ctx.once``, whose lease must be renewed meanwhile. It must pass the call's error on as it is;
         ``contextmanager`` assigns to the error, which a frozen dataclass refuses."""

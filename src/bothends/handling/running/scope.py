@@ -17,7 +17,7 @@ from bothends.contexts import RUNNING, Causes, not_allowed, second_reply
 from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.handling.running.links import Link
-from bothends.handling.running.once import Effects
+from bothends.handling.running.once import Effects, RunIsVoid
 from bothends.handling.running.permit import Permit
 from bothends.handling.running.tracing import traced_once
 from bothends.handling.transactions.commands import Pause, Superseded
@@ -201,6 +201,8 @@ class EffectsScope(HandlerScope):
             lease_s=config.lease_s,
             hide=delivery.hide,
             calling=runner.permit.calling,
+            void=runner.permit.void,
+            timeout_s=config.consumer.timeout_s,
         )
         delivery.unknown = self._effects.unknown
 
@@ -255,7 +257,7 @@ class EffectsScope(HandlerScope):
     def _once(self, name: str, call: Any, **options: Any) -> Any:
         try:
             return (yield from self._effects.once(name, call, **options))
-        except OutcomeUnknown as error:
+        except (OutcomeUnknown, RunIsVoid) as error:
             self.failed = error
             raise
 
