@@ -11,6 +11,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from typing import Any
 
+import psycopg
 import pytest
 from sqlalchemy import text
 from sqlalchemy.ext.asyncio import async_sessionmaker
@@ -22,6 +23,7 @@ from bothends.core import lending
 from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.stores import Store, open_store, warnings
 from bothends.stores.postgresql.connection import PostgresqlAsyncConnection
+from bothends.stores.steps import Sql
 from bothends.worker import Worker, connection_waits, handler_thread
 from bothends.worker.host import Host
 from tests.waiting import HANG_S, until
@@ -590,6 +592,42 @@ def test_after_a_failover_no_call_begins_beside_one_that_runs(process: Process, 
     paid.set()
     until(lambda: ended and ("pay", "completed") in desk.rows("name, state", "effects"))
     assert (calls, ended, desk.rows("id", "parked"), desk.rows("reason", "dead_letters")) == ([], [True], [], [])
+
+
+def three_beats(desk: Desk) -> None:
+    beats = f"select name, beat from {desk.table('sessions')}"
+    before = dict(desk.sql(beats))
+    [own] = [name for name in before if name.startswith(f"{backends(desk)[0]}@")]
+    until(lambda: dict(desk.sql(beats))[own] >= before[own] + 3)
+
+
+def test_a_call_keeps_its_lease_while_the_pulses_connection_is_silent(
+    process: Process, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calling, gate, silent = threading.Event(), process.gate(), [Sql("select pg_advisory_xact_lock(52001)")]
+    desk = paying(process, lambda: (calling.set(), gate.wait(HANG_S))[0])
+    process.stack.callback(gate.set)  # before the worker stops
+    heartbeats = process.store.sessions.heartbeats
+
+    def once_silent() -> Any:
+        if silent:
+            yield silent.pop()
+        return (yield from heartbeats())
+
+    assert calling.wait(HANG_S)
+    with psycopg.connect(process.store.url) as other:
+        other.execute("select pg_advisory_xact_lock(52001)")
+        monkeypatch.setattr(process.store.sessions, "heartbeats", once_silent)
+        until(lambda: not silent)
+        before = desk.rows("lease_until", "effects")
+        three_beats(desk)
+        assert desk.rows("lease_until", "effects") > before
+        other.execute(f"lock table {desk.table('effects')}")
+        three_beats(desk)
+        assert not desk.sql(
+            "select 1 from pg_locks l where not granted and relation = cast(:effects as regclass) offset 1",
+            effects=desk.table("effects"),
+        ), "statements that wait for the table do not pile up"
 
 
 @pytest.fixture

@@ -1,7 +1,7 @@
 """Keeps the sessions and leases of a process's workers alive, on a thread that does nothing else.
 
 None of its statements waits for a locked row. While one waits all the same, for a locked table or on a connection that has
-fallen silent, the same thread renews the sessions on another connection.
+fallen silent, the same thread renews the sessions and leases on another connection.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from bothends.core.liveness import SessionWatch
 from bothends.stores.connection import Connection
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import EffectKey
-from bothends.stores.steps import Result, Sql, drive, run
+from bothends.stores.steps import Result, Sql, Steps, drive, run
 from bothends.telemetry import logs
 from bothends.worker.host_connections import ANSWER_S, Rank
 from bothends.worker.host_state import HostState
@@ -51,7 +51,8 @@ class Pulse:
                     self._tick()
                     if time.monotonic() >= self._beat_at_s:
                         self._beat(self._connection)
-                        self._renew_leases()
+                        for steps in self._renewals():
+                            run(steps, self._connection)
                         self.error = None
                 except Exception as error:
                     self._connection.rollback()
@@ -81,8 +82,10 @@ class Pulse:
         if drive(self._store.sessions.end_frozen(self._watch, time.monotonic), execute):
             _log.warning("frozen_worker_ended", effect="its transaction was rolled back")
 
-    def _renew_leases(self) -> None:
-        """Services may differ in ``lease_s``, and others believe no lease that is longer than the service's."""
+    def _renewals(self) -> list[Steps[None]]:
+        """Returns the steps that renew the leases.
+
+        Services may differ in ``lease_s``, and others believe no lease that is longer than the service's."""
         keys: dict[float, dict[int, list[Lease]]] = defaultdict(lambda: defaultdict(list))
         calls: dict[tuple[str, float], list[EffectKey]] = defaultdict(list)
         for worker in self._workers():
@@ -93,10 +96,19 @@ class Pulse:
                 keys[config.lease_s][config.number] += duties.leases
             if duties.effects:
                 calls[config.worker, config.lease_s] += duties.effects
-        for (name, lease_s), effects in calls.items():
-            run(self._store.hosts.renew_calls(effects, worker=name, lease_s=lease_s), self._connection)
-        for lease_s, leases in keys.items():
-            run(self._store.hosts.renew_keys(leases, lease_s=lease_s), self._connection)
+        hosts = self._store.hosts
+        return [
+            *(hosts.renew_calls(effects, worker=name, lease_s=lease_s) for (name, lease_s), effects in calls.items()),
+            *(hosts.renew_keys(leases, lease_s=lease_s) for lease_s, leases in keys.items()),
+        ]
+
+    def _renew_on_spare(self) -> None:
+        """Gives way to a lock: the first connection may be waiting for the same one, and the next beat must not."""
+        if self._store.dialect.has_server and (renewals := self._renewals()):
+            self._spare.begin()
+            for steps in (self._store.admin.give_way(self._every_s / 4, self._every_s), *renewals):
+                run(steps, self._spare)
+            self._spare.commit()
 
     def _may_wait(self, most_s: float, waited_s: float) -> bool:
         return waited_s < most_s and not self._ended.is_set()
@@ -106,6 +118,7 @@ class Pulse:
         if time.monotonic() >= self._beat_at_s + self._every_s / 2:
             try:
                 self._beat(self._spare)
+                self._renew_on_spare()
             except Exception as error:  # if it is an outage, the waiting statement reports it
                 _log.debug("heartbeat_missed", error=error)
                 self._spare.rollback()
