@@ -105,7 +105,7 @@ ELSEWHERE = {
     "HostSteps": {"look", "report", "renew_keys", "renew_calls", "checked", "with_open_manifests", "receive_heartbeats"},
     "InboxSteps": {"settings_back"},  # tests/worker: each database has its own settings
     "RelaySteps": {"log"},  # tests/relay: PostgreSQL's log
-    # tests/brokers: groups and topics in a database; tests/relay; tests/cli; tests/worker: each driver has its own guard and limits
+    # tests/brokers: groups and topics in a database; tests/relay; tests/cli; tests/worker: each has its own guard and limits
     "Store": {"connect_groups", "log_tables", "replicate", "risks", "guard_class", "connection_limit"},
 }
 
