@@ -53,16 +53,6 @@ def block(desk: Desk, key: bytes, state: str, due_s: float) -> None:
     )
 
 
-def test_a_look_tells_of_the_next_retry_that_is_not_held(desk: Desk) -> None:
-    number = desk.config.number
-    assert desk.run(desk.store.hosts.look([number, -1])).news.keys() == {number}
-    block(desk, b"a", "held", -9_000.0)
-    assert desk.run(desk.store.hosts.look([number])).news[number].due_s is None
-    block(desk, b"b", "retrying", 9_000.0)
-    block(desk, b"c", "retrying", 5_000.0)
-    assert 4_000 < desk.run(desk.store.hosts.look([number])).news[number].due_s <= 5_001
-
-
 def test_only_leases_that_are_still_the_same_are_renewed(desk: Desk, hosts: HostSteps) -> None:
     for key in (b"mine", b"taken", b"other"):
         block(desk, key, "retrying", 0.0)

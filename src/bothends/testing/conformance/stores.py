@@ -22,6 +22,7 @@ from bothends.testing.conformance.bench import Work, concerns
 from bothends.testing.conformance.causes import CauseConformance
 from bothends.testing.conformance.effects import EffectConformance
 from bothends.testing.conformance.held import HeldConformance
+from bothends.testing.conformance.hosts import HostConformance
 from bothends.testing.conformance.inboxes import InboxConformance
 from bothends.testing.conformance.markers import MarkerConformance
 from bothends.testing.conformance.operators import OperatorConformance, PurgeConformance
@@ -46,6 +47,7 @@ class StoreConformance(
     PurgeConformance,
     SequenceConformance,
     CauseConformance,
+    HostConformance,
 ):
     """The tests that every store must pass. The docstring of a test says what its failure means for users."""
 

@@ -1,0 +1,61 @@
+"""Tests of the steps that serve all consumers of a process at once. Part of ``StoreConformance``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from bothends.stores.common.hosts import News
+from bothends.stores.rows import EffectKey
+from bothends.testing.conformance.bench import LEASE_S, OTHER, Bench, Work, message
+from bothends.testing.conformance.members import until
+
+__all__ = ["HostConformance"]
+
+
+def _news(work: Work, consumer: int) -> News:
+    found = work.do(work.store.hosts.look([consumer, -1])).news
+    assert found.keys() == {consumer}
+    return found[consumer]
+
+
+class HostConformance(Bench):
+    """Tests of ``Store.hosts`` and ``Store.connection_limit``, whose defaults fit most databases."""
+
+    def test_a_look_tells_of_the_next_retry_that_is_not_held(self, work: Work, consumer: int) -> None:
+        """Fails: an idle worker sleeps through a retry, or never rests while a key is held."""
+        idle = _news(work, consumer)
+        assert (idle.paused, idle.has_parked, idle.due_s) == (False, False, None)
+        self.park(work, consumer, message("m1"), state="held")
+        held = _news(work, consumer)
+        assert (held.has_parked, held.due_s) == (True, None)
+        self.park(work, consumer, message("m2", queue=OTHER), delay_s=2 * LEASE_S)
+        assert LEASE_S < (_news(work, consumer).due_s or 0.0) < 3 * LEASE_S
+
+    def test_only_leases_that_are_still_the_same_are_renewed(
+        self, work: Work, workers: Callable[[], Work], consumer: int
+    ) -> None:
+        """Fails: a slow retry runs in two workers at once, or a worker keeps a key that it has lost."""
+        self.park(work, consumer, message("m1"), message("m2", queue=OTHER))
+        kept, lost = self.lease(work, consumer)
+        self.forward(work, LEASE_S * 0.6)
+        work.do(work.store.hosts.renew_keys({consumer: [kept, lost._replace(epoch=lost.epoch - 1)]}, lease_s=LEASE_S))
+        self.forward(work, LEASE_S * 0.6)
+        assert [lease.key for lease in self.lease(workers(), consumer, "d2")] == [lost.key]
+
+    def test_only_the_named_calls_of_the_worker_are_renewed(self, work: Work, consumer: int) -> None:
+        """Fails: a slow call is repeated while it runs, or the call of a dead worker is waited for without end."""
+        effects = work.store.effects
+        calls = own, unnamed, foreign = [EffectKey(consumer, "shop", f'm"{number}', "charge") for number in range(3)]
+
+        def leased() -> list[EffectKey]:
+            return [one for one in calls if (row := work.do(effects.read(one, worker="w3", lease_s=LEASE_S))) and row.leased]
+
+        for call, worker in ((own, "w1"), (unnamed, "w1"), (foreign, "w2")):
+            work.do(effects.start(call, key="k1", worker=worker, lease_s=0.01))
+        until(lambda: not leased(), "the leases are over")
+        work.do(work.store.hosts.renew_calls([own, foreign], worker="w1", lease_s=LEASE_S))
+        assert leased() == [own]
+
+    def test_the_limit_allows_the_connections_that_are_open(self, work: Work, workers: Callable[[], Work]) -> None:
+        """Fails: a worker runs one handler at a time, since it believes that the database allows no more connections."""
+        assert workers().do(work.store.connection_limit()).least >= 2
