@@ -1,7 +1,7 @@
 """An application in which one handler holds the interpreter's lock while others wait. ``HOLDING`` is a ``Holding`` as JSON.
 
 A message's id says what its handler does: ``holds`` waits for the file ``go`` and then holds the lock; ``retried`` fails once;
-all but ``holds`` and ``quick`` wait until the lock was held.
+all but ``holds`` and ``quick`` wait for the file ``others_wait_for``.
 """
 
 import asyncio
@@ -26,6 +26,8 @@ class Holding(NamedTuple):
     others_timeout_s: float = 3600.0
     once: bool = False
     """Whether a second run holds nothing."""
+    others_wait_for: str = "held"
+    """A file. The holder makes ``held`` when it has let the lock go."""
 
 
 @event("task.given", key="id")
@@ -45,7 +47,7 @@ def note(consumer: str, what: str) -> None:
 
 
 def must_wait(task: Task) -> bool:
-    return not task.id.startswith("quick") and not Path("go" if task.id == "holds" else "held").exists()
+    return not task.id.startswith("quick") and not Path("go" if task.id == "holds" else given.others_wait_for).exists()
 
 
 def begin(consumer: str, task: Task, ctx: Any) -> None:
@@ -81,7 +83,6 @@ def calling(task: Task, ctx: Any) -> None:
     def call(key: str) -> str:
         while must_wait(task):
             time.sleep(0.01)
-        time.sleep(0.5)  # so that a timeout which is due comes first
         return key
 
     begin("calling", task, ctx)
@@ -93,7 +94,6 @@ async def awaiting(task: Task, ctx: Any) -> None:
     async def call(key: str) -> str:
         while must_wait(task):  # noqa: ASYNC110
             await asyncio.sleep(0.01)
-        await asyncio.sleep(0.5)
         return key
 
     begin("awaiting", task, ctx)

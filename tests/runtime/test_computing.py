@@ -126,11 +126,15 @@ def test_messages_that_have_not_begun_move_to_another_worker(shop: Shop) -> None
 
 
 def test_the_timeouts_of_its_neighbours_stand_still(shop: Shop) -> None:
-    shop.start("run", Holding(12, timeout_s=3600.0, others_timeout_s=10.0))
+    shop.start("run", Holding(12, timeout_s=3600.0, others_timeout_s=10.0, others_wait_for="looked"))
     messages = [("plain", "holds"), ("calling", "waits"), ("awaiting", "waits")]
     shop.begin(*messages)
     shop.hold()
-    assert shop.effects(3) == sorted((*message, 1) for message in messages)
+    shop.until((shop.folder / "held").exists)
+    messages += [("calling", "quick"), ("awaiting", "quick")]
+    shop.begin(*messages[-2:])  # a worker looks at its deadlines before it takes more
+    (shop.folder / "looked").touch()
+    assert shop.effects(5) == sorted((*message, 1) for message in messages)
     assert (shop.runs(), shop.said(*TROUBLES)) == (Counter(messages), [])
 
 
