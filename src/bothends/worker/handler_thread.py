@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from abc import ABC, abstractmethod
 
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.commands import Abandoned, Commands
@@ -22,7 +23,7 @@ IDLE_S = 30.0
 _log = logs.get("worker")
 
 
-class CrewThread:
+class CrewThread(ABC):
     """A thread that asks ``InFlight`` for work whenever it is woken. With ``connects`` it first opens a connection. Its private
     fields belong to the thread alone."""
 
@@ -57,8 +58,8 @@ class CrewThread:
         except BaseException as error:
             self.error = error
 
-    def _work(self) -> None:
-        raise NotImplementedError
+    @abstractmethod
+    def _work(self) -> None: ...
 
 
 class HandlerThread(CrewThread):

@@ -557,7 +557,7 @@ class InFlight:
         if self._has_waiting() and self._first_free() is not None:
             self.news = True
 
-    # The maintenance thread
+    # The host's threads: pulse and chores
 
     def unchecked(self) -> int | None:
         """Returns the assignment whose messages wait for ``checked``, or None."""

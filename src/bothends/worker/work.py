@@ -81,7 +81,7 @@ class TimedOut(NamedTuple):
 
 
 class Duties(NamedTuple):
-    """What the maintenance thread must keep alive or report, as of one moment."""
+    """What the host's threads must keep alive or report, as of one moment."""
 
     sessions: tuple[Session, ...]
     leases: tuple[Lease, ...]
