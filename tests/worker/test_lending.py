@@ -20,7 +20,7 @@ from sqlalchemy.orm import sessionmaker
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
 from bothends.core import lending
-from bothends.errors import EffectNotAllowed, StoreUnavailable
+from bothends.errors import EffectNotAllowed, RetryAfter, StoreUnavailable
 from bothends.stores import Store, open_store, warnings
 from bothends.stores.postgresql.connection import PostgresqlAsyncConnection
 from bothends.stores.steps import Sql
@@ -628,6 +628,29 @@ def test_a_call_keeps_its_lease_while_the_pulses_connection_is_silent(
             "select 1 from pg_locks l where not granted and relation = cast(:effects as regclass) offset 1",
             effects=desk.table("effects"),
         ), "statements that wait for the table do not pile up"
+
+
+@pytest.mark.parametrize(("locked", "other"), [("blocked_keys", "effects"), ("effects", "blocked_keys")])
+def test_a_locked_table_ends_no_lease_in_another(process: Process, locked: str, other: str) -> None:
+    calling, gate = threading.Event(), process.gate()
+
+    def handler(event: Any, ctx: Any) -> None:
+        if ctx.attempt == 1:
+            raise RetryAfter(0.01)
+        ctx.once("pay", lambda key: (calling.set(), gate.wait(HANG_S))[0], result=type(None))
+
+    process.send(desk := process.consumer(handler, effects=True), 1)
+    process.stack.callback(gate.set)  # before the worker stops
+    assert calling.wait(HANG_S)
+    with psycopg.connect(process.store.url) as locker:
+        locker.execute(f"lock table {desk.table(locked)}")
+        waiting = (
+            "select 1 from pg_stat_activity where datname = current_database() and wait_event = 'relation' and query like :q"
+        )
+        until(lambda: desk.sql(waiting, q=f"%update %.{locked} set lease_until%ctid%"))
+        before = desk.rows("lease_until", other)
+        three_beats(desk)
+        assert desk.rows("lease_until", other) > before
 
 
 @pytest.fixture

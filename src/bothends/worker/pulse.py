@@ -16,6 +16,7 @@ from functools import partial
 
 from bothends.core.liveness import SessionWatch
 from bothends.stores.connection import Connection
+from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Result, Sql, Steps, drive, run
@@ -103,12 +104,19 @@ class Pulse:
         ]
 
     def _renew_on_spare(self) -> None:
-        """Gives way to a lock: the first connection may be waiting for the same one, and the next beat must not."""
-        if self._store.dialect.has_server and (renewals := self._renewals()):
-            self._spare.begin()
-            for steps in (self._store.admin.give_way(self._every_s / 4, self._every_s), *renewals):
+        """Gives way to a lock: the first connection may be waiting for the same one, and the next beat must not. Each
+        renewal has its own transaction, so that a locked table costs only the leases in it."""
+        for steps in self._renewals() if self._store.dialect.has_server else ():
+            try:
+                self._spare.begin()
+                run(self._store.admin.give_way(self._every_s / 4, self._every_s), self._spare)
                 run(steps, self._spare)
-            self._spare.commit()
+                self._spare.commit()
+            except Exception as error:
+                if fault_of(error) is not StoreFault.CONTENTION:
+                    raise
+                _log.debug("heartbeat_missed", error=error)
+                self._spare.rollback()
 
     def _may_wait(self, most_s: float, waited_s: float) -> bool:
         return waited_s < most_s and not self._ended.is_set()
