@@ -16,7 +16,7 @@ from bothends import NOT_DONE, Permanent
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.effecting import EffectMove, EffectState, next_move
 from bothends.errors import EffectNotAllowed, NotSent
-from bothends.handling.running.once import Effects, effect_key
+from bothends.handling.running.once import Effects, RunIsVoid, effect_key
 from bothends.handling.transactions.commands import Pause
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
@@ -207,6 +207,20 @@ def test_unknown_is_repeated_with_the_same_key(store: Store, connection: Connect
     once(effects(store, message), connection, gateway, "repeat")
     assert gateway.calls == 3
     assert len(gateway.charged) == 1
+
+
+def test_a_call_that_is_not_repeated_after_all_stays_unknown(store: Store, connection: Connection, message: str) -> None:
+    """As not sent it would be purged, and a release with ``if_unknown="hold"`` would make it again."""
+    gateway = Gateway()
+    gateway.after = [TimeoutError()]
+    with pytest.raises(TimeoutError):
+        once(effects(store, message), connection, gateway, "repeat")
+    steps = effects(store, message).once("charge", gateway, result=Receipt, key=None, if_unknown="repeat", refusal=RunIsVoid)
+    with pytest.raises(RunIsVoid):
+        run(steps, Steps(connection))
+    with pytest.raises(OutcomeUnknown):
+        once(effects(store, message), connection, gateway)
+    assert gateway.calls == 1
 
 
 @pytest.mark.parametrize("happened", [True, False])

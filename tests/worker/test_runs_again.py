@@ -10,9 +10,10 @@ from typing import Any
 
 import pytest
 
-from bothends import event
+from bothends import NOT_DONE, event
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.transactions.batch import Batch
+from bothends.stores.rows import EffectKey
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.test_sessions import deliver_async
 
@@ -117,6 +118,31 @@ async def test_a_task_that_a_failed_gather_leaves_behind_has_no_effect(desk: Des
     [ended] = await asyncio.gather(*tasks, return_exceptions=True)
     await runner.close()
     assert desk.effects() == calls == []
+    assert "after the handler has returned" in str(ended)
+
+
+async def test_a_call_that_has_not_begun_when_its_handler_ends_is_not_made(desk: Desk) -> None:
+    """It would come after its message is dead, and after the calls of later messages of its key."""
+    asks, go, tasks, calls = asyncio.Event(), asyncio.Event(), list[Any](), list[str]()
+
+    async def find(key: str) -> Any:
+        asks.set()
+        await go.wait()
+        return NOT_DONE
+
+    async def handler(placed: Placed, ctx: Any) -> None:
+        tasks.append(asyncio.ensure_future(ctx.once("pay", calls.append, result=type(None), key="k", if_unknown=find)))
+        await asks.wait()
+        raise ValueError
+
+    runner = AsyncRunner(desk.declare(handler, effects=True).config)
+    [delivery] = desk.read(desk.record("1"))
+    desk.run(desk.store.effects.start(EffectKey(desk.config.number, *delivery.name, "pay"), key="k", worker="dead", lease_s=0))
+    await runner.drive(Batch(desk.config, [delivery]).commands())
+    go.set()
+    [ended] = await asyncio.gather(*tasks, return_exceptions=True)
+    await runner.close()
+    assert (calls, desk.rows("state", "effects")) == ([], [("not_sent",)])
     assert "after the handler has returned" in str(ended)
 
 

@@ -77,10 +77,8 @@ class Effects:
     """Redacts the text of an error."""
     calling: Callable[[EffectKey], AbstractContextManager[object]] = nullcontext
     """Surrounds each call until its outcome is stored, which may wait for a connection. Its lease must be renewed meanwhile."""
-    void: Callable[[], str | None] = lambda: None
-    """Returns why the run is out of date, if it is. Its next call could then come before those of earlier messages."""
     timeout_s: float = 0.0
-    """Most seconds for which a void run waits for its other calls."""
+    """Most seconds for which a refused call waits for the other calls of its run."""
     unknown: dict[str, OutcomeUnknown] = field(default_factory=dict)
     """The calls with ``if_unknown="hold"`` that this run has begun, and whose outcome is not known, by name."""
     _used: set[str] = field(default_factory=set)
@@ -94,9 +92,11 @@ class Effects:
         result: type[Any],
         key: str | None,
         if_unknown: IfUnknown,
+        refusal: Callable[[], Exception | None] = lambda: None,
     ) -> _Script:
-        """Makes the call, or returns its stored result. The connection must be in no transaction. Raises what ``call`` raises,
-        EffectNotAllowed, RunIsVoid, and OutcomeUnknown (``if_unknown="hold"``)."""
+        """Makes the call, or returns its stored result. The connection must be in no transaction. ``refusal`` is asked just
+        before the call. Raises what it returns, what ``call`` raises, EffectNotAllowed, and OutcomeUnknown
+        (``if_unknown="hold"``)."""
         self._check(name, key)
         _check_call(name, call)
         codec: Codec = codec_for(result)  # type: ignore[arg-type]
@@ -108,8 +108,9 @@ class Effects:
             if not isinstance(stored, int):
                 return _decoded(codec, stored, name)
             run = stored
-        if (why := self.void()) is not None:
-            yield from self._refuse(effect, run, why)
+        if (refused := refusal()) is not None:
+            may_have_happened = run > 1 and if_unknown == "repeat"  # in an earlier run
+            yield from self._refuse(effect, run, EffectState.UNKNOWN if may_have_happened else EffectState.NOT_SENT, refused)
         if if_unknown == "hold":
             self.unknown[name] = _unknown(name, wanted_key)
         self._running.add(name)
@@ -124,15 +125,15 @@ class Effects:
     def _start(self, effect: EffectKey, key: str) -> Steps[int | None]:
         return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s)
 
-    def _refuse(self, effect: EffectKey, run: int, why: str) -> _Script:
-        """Raises RunIsVoid, but only after the run's other calls: the end of the handler would leave their outcome unknown."""
+    def _refuse(self, effect: EffectKey, run: int, state: EffectState, refused: Exception) -> _Script:
+        """Raises ``refused``, but only after the run's other calls: the handler's end would leave their outcome unknown."""
         with self.calling(effect):
-            yield from self._end(effect, run, EffectState.NOT_SENT, why)
+            yield from self._end(effect, run, state, str(refused))
         for _ in range(math.ceil(self.timeout_s / _WAIT_S)):
             if not self._running:
                 break
             yield Pause(_WAIT_S)
-        raise RunIsVoid(why)
+        raise refused
 
     def _take_over(self, effect: EffectKey, key: str, if_unknown: IfUnknown, codec: Codec) -> Generator[Any, Any, int | bytes]:
         """Returns the stored result of a known effect, or the number of this run if it may make the call now."""

@@ -73,12 +73,15 @@ class HandlerScope:
 
     def _only_within(self, what: str) -> None:
         if self.over:
-            raise too_late(
-                f"ctx.{what} after the handler has returned: its transaction is over, or another message's; wait in the "
-                f"handler for the tasks and threads that it starts",
-                consumer=self.runner.config.consumer.name,
-                id=self._delivery.name[1],
-            )
+            raise self._too_late(what)
+
+    def _too_late(self, what: str) -> EffectNotAllowed:
+        return too_late(
+            f"ctx.{what} after the handler has returned: its transaction is over, or another message's; wait in the "
+            f"handler for the tasks and threads that it starts",
+            consumer=self.runner.config.consumer.name,
+            id=self._delivery.name[1],
+        )
 
     def session(self) -> object:
         self._only_within("session")
@@ -201,7 +204,6 @@ class EffectsScope(HandlerScope):
             lease_s=config.lease_s,
             hide=delivery.hide,
             calling=runner.permit.calling,
-            void=runner.permit.void,
             timeout_s=config.consumer.timeout_s,
         )
         delivery.unknown = self._effects.unknown
@@ -256,10 +258,17 @@ class EffectsScope(HandlerScope):
 
     def _once(self, name: str, call: Any, **options: Any) -> Any:
         try:
-            return (yield from self._effects.once(name, call, **options))
+            return (yield from self._effects.once(name, call, refusal=partial(self._refusal, name), **options))
         except (OutcomeUnknown, RunIsVoid) as error:
             self.failed = error
             raise
+
+    def _refusal(self, name: str) -> Exception | None:
+        """Returns why a call must not begin: it could come after those of later messages, or before those of earlier ones."""
+        why = self.runner.permit.void()  # first, since it speaks of other work once the handler has returned
+        if self.over:
+            return self._too_late(f"once({name!r})")
+        return None if why is None else RunIsVoid(why)
 
     def _hold(self) -> Calls[Link[Connection | AsyncConnection]]:
         """Gets the connection for statements before ``begin``. ``runner.let_go`` must follow."""
