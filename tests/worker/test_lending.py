@@ -21,8 +21,10 @@ from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
 from bothends.core import lending
 from bothends.errors import EffectNotAllowed, RetryAfter, StoreUnavailable
+from bothends.handling.running.async_runner import AsyncRunner
 from bothends.stores import Store, open_store, warnings
 from bothends.stores.postgresql.connection import PostgresqlAsyncConnection
+from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Sql
 from bothends.worker import Worker, connection_waits, handler_thread
 from bothends.worker.host import Host
@@ -592,6 +594,46 @@ def test_after_a_failover_no_call_begins_beside_one_that_runs(process: Process, 
     paid.set()
     until(lambda: ended and ("pay", "completed") in desk.rows("name, state", "effects"))
     assert (calls, ended, desk.rows("id", "parked"), desk.rows("reason", "dead_letters")) == ([], [True], [], [])
+
+
+@pytest.mark.parametrize(
+    ("calls", "left_s", "least_s", "most_s"),
+    [(3, LEASE_S, 0.1, 0.1), (30, LEASE_S, 0.3, 0.3), (30, 0.2, 0.2, 0.2)],
+    ids=["a few", "many", "many, until the leases end"],
+)
+def test_calls_that_wait_for_leases_read_a_hundred_times_a_second_together(
+    process: Process, monkeypatch: pytest.MonkeyPatch, calls: int, left_s: float, least_s: float, most_s: float
+) -> None:
+    """Else those of a killed worker's messages take all connections. Each reading finds ``left_s`` left of its lease."""
+    pauses, all_wait, go, read = list[float](), asyncio.Event(), asyncio.Event(), process.store.effects.read
+
+    async def pause(_: object, seconds: float) -> None:
+        pauses.append(seconds)
+        if len(pauses) == calls:
+            all_wait.set()
+        await (all_wait if len(pauses) <= calls else go).wait()
+
+    def read_leased(effect: EffectKey, **options: Any) -> Any:
+        row = yield from read(effect, **options)
+        assert go.is_set() or 0 < row.left_s <= LEASE_S
+        return row._replace(leased=not go.is_set(), left_s=min(left_s, row.left_s))
+
+    async def handler(event: Any, ctx: Any) -> None:
+        await ctx.once("pay", lambda key: None, result=type(None), key="k", if_unknown="repeat")
+
+    monkeypatch.setattr(AsyncRunner, "pause", pause)
+    monkeypatch.setattr(process.store.effects, "read", read_leased)
+    desk = process.consumer(handler, effects=True, concurrency=calls)
+    process.stack.callback(process.loop.call_soon_threadsafe, go.set)  # before the worker stops
+    for id in range(calls):
+        effect = EffectKey(desk.config.number, "orders", str(id), "pay")
+        desk.run(desk.store.effects.start(effect, key="k", worker="dead", lease_s=LEASE_S))
+    process.send(desk, calls)
+    until(lambda: len(pauses) == 2 * calls)
+    assert least_s <= min(pauses[calls:]) <= max(pauses[calls:]) <= most_s
+    process.loop.call_soon_threadsafe(go.set)
+    until(lambda: handled(desk) == calls)
+    assert not process.workers[desk]._shared.config.waiting_calls
 
 
 def three_beats(desk: Desk) -> None:

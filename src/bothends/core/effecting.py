@@ -16,9 +16,12 @@ from __future__ import annotations
 import enum
 from typing import Literal
 
-__all__ = ["EffectMove", "EffectState", "IfUnknown", "next_move"]
+__all__ = ["EffectMove", "EffectState", "IfUnknown", "next_move", "pause_s"]
 
 IfUnknown = Literal["hold", "repeat", "find_out"]
+
+_PAUSE_MIN_S = 0.1
+_READS_PER_S = 100
 
 
 class EffectState(enum.Enum):
@@ -51,3 +54,9 @@ def next_move(state: EffectState, *, leased: bool, if_unknown: IfUnknown) -> Eff
     if state is EffectState.IN_PROGRESS and leased:
         return EffectMove.WAIT
     return _OPEN[if_unknown]
+
+
+def pause_s(waiting: int, left_s: float) -> float:
+    """Returns the seconds after a WAIT at which the state is read again. The ``waiting`` calls of a consumer share a hundred
+    reads a second, but each reads when its lease, which has ``left_s``, can have ended."""
+    return max(_PAUSE_MIN_S, min(waiting / _READS_PER_S, left_s))

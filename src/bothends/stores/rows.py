@@ -107,6 +107,8 @@ class EffectRow(NamedTuple):
     """Grows with every claim. A claim succeeds only if it has not changed since it was read."""
     leased: bool
     """True if the call is in progress and its worker's lease has not ended."""
+    left_s: float = 0.0
+    """Seconds until that lease ends, unless it is renewed."""
 
 
 _NAMED_BY_TEXT = msgspec.msgpack.Decoder(list[tuple[str, bytes]])

@@ -19,7 +19,7 @@ from typing import Any, Literal
 
 from bothends.codecs.json import Codec, codec_for
 from bothends.core.consuming import OutcomeUnknown, describe_error
-from bothends.core.effecting import EffectMove, EffectState, next_move
+from bothends.core.effecting import EffectMove, EffectState, next_move, pause_s
 from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, NotSent, Permanent, StoreUnavailable, Undecodable
 from bothends.events import NotDone
 from bothends.handling.transactions.commands import Pause
@@ -79,6 +79,8 @@ class Effects:
     """Surrounds each call until its outcome is stored, which may wait for a connection. Its lease must be renewed meanwhile."""
     timeout_s: float = 0.0
     """Most seconds for which a refused call waits for the other calls of its run."""
+    waiting: list[None] = field(default_factory=list)
+    """Counts the calls of all runs of the consumer that wait for another worker's lease."""
     unknown: dict[str, OutcomeUnknown] = field(default_factory=dict)
     """The calls with ``if_unknown="hold"`` that this run has begun, and whose outcome is not known, by name."""
     _used: set[str] = field(default_factory=set)
@@ -154,7 +156,7 @@ class Effects:
             if move is EffectMove.RETURN:
                 return _result_of(row, effect.name)
             if move is EffectMove.WAIT:
-                yield Pause(_WAIT_S)
+                yield from self._wait(effect, row)
                 continue
             claimed: int | None = yield from self.steps.claim(effect, worker=self.worker, lease_s=self.lease_s, runs=row.runs)
             if claimed is None:
@@ -168,6 +170,17 @@ class Effects:
             if found is NotDone.NOT_DONE:
                 return claimed
             return (yield from self._keep(effect, _encoded(codec, found, effect.name)))
+
+    def _wait(self, effect: EffectKey, leased: EffectRow) -> _Script:
+        """Waits until the other worker's call has ended, or its lease."""
+        row: EffectRow | None = leased
+        self.waiting.append(None)
+        try:
+            while row is not None and row.leased:
+                yield Pause(pause_s(len(self.waiting), row.left_s))
+                row = yield from self.steps.read(effect, worker=self.worker, lease_s=self.lease_s)
+        finally:
+            self.waiting.pop()
 
     def _keep(self, effect: EffectKey, result: bytes) -> Generator[Any, Any, bytes]:
         """Stores the result as completed. Returns the result that counts, which is the first one that was stored."""

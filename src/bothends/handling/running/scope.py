@@ -205,6 +205,7 @@ class EffectsScope(HandlerScope):
             hide=delivery.hide,
             calling=runner.permit.calling,
             timeout_s=config.consumer.timeout_s,
+            waiting=config.waiting_calls,
         )
         delivery.unknown = self._effects.unknown
 

@@ -43,6 +43,8 @@ class ConsumerConfig:
     """Returns the database's time (RFC 3339), as far as this process knows it."""
     random: Callable[[], float]
     suspects: CrashSuspects = field(default_factory=CrashSuspects)
+    waiting_calls: list[None] = field(default_factory=list)
+    """Counts the calls of ``ctx.once`` that wait for another worker's lease. A list, since several threads change it."""
     pace: Pace = field(default_factory=Pace)
     watch: Callable[[], Callable[[], Silence]] = lambda: lambda: Silence.NONE
     """Begins to watch this process and the database. Returns a function that tells which has stood still since then."""

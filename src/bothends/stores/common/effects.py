@@ -46,15 +46,16 @@ class EffectSteps:
         # later is no such sign, since on SQLite it may be renewed after this statement has read the clock.
         result = yield self._sql(
             "select state, key, result, error, runs, state = 'in_progress' and worker <> :worker and "
-            f"lease_until > {{leaseclock}} and lease_until <= {{lease:lease_s}} from {{s}}.effects where {_ROW}",
+            f"lease_until > {{leaseclock}} and lease_until <= {{lease:lease_s}}, {{left:lease_until}} "
+            f"from {{s}}.effects where {_ROW}",
             effect,
             worker=worker,
             lease_s=2 * lease_s,
         )
         if not result.rows:
             return None
-        state, key, value, error, runs, leased = result.rows[0]
-        return EffectRow(state, key, value, error, runs, bool(leased))
+        state, key, value, error, runs, leased, left_s = result.rows[0]
+        return EffectRow(state, key, value, error, runs, bool(leased), float(left_s) if leased else 0.0)
 
     def claim(self, effect: EffectKey, *, worker: str, lease_s: float, runs: int) -> Steps[int | None]:
         """Begins another run, if the effect is not completed and still has as many ``runs`` as were read. Returns the number

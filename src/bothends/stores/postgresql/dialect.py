@@ -45,6 +45,7 @@ class PostgresqlAdmin(AdminSteps):
         "earlier": "({} - make_interval(secs => cast(:by as float8)))",
         "leaseclock": _NOW,
         "lease": _IN,
+        "left": f"(extract(epoch from {{}})::float8 - {_UNIX})",
         "seconds": _UNIX,
         "lock": "for update",
         "skip": "for update skip locked",

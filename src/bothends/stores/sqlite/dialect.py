@@ -38,6 +38,7 @@ class SqliteAdmin(AdminSteps):
         "earlier": "({} - :by)",
         "leaseclock": ":boot_s",
         "lease": "(:boot_s + :{})",
+        "left": "({} - :boot_s)",
         "seconds": ":boot_s",
         "lock": "",  # the transaction has the file's write lock
         "skip": "",

@@ -30,7 +30,10 @@ class EffectConformance(Bench):
         assert self.read(other) is None
         assert self.start(work) == 1
         assert self.start(other, worker="w2") is None
-        assert self.read(other) == EffectRow("in_progress", "k1", None, "", 1, True)
+        row = self.read(other)
+        assert row is not None
+        assert row == EffectRow("in_progress", "k1", None, "", 1, True, row.left_s)
+        assert LEASE_S / 2 < row.left_s < LEASE_S + 1
         for others in (
             CHARGE._replace(consumer=2),
             CHARGE._replace(source="x"),
