@@ -50,6 +50,12 @@ class Site:
         self.command("topics", "create")
         self.python("shop.py")
 
+    def deploy_today(self):
+        """Goes from an earlier release to today's code."""
+        if self.release:
+            self.release = None
+            self.command("schema", "apply")
+
     def rewrite(self, old, new):
         """Changes the program for the processes that start afterwards."""
         text = (self.folder / "shop.py").read_text()

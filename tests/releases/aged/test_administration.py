@@ -100,8 +100,8 @@ def test_no_effect_is_repeated_or_lost(site, move):
         site.work_until("passes")
     site.place("waits")
     assert site.sql("select count(*) from bothends.outbox where id like 'old-%'") == [20]
-    site.release = None
     early = move(site) or []
+    site.deploy_today()
     with psycopg.connect(site.url) as connection, connection.transaction(), connection.transaction():  # in a savepoint
         shop.place(connection, "new")
     site.work_until("new")
@@ -130,12 +130,14 @@ def test_events_that_waited_in_an_old_backup_do_not_run_twice(site, restore):
     site.place("not-yet-due", delay=timedelta(days=15))
     producer = [f"--table=bothends.{name}" for name in ("outbox*", "relay*", "meta", "held", "delayed")]
     dump = site.server.dump("shop", "old", "--data-only", *producer)
-    site.release = None
+    site.deploy_today()
     site.age(2)
     site.work_until("delayed")
     forget_the_old(site)
+    [version] = site.sql("select value from bothends.meta where name = 'schema_version'")
     site.sql("truncate bothends.outbox, bothends.relay_progress, bothends.meta, bothends.delayed, bothends.relays cascade")
     site.server.restore(dump, "shop")
+    site.sql(f"update bothends.meta set value = '{version}' where name = 'schema_version'")  # only rows went back, not tables
     restore(site)
     site.place("new")
     with site.at_work():

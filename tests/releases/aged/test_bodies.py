@@ -19,7 +19,7 @@ def test_twenty_days_after_an_event_was_handled_a_dump_has_its_body_nowhere(site
     site.place("old")
     site.work_until("old")
     assert has_body(site, "old")
-    site.release = None
+    site.deploy_today()
     site.age(20)
     if remover == "purge":
         site.command("purge", "--yes")
