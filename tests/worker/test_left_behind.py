@@ -7,7 +7,7 @@ from contextvars import ContextVar
 from typing import Any
 
 import pytest
-from sqlalchemy import event, text
+from sqlalchemy import Engine, event, text
 from sqlalchemy.ext.asyncio import async_sessionmaker
 from sqlalchemy.orm import Session, sessionmaker
 
@@ -56,6 +56,37 @@ def test_the_next_message_does_not_meet_the_tenant_of_the_last(desk: Desk, left:
     records = [desk.record(str(n), order) for n, order in enumerate(["a", "plain", "b", "plain"])]
     assert (asyncio.run(deliver(desk, *records)) if asynchronous else desk.deliver(*records)) == ["processed"] * 4
     assert seen == ["a", None, "b", None]
+
+
+@pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+@pytest.mark.parametrize("asynchronous", [False, True])
+def test_the_settings_of_a_connect_listener_outlast_those_of_a_handler(desk: Desk, asynchronous: bool) -> None:
+    seen = []
+
+    def connected(driver: Any, _record: object) -> None:
+        cursor = driver.cursor()
+        cursor.execute("set app.tenant = 'a;b'; set lock_timeout = '77s'")
+        cursor.execute("select set_config('app.region', %s, false)", ["north :x"])
+        cursor.execute("create temp table scratch (n int)")
+
+    def work(session: Session) -> None:
+        names = ("app.tenant", "app.region", "lock_timeout", "idle_in_transaction_session_timeout")
+        seen.append([session.scalar(text("select current_setting(:name)"), {"name": name}) for name in names])
+        session.execute(text("select set_config('app.tenant', 'red', true), (select count(*) from scratch)"))
+
+    async def awaited(placed: Placed, ctx: Any) -> None:
+        await ctx.session.run_sync(work)
+
+    desk.service.session_factory = async_sessionmaker() if asynchronous else sessionmaker()
+    desk.declare(awaited if asynchronous else lambda placed, ctx: work(ctx.session))
+    records = [desk.record(str(n), order) for n, order in enumerate("abc")]
+    event.listen(Engine, "connect", connected)
+    try:
+        outcomes = asyncio.run(deliver(desk, *records)) if asynchronous else desk.deliver(*records)
+    finally:
+        event.remove(Engine, "connect", connected)
+    assert seen[0][:2] == ["a;b", "north :x"]
+    assert (seen, outcomes) == ([seen[0]] * 3, ["processed"] * 3)
 
 
 @pytest.mark.parametrize("asynchronous", [False, True])

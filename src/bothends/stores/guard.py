@@ -112,6 +112,8 @@ class Guard:
     """The thread of a synchronous runner. Other threads may send statements only while a handler runs."""
     pipelining = False
     """Whether writes of the running handler may wait in the pipeline."""
+    setup: Sequence[Any] = ()
+    """The statements that ``noting_setup`` has found."""
 
     # What handlers have done
     tripped = False
@@ -148,6 +150,11 @@ class Guard:
         self.emitted, self._add, self._ask, self._process = [], add, ask, os.getpid()
         self._read = attrgetter(*self._names)
         self._values = self._read(self)
+
+    @contextmanager
+    def noting_setup(self) -> Iterator[None]:
+        """Surrounds an ORM's first use of the connection. The settings that it makes are repeated after each reset."""
+        yield
 
     def lend(self, add: Callable[[Sequence[OutboxRow]], Steps[None]]) -> None:
         """Gives the connection to another consumer's handlers, with ``add`` as in ``keep``."""

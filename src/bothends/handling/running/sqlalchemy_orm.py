@@ -18,7 +18,7 @@ from bothends.errors import ConfigError, MissingExtra
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.unawaited import watch
 from bothends.stores.dialect import Dialect
-from bothends.stores.guard import too_late
+from bothends.stores.guard import guard_of, too_late
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection, Engine
@@ -268,7 +268,8 @@ class Sqlalchemy(_Sessions):
 
         self._engine = create_engine(self._url, creator=lambda: driver, poolclass=StaticPool)
         _set_up(self._engine)
-        self._engine.connect().close()  # SQLAlchemy asks for the server's version and settings, outside of any transaction
+        with guard_of(driver).noting_setup():
+            self._engine.connect().close()  # SQLAlchemy asks for the server's version and settings, outside of any transaction
 
     def session(self) -> Session:
         if self._session is None:
@@ -314,7 +315,8 @@ class AsyncSqlalchemy(_Sessions):
 
         self._engine = create_async_engine(self._url, async_creator=creator, poolclass=StaticPool)
         _set_up(self._engine.sync_engine)
-        await (await self._engine.connect()).close()
+        with guard_of(driver).noting_setup():
+            await (await self._engine.connect()).close()
 
     async def enter(self) -> None:
         if self._joined is None:

@@ -319,6 +319,10 @@ class _Base:
         bound = Bound(text.encode(), values, dumper.types, dumper.formats, getattr(self.driver, "results", Format.TEXT))
         return self._answer_among([BEGIN, *pooler.corrections, bound, COMMIT], -2)
 
+    def _setup(self) -> Sequence[Bound]:
+        """Returns what must follow RESET ALL on a direct connection."""
+        return self.driver.setup if isinstance(self.driver, Guard) else ()
+
     def _answer_among(self, statements: Sequence[Sql | Bound], place: int) -> Calls[Result]:
         """Returns the result of one of the statements. If they fail, a transaction that they have begun is rolled back."""
         try:
@@ -350,6 +354,8 @@ class PostgresqlConnection(_Base):
     def execute(self, statement: Sql, /) -> Result:
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
             return drive(calls, call)
+        if statement is RESET_ALL and (setup := self._setup()):
+            return self._at_once(statement, *setup)[0]
         cursor = self._cursor
         cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = cursor.fetchall() if cursor.rownumber is not None else []
@@ -410,6 +416,8 @@ class PostgresqlAsyncConnection(_Base):
     async def execute(self, statement: Sql, /) -> Result:
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
             return await drive_async(calls, call)
+        if statement is RESET_ALL and (setup := self._setup()):
+            return (await self._at_once(statement, *setup))[0]
         cursor = self._cursor
         await cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = await cursor.fetchall() if cursor.rownumber is not None else []

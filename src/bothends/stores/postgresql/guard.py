@@ -24,8 +24,8 @@ from bothends.stores.connection import NoAnswer, PipelineGivenUp, TransactionIs
 from bothends.stores.faults import StoreFault, fault_of, is_cancelled_twice
 from bothends.stores.guard import Guard, Phase, flushes
 from bothends.stores.postgresql.connection import limited
-from bothends.stores.postgresql.orm_settings import recording
-from bothends.stores.postgresql.pooler import Pooler, pooler_of
+from bothends.stores.postgresql.orm_settings import noting, recording
+from bothends.stores.postgresql.pooler import Bound, Pooler, pooler_of
 
 if TYPE_CHECKING:
     from bothends.stores.postgresql.pipeline import Pipeline
@@ -85,6 +85,10 @@ def _leaves(text: str) -> tuple[bool, bool, bool]:
     return _SETTINGS.search(text) is not None, _STAYS.search(text) is not None, _COMMIT.match(text) is not None
 
 
+def _alters(sending: Any) -> bool:
+    return _leaves((_text_of(sending) or "")[:_READ_CHARS])[0]
+
+
 @lru_cache(maxsize=4096)
 def _is_plain_write(text: str) -> bool:
     """Returns whether ``text`` is one statement that changes rows, returns none, and does nothing that guards look for."""
@@ -110,6 +114,8 @@ class _Psycopg(Guard):
     _registered: _Adapters | None = None
     _kept: _Adapters
     _unsent: Pipeline | None = None
+    _noted: list[Bound] | None = None
+    """Is ``setup`` within ``noting_setup``."""
     _lost = False
     """Whether ``raised`` is the error with which the connection was lost."""
     info: psycopg.ConnectionInfo
@@ -128,6 +134,14 @@ class _Psycopg(Guard):
     def keep(self, *arguments: Any, **options: Any) -> None:
         super().keep(*arguments, **options)
         self._kept, self._registered = _Adapters(self.adapters), _Adapters(self.adapters)
+
+    @contextmanager
+    def noting_setup(self) -> Iterator[None]:
+        self.setup = self._noted = []
+        try:
+            yield
+        finally:
+            self._noted = None
 
     def state(self) -> TransactionIs:
         if self.pgconn.pipeline_status:  # a handler has left a pipeline open, in which statements may have failed unseen
@@ -214,7 +228,7 @@ class _Psycopg(Guard):
         """Watches what users' code leaves in the session while an ORM sets the connection up. Returns the generator to wait
         for."""
         if self.phase is Phase.FREE and self.pgconn.transaction_status == _IDLE and not self.pgconn.pipeline_status:
-            return recording(self, pooler, sending, alters=_leaves((_text_of(sending) or "")[:_READ_CHARS])[0])
+            return recording(self, pooler, sending, alters=_alters(sending))
         return sending
 
     def _must_write(self, sending: Any) -> bool:
@@ -268,6 +282,8 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
                 self.lock.acquire()
         if (pooler := pooler_of(self)) is not None:
             gen = self._behind(pooler, gen)
+        elif self._noted is not None and _alters(gen):
+            gen = noting(self._noted, gen)
         return self._wait(gen, *arguments, **options)
 
     def _wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
@@ -321,6 +337,8 @@ class GuardedAsyncPsycopg(_Psycopg, psycopg.AsyncConnection[Any]):
                 await self.lock.acquire()
         if (pooler := pooler_of(self)) is not None:
             gen = self._behind(pooler, gen)
+        elif self._noted is not None and _alters(gen):
+            gen = noting(self._noted, gen)
         return await self._wait(gen, *arguments, **options)
 
     async def _wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:

@@ -23,10 +23,10 @@ RESET_ALL = Sql("reset all", rows=False)
 AS_NEW = (
     Sql("reset session authorization", rows=False),
     Sql("reset role", rows=False),
-    RESET_ALL,
     Sql("discard temp", rows=False),
+    RESET_ALL,
 )
-"""Takes back a session's settings, and drops its temporary tables."""
+"""Takes back a session's settings, and drops its temporary tables. RESET ALL comes last, since an ORM's setup follows it."""
 KEPT_FOR_CLIENTS = ("client_encoding", "DateStyle", "TimeZone", "standard_conforming_strings", "application_name")
 """The settings that PgBouncer keeps for each client. It sets them with SET, so RESET ALL loses them."""
 
@@ -58,6 +58,13 @@ class Bound(NamedTuple):
     types: Sequence[int] | None = None
     formats: Sequence[Any] | None = None
     result_format: int = 0
+
+    def as_one(self) -> Bound:
+        """Returns the same as a single statement, since a pipeline takes one at a time."""
+        if b";" not in self.text or self.values:
+            return self
+        body = f"begin execute {_quoted(self.text.decode())}; end"
+        return Bound(f"do {_quoted(body)}".encode())
 
 
 def is_made_up(driver: Any, server_pid: int) -> bool:
@@ -98,9 +105,6 @@ class Pooler:
 
     def add_setup(self, statement: Bound) -> None:
         """Repeats a statement at each BEGIN, and takes its settings back at each COMMIT. Raises ConfigError for too many."""
-        if b";" in statement.text and not statement.values:  # a pipeline takes one statement at a time
-            body = f"begin execute {_quoted(statement.text.decode())}; end"
-            statement = Bound(f"do {_quoted(body)}".encode())
         if statement in self.setup:
             return
         if len(self.setup) >= _SETUP_MAX:
