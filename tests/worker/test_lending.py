@@ -458,6 +458,22 @@ def test_a_call_counts_as_running_until_its_result_is_stored(process: Process, w
     until(lambda: desk.rows("state", "effects") == [("completed",)])
 
 
+def test_a_halted_coroutine_waits_for_no_connection(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It could only delete its start marker, and a thousand that queue for that would outlast the stop."""
+    monkeypatch.setattr("bothends.worker.permit._HALTED_WAIT_S", 2 * HANG_S)
+    outside, gate = threading.Event(), process.gate()
+    desk = paying(process, lambda: (outside.set(), gate.wait(HANG_S))[0], is_async=True)
+    assert outside.wait(HANG_S)
+    process.send(process.consumer(waits.handle), 1)
+    until(lambda: waits.pids)
+    worker = process.workers[desk]
+    with worker.monitor as in_flight:
+        in_flight.halt()
+    until(lambda: worker._crew.join(0.0))
+    process.runs[desk].stop()
+    assert desk.rows("voided", "runs") == [(True,)]
+
+
 @pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
 def test_a_result_outlasts_a_few_refused_connections(process: Process, monkeypatch: pytest.MonkeyPatch, is_async: bool) -> None:
     monkeypatch.setattr("bothends.worker.borrower._FRESH_S", 0.0)

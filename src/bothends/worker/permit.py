@@ -96,11 +96,17 @@ class ThreadPermit(Permit):
         StoreUnavailable if it must not."""
         with self._monitor as in_flight:
             is_halted = in_flight.phase is Phase.HALTED
-            if self.work.taken or (is_halted and waited_s >= _HALTED_WAIT_S):
+            if self.work.taken or (is_halted and (waited_s >= _HALTED_WAIT_S or self._has_only_its_marker())):
                 raise StoreUnavailable("the connection was given up")
             if in_flight.is_in_vain(self.work):
                 raise Released("the partition was given up, or the process is stopping")
         return _HALTED_WAIT_S if is_halted else _LOOK_S
+
+    def _has_only_its_marker(self) -> bool:
+        """Returns whether a halted run could do no more with a connection than delete its start marker. The worker's last
+        round voids all that are left with one statement."""
+        work = self.work
+        return self._config.consumer.is_async and work.begun and work.lease is None and not work.effects
 
     def _watch(self, guard: Guard) -> None:
         guard.revoked, guard.may_wait, guard.meanwhile = self._is_taken, self._may_wait, self._meanwhile
