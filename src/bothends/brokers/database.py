@@ -239,6 +239,8 @@ class DatabaseRecords:
         if self._quiet is not None:
             self._quiet.news.wait(timeout_s)
 
+    rest = wait
+
     def wake(self) -> None:
         if (quiet := self._quiet) is not None:
             quiet.news.set()

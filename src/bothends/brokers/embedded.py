@@ -15,6 +15,7 @@ import contextlib
 import os
 import random
 import sqlite3
+import threading
 import time
 import uuid
 import zlib
@@ -26,6 +27,7 @@ import msgspec
 
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.embedded_formats import FORMAT, prepare
+from bothends.brokers.embedded_watcher import Ends, Watcher
 from bothends.brokers.log.broker import LogBroker, keep_s_of
 from bothends.brokers.log.groups import GroupsInRows
 from bothends.brokers.log.log import LEASE_S, Topic
@@ -169,13 +171,17 @@ def _number_of(connection: sqlite3.Connection, topic: str) -> int:
 
 
 class FileLog(GroupsInRows):
-    """Implements ``log.Log``. Each user (publisher, member, broker) has its own object, and with it its own connection."""
+    """Implements ``log.Log`` and ``Wakes``. Each user (publisher, member, broker) has its own object, and with it its own
+    connection."""
 
-    def __init__(self, path: str, keep_s: float | None = None) -> None:
+    def __init__(self, path: str, keep_s: float | None, watcher: Watcher) -> None:
         super().__init__(self, sqlite_groups())
         self._file = LogFile(path)
         self._keep_s = keep_s
         self._expire_at = 0.0
+        self._watcher, self._news = watcher, threading.Event()
+        self._ended: dict[Partition, tuple[str, int]] = {}
+        """The topic's id and the offset of each partition's latest read, since the last call of ``version``."""
 
     def identity(self) -> str:
         with self._file.reading() as connection:
@@ -264,6 +270,7 @@ class FileLog(GroupsInRows):
             if not low <= offset <= high:
                 raise PositionLost(name, number, position=offset, low=low, high=high)
             records: list[Record] = []
+            self._ended[partition] = (log, offset)
             if offset == high or max_records < 1:
                 return records
             size = 0
@@ -280,7 +287,14 @@ class FileLog(GroupsInRows):
             cursor.close()
             return records
 
+    def all_ends(self) -> Ends:
+        with self._file.reading() as connection:
+            rows = connection.execute("select name, number, log, high from partitions join topics on id = topic")
+            return {Partition(name, number): (log, high) for name, number, log, high in rows}
+
     def version(self) -> int:
+        self._ended = {}
+        self._news.clear()
         return self._file.data_version()
 
     def wait(self, version: int, timeout_s: float) -> None:
@@ -289,6 +303,13 @@ class FileLog(GroupsInRows):
         while (left := deadline - time.monotonic()) > 0 and self._file.data_version() == version:
             time.sleep(min(pause_s, left))
             pause_s = min(pause_s * 1.5, _WAIT_MAX_S)
+
+    def rest(self, version: int, timeout_s: float) -> None:
+        with self._watcher.watching(self._ended, self._news):
+            self._news.wait(timeout_s)
+
+    def wake(self) -> None:
+        self._news.set()
 
     # Retention
 
@@ -390,9 +411,10 @@ class EmbeddedBroker(LogBroker):
         self._keep_s = keep_s_of(given, url)
         if given:
             raise ConfigError(f"{url!r}: the only option is retention_days, not {', '.join(map(str, given))}")
+        self._watcher = Watcher(self.open_records)
 
     def open_records(self) -> FileLog:
-        return FileLog(self._path, self._keep_s)
+        return FileLog(self._path, self._keep_s, self._watcher)
 
     def expire(self, keep_going: Callable[[], bool]) -> None:
         if os.path.exists(self._path):

@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, cast
 
 from bothends.brokers.contract import Broker, DatabaseId, Features, Lag, Partition, Publisher, StartAt, Subscription, TopicState
+from bothends.brokers.log.alarm import Alarm
 from bothends.brokers.log.groups import StoredGroups
 from bothends.brokers.log.log import LEASE_S, PARTITIONS_MAX, Groups, Log, Member, Membership, Records, first_offsets, topics_of
 from bothends.brokers.log.memberships import Memberships
@@ -40,6 +41,7 @@ class LogBroker(ABC):
         self.url = url
         self._own: Records | None = None
         self._using = threading.RLock()
+        self._alarm = Alarm()
 
     @abstractmethod
     def open_records(self) -> Records:
@@ -92,7 +94,7 @@ class LogBroker(ABC):
         who = Member(group, member or f"anonymous-{uuid.uuid4().hex}", tuple(dict.fromkeys(topics)), start, database)
         records, groups = self._open_member(at_most_once=at_most_once)
         return LogSubscription(
-            records, groups, who, url=self.url, assigned=assigned, revoked=revoked, at_most_once=at_most_once
+            records, groups, who, self._alarm, url=self.url, assigned=assigned, revoked=revoked, at_most_once=at_most_once
         )
 
     def topic(self, name: str, timeout_s: float | None = None) -> TopicState:

@@ -170,10 +170,14 @@ class LooksUpMany(Protocol):
 
 @runtime_checkable
 class Wakes(Protocol):
-    """May be implemented by ``Records`` whose ``wait`` costs nothing, so that idle members can rest."""
+    """May be implemented by ``Records`` that can wait at next to no cost, so that idle members can rest."""
+
+    def rest(self, version: int, timeout_s: float) -> None:
+        """Does what ``wait`` does, after each of the member's partitions was read and had nothing."""
+        ...
 
     def wake(self) -> None:
-        """Ends the present ``wait``, or the next one before ``version`` is called. Any thread may call it."""
+        """Ends the present ``rest``, or the next one before ``version`` is called. Any thread may call it."""
         ...
 
 

@@ -15,7 +15,6 @@ from typing import Protocol
 
 from bothends.brokers.contract import Partition, StartAt
 from bothends.brokers.log import groups, lookout
-from bothends.brokers.log.alarm import Alarm
 from bothends.brokers.log.groups import GroupsConnection, assignment_of
 from bothends.brokers.log.log import Claim, Records
 from bothends.brokers.log.refusing import fenced
@@ -50,7 +49,6 @@ class Memberships:
 
     def __init__(self, store: Store, open_records: Callable[[], Records] | None = None) -> None:
         self.changed = threading.Condition()
-        self.alarm = Alarm()
         self.connection = GroupsConnection(store)
         self._seats: list[Seat] = []
         self._threads: dict[str, threading.Thread] = {}

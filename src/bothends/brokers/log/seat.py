@@ -9,14 +9,12 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Callable, Container, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Container, Sequence
 from dataclasses import replace
 from typing import Protocol
 
 from bothends.brokers.contract import Partition, StartAt
 from bothends.brokers.log import groups
-from bothends.brokers.log.alarm import Alarm
 from bothends.brokers.log.log import Assignment, Claim, Member, Records
 from bothends.brokers.time_limit import time_left
 from bothends.errors import StoreUnavailable
@@ -31,7 +29,6 @@ _LEAVE_S = 4.0
 
 class _Keeper(Protocol):
     changed: threading.Condition
-    alarm: Alarm
 
     def add(self, seat: Seat) -> None: ...
 
@@ -94,11 +91,9 @@ class Seat:
                 raise StoreUnavailable(f"group {member.group!r}: its database has not answered for {groups.LEASE_S:.0f} s")
             return self.answer
 
-    def resting(
-        self, since: Assignment | None, is_needed: Callable[[], bool], wake: Callable[[], None]
-    ) -> AbstractContextManager[None]:
-        """Within the block, calls ``wake`` once ``is_needed`` is true, or ``beat`` has another answer than ``since``."""
-        return self._keeper.alarm.set(lambda: is_needed() or self.ended or self.answer is not since, wake)
+    def has_news(self, since: Assignment | None) -> bool:
+        """Returns whether ``beat`` has another answer than ``since``. Any thread may call it."""
+        return self.ended or self.answer is not since
 
     def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
         with self._changed:

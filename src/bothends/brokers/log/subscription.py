@@ -9,6 +9,7 @@ from itertools import groupby
 from operator import itemgetter
 
 from bothends.brokers.contract import Partition
+from bothends.brokers.log.alarm import Alarm
 from bothends.brokers.log.log import Assignment, Claim, Member, Membership, Records, Wakes
 from bothends.brokers.log.refusing import ends_member
 from bothends.brokers.log.seat import Seat
@@ -79,6 +80,7 @@ class LogSubscription(OffsetSubscription):
         records: Records,
         groups: Membership,
         member: Member,
+        alarm: Alarm,
         *,
         url: str,
         assigned: Callable[[Sequence[Partition]], None],
@@ -87,7 +89,7 @@ class LogSubscription(OffsetSubscription):
     ) -> None:
         super().__init__(member.group, assigned, revoked, at_most_once=at_most_once)
         self._records, self._groups, self._member = records, groups, member
-        self._url = url
+        self._alarm, self._url = alarm, url
         self._claims: dict[Partition, Claim] = {}
         self._known = set(member.start.known)
         self._turns: deque[Partition] = deque()
@@ -98,7 +100,7 @@ class LogSubscription(OffsetSubscription):
         self._assignment: Assignment | None = None
         self._caught_up_at: int | None = None
         """The version of the records, if the latest poll has asked each partition and found nothing."""
-        self._wake = records.wake if isinstance(records, Wakes) else None
+        self._wakes = records if isinstance(records, Wakes) else None
         self._joined = False
 
     def poll(self, max_records: int, timeout_s: float) -> list[Record]:
@@ -111,13 +113,21 @@ class LogSubscription(OffsetSubscription):
     def rest(self, most_s: float, is_needed: Callable[[], bool]) -> bool:
         """Sleeps after an empty poll, until the next one may have something to do, or ``is_needed`` is true. Another thread
         asks that ten times a second. Returns False at once if this member cannot rest, or is needed."""
-        seat, version = self._groups, self._caught_up_at
-        if self._wake is None or version is None or not isinstance(seat, Seat) or self._due(self._offsets) or is_needed():
+        records, version, since = self._wakes, self._caught_up_at, self._assignment
+        if records is None or version is None or self._due(self._offsets) or is_needed():
             return False
         self._caught_up_at = None
-        with seat.resting(self._assignment, is_needed, self._wake):
-            self._records.wait(version, most_s)
-        self._beat_at = 0.0
+        if seat := self._groups if isinstance(self._groups, Seat) else None:
+            self._beat_at = 0.0
+        else:  # its polls send the heartbeats
+            most_s = min(most_s, max(0.0, self._beat_at - time.monotonic()))
+        try:
+            with self._alarm.set(lambda: is_needed() or (seat is not None and seat.has_news(since)), records.wake):
+                records.rest(version, most_s)
+        except PublishError as error:
+            if not ends_member(error):  # else the next poll raises it
+                outages.lost(self._url, self._group, error)
+            return False
         return True
 
     def _poll(self, max_records: int, deadline: float) -> list[Record]:

@@ -223,6 +223,9 @@ class StreamReader(Receiver):
         def missing() -> int:
             return count - len(self._arrived) if self.is_open and not self._has_end else 0
 
-        if missing() > 0 and not self._arrivals.until(missing, ANSWER_S):
+        if missing() <= 0:
+            return
+        if not self._arrivals.until(missing, ANSWER_S):
             self.close()
             raise unavailable(f"stream {stream(*self._partition)} sent nothing within {ANSWER_S:g} s")
+        self._arrivals.wake()  # this wait may have used up the news that another stream has ended

@@ -46,8 +46,8 @@ class _Session:
 
 
 class RabbitRecords:
-    """Implements ``log.Records``. Each user (publisher, member, broker) has its own object and connection. While RabbitMQ
-    is short of memory or disk, it stops reading from connections that publish, and consumers must go on."""
+    """Implements ``log.Records`` and ``Wakes``. Each user (publisher, member, broker) has its own object and connection.
+    While RabbitMQ is short of memory or disk, it stops reading from connections that publish, and consumers must go on."""
 
     def __init__(self, nodes: Nodes, retention: Retention) -> None:
         self._nodes, self._retention = nodes, retention
@@ -172,6 +172,11 @@ class RabbitRecords:
 
     def wait(self, version: int, timeout_s: float) -> None:
         self._arrivals.wait(version, timeout_s)
+
+    rest = wait
+
+    def wake(self) -> None:
+        self._arrivals.wake()
 
     def trim(self, partition: Partition, before: int) -> None:
         raise ConfigError("RabbitMQ removes messages of a stream only by their age: see retention_days in the broker's URL")

@@ -16,6 +16,7 @@ from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.log.log import Partitions, Seconds, Topic
 from bothends.brokers.log.refusing import refusals, refused_topics
 from bothends.brokers.notes import NoteId, identity_in, read_note
+from bothends.brokers.redis.blocking import Blocking
 from bothends.brokers.redis.client import connect, errors
 from bothends.brokers.redis.entries import FOREIGN, added_ms, entry_of, has_offset, id_of, own_records, record_of, stream_of
 from bothends.brokers.redis.removals import Extent, Removals
@@ -46,14 +47,15 @@ _BLOCK_S = 1.0
 
 
 class RedisRecords:
-    """Implements ``log.Records``, for one thread at a time. ``written`` has the topics that were appended to, and is
-    shared by all objects of one broker. With ``writes``, ``ping`` also asks whether the server takes events."""
+    """Implements ``log.Records``, ``LooksUpMany`` and ``Wakes``, for one thread at a time. ``written`` has the topics that were
+    appended to, and is shared by all objects of one broker. With ``writes``, ``ping`` also asks whether the server takes
+    events."""
 
     def __init__(self, url: str, keep_s: float | None, *, persistent: bool, writes: bool, written: set[str]) -> None:
         self._url, self._keep_s, self._persistent = url, keep_s, persistent
         self._writes, self._topics_written = writes, written
         self._client = connect(url)
-        self._removals = Removals(self._client)
+        self._removals, self._blocking = Removals(self._client), Blocking(self._client.connection_pool)
         self._counts: dict[Partition, tuple[str, int, int]] = {}
         """The topic's id, an offset, and how many entries the stream has ever had below it."""
         self._checked = False
@@ -376,6 +378,7 @@ class RedisRecords:
 
     def version(self) -> int:
         self._ended.clear()
+        self._blocking.woken.clear()
         if time.monotonic() >= self._look_all_at:  # a stream may have been deleted, or cut short
             self._quiet = {}
             self._look_all_at = time.monotonic() + _LOOK_ALL_S
@@ -391,11 +394,21 @@ class RedisRecords:
         self._ask_for_news(self._ended, "BLOCK", max(1, int(min(timeout_s, _BLOCK_S) * 1000)))
         self._waited = True
 
+    def rest(self, version: int, timeout_s: float) -> None:
+        if not self._ended:
+            self._blocking.woken.wait(timeout_s)
+            return
+        self._quiet = {}  # the next poll reads them all: there are news, or it is time for that
+        with errors(self._url):
+            self._blocking.ask(timeout_s, *_xread(self._ended, "BLOCK", max(1, int(timeout_s * 1000))))
+
+    def wake(self) -> None:
+        self._blocking.wake()
+
     def _ask_for_news(self, ends: dict[Partition, int], *blocking: str | int) -> None:
         """Makes these partitions the quiet ones, unless one of them has a record behind its end."""
         self._quiet = {}
-        streams, ids = map(stream_of, ends), (id_of(offset - 1) for offset in ends.values())
-        if not self._ask("XREAD", "COUNT", 1, *blocking, "STREAMS", *streams, *ids):
+        if not self._ask(*_xread(ends, *blocking)):
             self._quiet = dict(ends)
 
     # Retention
@@ -455,6 +468,11 @@ class RedisRecords:
 
     def close(self) -> None:
         self._client.close()
+
+
+def _xread(ends: dict[Partition, int], *blocking: str | int) -> tuple[Any, ...]:
+    """Returns the command that asks for a record behind one of these ends."""
+    return "XREAD", "COUNT", 1, *blocking, "STREAMS", *map(stream_of, ends), *(id_of(offset - 1) for offset in ends.values())
 
 
 def _taken(topic: str, key: str) -> str:

@@ -1,0 +1,152 @@
+"""On Redis, RabbitMQ and the embedded log an idle member sleeps, here for longer than any test waits, until it is needed."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bothends.brokers import open_broker
+from bothends.brokers.embedded import FileLog
+from bothends.brokers.log.seat import Seat
+from bothends.errors import Blame, PublishError
+from bothends.stores import open_store
+from bothends.telemetry import outages
+from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.topics import numbered, values
+from tests.brokers.patience import LONG_S, returned
+from tests.brokers.test_redis import server  # noqa: F401
+from tests.waiting import HANG_S, until
+
+# ruff: noqa: F811
+pytestmark = pytest.mark.usefixtures("patient")
+REDIS, AMQP = (pytest.param(name, marks=pytest.mark.needs(name)) for name in ("redis", "amqp"))
+
+
+@pytest.fixture
+def broker(request: pytest.FixtureRequest, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
+    monkeypatch.setattr(FileLog, "beat_s", LONG_S)
+    monkeypatch.setattr(outages, "_outages", {})
+    if kind == "embedded":
+        url = f"embedded:///{tmp_path}/events.db"
+    else:
+        url = request.getfixturevalue("server").url if kind == "redis" else request.getfixturevalue("amqp_url")
+    with closing(open_broker(url)) as opened:
+        yield opened.grouped(open_store(f"sqlite:///{tmp_path}/shop.db"))  # type: ignore[attr-defined]
+
+
+@pytest.fixture
+def topic(broker: Any, kind: str, topic_prefix: str) -> Iterator[str]:
+    broker.create_topic(name := f"{topic_prefix}t", 2)
+    yield name
+    if kind == "amqp":
+        broker.delete_topic(name)
+
+
+@pytest.fixture
+def reader(broker: Any, topic: str) -> Iterator[Any]:
+    with closing(Reader(broker, "g", topic)) as made:
+        made.ready(2)
+        if isinstance(seat := made.subscription._groups, Seat):  # type: ignore[attr-defined]
+            until(lambda: is_confirmed(seat))
+        yield made
+
+
+def is_confirmed(seat: Seat) -> bool:
+    """Returns whether two heartbeats leave the answer as it is. Another one would end a rest."""
+    answer, beats = seat.answer, {seat.answered_at}
+    until(lambda: beats.add(seat.answered_at) or len(beats) > 2)
+    return seat.answer is answer
+
+
+@contextmanager
+def resting(reader: Any) -> Iterator[tuple[Future[bool], Callable[[], None]]]:
+    """Yields, once the member rests, what that rest will return, and a function by which its caller needs it."""
+    needed, asked, ended = threading.Event(), threading.Event(), Future[bool]()
+
+    def is_needed() -> bool:
+        if threading.current_thread().name == "bothends-alarm":
+            asked.set()
+        return needed.is_set()
+
+    def run() -> None:
+        rested = False
+        while not (asked.is_set() or needed.is_set()):
+            reader.poll(timeout_s=0.0)
+            rested = reader.subscription.rest(LONG_S, is_needed)
+        ended.set_result(rested)
+
+    (thread := threading.Thread(target=run, daemon=True)).start()
+    try:
+        assert asked.wait(HANG_S), "it does not rest"
+        yield ended, needed.set
+    finally:
+        needed.set()
+        thread.join(HANG_S)
+
+
+@pytest.mark.parametrize("kind", [REDIS, AMQP, "embedded"])
+def test_the_caller_and_a_record_end_a_rest(broker: Any, topic: str, reader: Any) -> None:
+    with resting(reader) as (ended, need):
+        need()
+        assert ended.result(HANG_S)
+    with resting(reader) as (ended, _):
+        publish(broker, numbered(topic, 0, 1))
+        assert ended.result(HANG_S), "a record wakes it"
+    assert values(reader.read(1)) == [b"0"]
+    assert not outages.lasting({"g"}, 0.0)
+
+
+@pytest.mark.parametrize("kind", [REDIS, AMQP, "embedded"])
+def test_a_record_between_the_poll_and_the_rest_is_not_slept_over(broker: Any, topic: str, reader: Any) -> None:
+    until(lambda: reader.poll() == [] and reader.subscription._caught_up_at is not None)
+    publish(broker, numbered(topic, 0, 1))
+    assert returned(lambda: reader.subscription.rest(LONG_S, bool))
+
+
+@pytest.mark.parametrize("kind", [REDIS, AMQP])
+def test_another_member_ends_a_rest(broker: Any, topic: str, reader: Any) -> None:
+    with resting(reader) as (ended, _), closing(Reader(broker, "g", topic)) as other:
+        other.poll()
+        assert ended.result(HANG_S)
+
+
+@pytest.mark.parametrize("kind", [REDIS])
+def test_a_server_that_dies_ends_a_rest_and_is_reported(server: Any, broker: Any, topic: str, reader: Any) -> None:
+    with resting(reader) as (ended, _):
+        server.kill()
+        assert not ended.result(HANG_S)
+    assert outages.lasting({"g"}, 0.0)
+    server.start()
+    publish(broker, numbered(topic, 0, 1))
+    assert values(reader.read(1)) == [b"0"]
+
+
+@pytest.mark.parametrize("kind", ["embedded"])
+class TestEmbedded:
+    def test_commits_of_others_end_no_rest(self, broker: Any, reader: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+        broker.create_topic("other", 1)
+        looks, all_ends = list[object](), FileLog.all_ends
+        monkeypatch.setattr(FileLog, "all_ends", lambda log: looks.append(log) or all_ends(log))
+        with resting(reader) as (ended, _):
+            until(lambda: [publish(broker, numbered("other", 0, 1))] and len(looks) > 3)
+            assert not ended.done()
+
+    def test_a_rest_ends_for_the_next_heartbeat(self, broker: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+        monkeypatch.setattr(FileLog, "beat_s", 0.05)
+        with closing(Reader(broker, "g", topic)) as reader:
+            reader.ready(2)
+            returned(lambda: until(lambda: reader.poll() == [] and reader.subscription.rest(LONG_S, bool)))  # type: ignore[attr-defined]
+
+    def test_a_look_that_fails_ends_the_rest(self, reader: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+        def fail(log: FileLog) -> int:
+            raise PublishError("the file is damaged", blame=Blame.BROKER, reason="corrupt")
+
+        with resting(reader) as (ended, _), monkeypatch.context() as patch:
+            patch.setattr(FileLog, "version", fail)
+            assert ended.result(HANG_S)
