@@ -14,7 +14,8 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.embedded import FileLog
 from bothends.brokers.log.seat import Seat
-from bothends.errors import Blame, PublishError
+from bothends.brokers.redis import RedisRecords
+from bothends.errors import Blame, PositionLost, PublishError
 from bothends.stores import open_store
 from bothends.telemetry import outages
 from bothends.testing.conformance.members import Reader, publish
@@ -150,3 +151,52 @@ class TestEmbedded:
         with resting(reader) as (ended, _), monkeypatch.context() as patch:
             patch.setattr(FileLog, "version", fail)
             assert ended.result(HANG_S)
+
+
+@pytest.mark.parametrize("kind", [REDIS])
+class TestRedis:
+    @staticmethod
+    def rest(reader: Any) -> None:
+        """Does what an idle worker does each second."""
+        until(lambda: reader.poll(timeout_s=0.0) == [] and reader.subscription.rest(0.001, bool))
+
+    @pytest.fixture(autouse=True)
+    def stream(self, broker: Any, topic: str, reader: Any, monkeypatch: pytest.MonkeyPatch) -> str:
+        """Has one record that was read. The member's other stream is empty."""
+        publish(broker, numbered(topic, 0, 1))
+        [record] = reader.read(1)
+        reader.ack([record])
+        monkeypatch.setattr("bothends.brokers.redis.records._LOOK_ALL_S", LONG_S)
+        monkeypatch.setattr("bothends.brokers.redis.records._EXPIRE_EVERY_S", LONG_S)
+        reader.subscription._records._expire_at.clear()
+        until(lambda: [self.rest(reader)] and len(reader.subscription._records._quiet) == 2)
+        return f"{topic}:{record.origin.partition}"
+
+    def test_streams_that_stay_as_they_are_are_not_read(self, reader: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+        reads, read = list[object](), RedisRecords._range
+        monkeypatch.setattr(RedisRecords, "_range", lambda *given: reads.append(given) or read(*given))
+
+        def rests_without_a_read() -> bool:
+            reads.clear()
+            for _ in range(3):
+                self.rest(reader)
+            return not reads
+
+        until(rests_without_a_read)
+
+    def test_a_stream_that_is_made_anew_is_noticed(self, server: Any, reader: Any, stream: str) -> None:
+        with server.client.pipeline() as pipe:
+            pipe.delete(stream).xgroup_create(stream, "theirs", mkstream=True).execute()
+        with pytest.raises(PositionLost):
+            until(lambda: self.rest(reader))
+
+    def test_an_entry_that_an_empty_stream_has_lost_is_noticed(self, server: Any, reader: Any, topic: str, stream: str) -> None:
+        [empty] = {f"{topic}:0", f"{topic}:1"} - {stream}
+        server.client.xadd(empty, {"body": "theirs"}, maxlen=0, approximate=False)
+        with pytest.raises(PositionLost):
+            until(lambda: self.rest(reader))
+
+    def test_old_records_still_expire(self, reader: Any) -> None:
+        expire_at = reader.subscription._records._expire_at
+        expire_at.update(dict.fromkeys(expire_at, 0.0))
+        until(lambda: [self.rest(reader)] and all(expire_at.values()))

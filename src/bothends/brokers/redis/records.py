@@ -21,6 +21,7 @@ from bothends.brokers.redis.client import connect, errors
 from bothends.brokers.redis.entries import FOREIGN, added_ms, entry_of, has_offset, id_of, own_records, record_of, stream_of
 from bothends.brokers.redis.removals import Extent, Removals
 from bothends.brokers.redis.risks import errors_of, info_of, server_ms
+from bothends.brokers.redis.tails import Tails
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.config.urls import mask
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
@@ -56,6 +57,7 @@ class RedisRecords:
         self._writes, self._topics_written = writes, written
         self._client = connect(url)
         self._removals, self._blocking = Removals(self._client), Blocking(self._client.connection_pool)
+        self._tails = Tails(self._client)
         self._counts: dict[Partition, tuple[str, int, int]] = {}
         """The topic's id, an offset, and how many entries the stream has ever had below it."""
         self._checked = False
@@ -325,8 +327,8 @@ class RedisRecords:
             raise
         if topic is None or log not in (None, topic.id):
             return []
-        if follows := bool(records) and records[0].origin.offset == offset - 1:
-            del records[0]
+        follows = bool(records) and records[0].origin.offset == offset - 1
+        last = records.pop(0) if follows else None
         del records[max_records:]
         if odd and not records:
             raise _too_large(partition, odd)
@@ -341,6 +343,7 @@ class RedisRecords:
             self._page = max(1, min(1_000, _READ_BYTES * len(records) // size))
         else:
             self._ended[partition] = offset
+            self._tails.note(partition, last)
         return records
 
     def _across_gaps(
@@ -398,9 +401,15 @@ class RedisRecords:
         if not self._ended:
             self._blocking.woken.wait(timeout_s)
             return
-        self._quiet = {}  # the next poll reads them all: there are news, or it is time for that
+        self._quiet = {}
         with errors(self._url):
-            self._blocking.ask(timeout_s, *_xread(self._ended, "BLOCK", max(1, int(timeout_s * 1000))))
+            news = self._blocking.ask(timeout_s, *_xread(self._ended, "BLOCK", max(1, int(timeout_s * 1000))))
+            if news or self._blocking.woken.is_set():
+                return
+            now = time.monotonic()
+            unchanged = self._tails.unchanged(one for one in self._ended if now < self._expire_at.get(one, 0.0))
+        self._quiet = {one: self._ended[one] for one in unchanged}
+        self._waited, self._look_all_at = True, now + _LOOK_ALL_S
 
     def wake(self) -> None:
         self._blocking.wake()

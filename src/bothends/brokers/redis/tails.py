@@ -1,0 +1,48 @@
+"""Tells with one request which streams of a resting member are as they were. XREAD shows only new entries, and not that a
+stream was deleted or cut short."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from bothends.brokers.contract import Partition
+from bothends.brokers.redis.entries import id_of, stream_of
+from bothends.message import Record
+
+__all__ = ["Tails"]
+
+_STREAMS_MAX, _RECORD_BYTES_MAX = 128, 8 * 1024
+"""Keep the answer near 1 MB. Other streams never count as unchanged."""
+
+
+class Tails:
+    def __init__(self, client: Any) -> None:
+        self._client = client
+        self._questions: dict[Partition, tuple[str | int | bytes, ...]] = {}
+        self._answers: dict[Partition, Any] = {}
+
+    def note(self, partition: Partition, last: Record | None) -> None:
+        """Notes that a read has found nothing new. ``last`` is the record before its offset, if the stream still has it."""
+        if last is None:
+            self._questions[partition] = ("XINFO", "STREAM", stream_of(partition))
+        elif _size(last) <= _RECORD_BYTES_MAX:
+            self._questions[partition] = ("XRANGE", stream_of(partition), id_of(last.origin.offset), "+", "COUNT", 2)
+        else:
+            self._questions.pop(partition, None)
+
+    def unchanged(self, partitions: Iterable[Partition]) -> list[Partition]:
+        """Returns those that give the same answer as at the last call. The caller must read the others, and so meets what has
+        changed, or what the server refuses. Raises the errors of redis-py."""
+        asked = [one for one in partitions if one in self._questions][:_STREAMS_MAX]
+        before, self._answers = self._answers, {}
+        with self._client.pipeline(transaction=False) as pipe:
+            for one in asked:
+                pipe.execute_command(*self._questions[one])
+            answers = zip(asked, pipe.execute(raise_on_error=False), strict=True)
+        self._answers = {one: answer for one, answer in answers if answer and not isinstance(answer, Exception)}
+        return [one for one, answer in self._answers.items() if answer == before.get(one)]
+
+
+def _size(record: Record) -> int:
+    return len(record.key or b"") + len(record.value or b"") + sum(len(name) + len(data) for name, data in record.headers)
