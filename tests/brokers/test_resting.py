@@ -20,17 +20,17 @@ from bothends.stores import open_store
 from bothends.telemetry import outages
 from bothends.testing.conformance.members import Reader, publish
 from bothends.testing.conformance.topics import numbered, values
-from tests.brokers.patience import LONG_S, returned
+from tests.brokers.patience import LONG_S, be_patient, returned
 from tests.brokers.test_redis import server  # noqa: F401
 from tests.waiting import HANG_S, until
 
 # ruff: noqa: F811
-pytestmark = pytest.mark.usefixtures("patient")
 REDIS, AMQP = (pytest.param(name, marks=pytest.mark.needs(name)) for name in ("redis", "amqp"))
 
 
 @pytest.fixture
 def broker(request: pytest.FixtureRequest, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
+    be_patient(monkeypatch)
     monkeypatch.setattr(FileLog, "beat_s", LONG_S)
     monkeypatch.setattr(outages, "_outages", {})
     if kind == "embedded":
@@ -122,7 +122,7 @@ def test_a_server_that_dies_ends_a_rest_and_is_reported(server: Any, broker: Any
     with resting(reader) as (ended, _):
         server.kill()
         assert not ended.result(HANG_S)
-    assert outages.lasting({"g"}, 0.0)
+    assert outages.lasting({"g"}, 0.0), "the outage is known"
     server.start()
     publish(broker, numbered(topic, 0, 1))
     assert values(reader.read(1)) == [b"0"]
