@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from greenlet import getcurrent
 
-from bothends.brokers.embedded import FileLog
+from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.memory import MemoryLog
 from bothends.worker import redriving
 from tests.models.simulation import Simulation, Thread, Threading
@@ -77,7 +77,7 @@ def staged() -> Iterator[Stage]:
         patch.setattr(os, "urandom", urandom)
         patch.setattr(redriving, "threading", Threading)
         patch.setattr(MemoryLog, "wait", lambda log, version, seconds: stage.wait(seconds, lambda: log.version() != version))
-        patch.delattr(FileLog, "wake")  # no member rests, since the threads that would wake it have the real time
+        patch.setattr(LogSubscription, "rest", lambda *_: False)  # the threads that would end it have the real time
         patch.setattr(Stage, "current", stage)
         yield stage
         assert stage.errors == []
