@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import defaultdict
+from contextlib import ExitStack
 from typing import Any
 
 from bench.figures import figure, goal, report
@@ -12,6 +13,8 @@ from bench.replicas import PEERS, Burst, Idle, Shape, Site, fresh_site, versions
 __all__ = ["BURST_CONNECTIONS", "IDLE_CONNECTIONS", "STATEMENTS_PER_MIN", "WAIT_S", "footprint", "measure"]
 
 CONSUMERS, CONSUMERS_QUICK = (1, 5, 30), (1,)
+BROKERS, BROKERS_QUICK = ("redis", "amqp", "sqs", "mqtt", "embedded"), ("embedded",)
+"""On these, only the largest worker is watched, and only while idle."""
 WAIT_S = 0.05
 FULL, QUICK = (10.0, 30.0, 60), (0.5, 1.0, 4)
 """Seconds to settle, seconds that are counted, and the messages of a burst for each consumer."""
@@ -45,6 +48,12 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
                     idle, busy = footprint(site, settle_s, seconds, burst)
                 keep(f"{contender}_{consumers}_idle", idle, _IDLE_UNITS)
                 keep(f"{contender}_{consumers}_burst", busy, _UNITS)
+        with ExitStack() as stack:
+            brokers = BROKERS_QUICK if quick else BROKERS
+            sites = [stack.enter_context(fresh_site(broker, Shape(sizes[-1]))) for broker in brokers]
+            watched = sites[0].idle([site.start(counted=True) for site in sites], settle_s, seconds)
+        for broker, idle in zip(brokers, watched, strict=True):
+            keep(f"{broker}_{sizes[-1]}_idle", idle, _IDLE_UNITS)
         for source in ("wal", "poll"):
             with fresh_site("bothends", Shape()) as site:
                 relay = site.start("relay", counted=True, relay_source=source)
@@ -60,7 +69,7 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         """One worker with default settings, on up to ten topics, reaches PostgreSQL through a proxy that counts connections and
         statements. After it is ready and has settled, it is watched while idle. Then each consumer gets a burst of messages,
         whose handlers wait and insert a row. Threads, memory and processor time are those of all its processes, the
-        supervisor included.""",
+        supervisor included. The workers on further brokers are watched all at once.""",
         "The server's own processor time. Memory that processes share is counted for each.",
         setting={"rounds": rounds, "seconds": seconds, "burst": burst, "wait_ms": WAIT_S * 1000, **versions()},
         figures=figures,

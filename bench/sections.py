@@ -102,10 +102,11 @@ procrastinate's psycopg. Celery has the solo pool, late acknowledgements and no 
     "footprint": """\
 ## Footprint and idle cost
 
-One worker with default settings and up to ten topics, and PostgreSQL as the broker unless Kafka is named. It is watched for
+One worker with default settings and up to ten topics, and PostgreSQL as the broker unless another is named. It is watched for
 {seconds} s while idle. In the burst each consumer gets {burst} messages, whose handlers wait {wait_ms} ms and insert a row. A
-proxy counts connections and statements. Threads, memory and processor time include the supervisor. A task queue has a task for
-each consumer, runs four at once for each, and has a pool of up to eight connections.
+proxy counts the database's connections and statements. Threads, memory and processor time include the supervisor; 60,000 ms
+a minute are one core. A task queue has a task for each consumer, runs four at once for each, and has a pool of up to eight
+connections.
 
 | | Consumers | Connections, idle / burst | Threads | Memory, MB | Idle: statements a minute | Idle: CPU, ms a minute |
 |---|---|---|---|---|---|---|
@@ -120,11 +121,19 @@ each consumer, runs four at once for each, and has a pool of up to eight connect
         for row, name in {"bothends": "bothends", "kafka": "bothends on Kafka", **_PEERS}.items()
     )
     + "".join(
-        f"| {name} | – | "
+        f"| {name} | {'–' if row.startswith('relay') else 30} | "
         + (
             "{X_connections} / – | {X_threads} / – | {X_memory_mb} / – | {X_statements_per_min} | {X_cpu_ms_per_min} |\n"
-        ).replace("X", f"relay_{source}_idle")
-        for source, name in {"wal": "a relay that reads the log", "poll": "a relay that polls"}.items()
+        ).replace("X", f"{row}_idle")
+        for row, name in {
+            "redis_30": "bothends on Redis",
+            "amqp_30": "bothends on RabbitMQ",
+            "sqs_30": "bothends on SQS (an emulator)",
+            "mqtt_30": "bothends on MQTT",
+            "embedded_30": "bothends on the embedded log",
+            "relay_wal": "a relay that reads the log",
+            "relay_poll": "a relay that polls",
+        }.items()
     ),
     "waiting": """\
 ## Handlers that wait

@@ -247,7 +247,10 @@ def site(contender: str, shape: Shape, url: str, broker: str | None = None, code
 
 @contextmanager
 def fresh_site(contender: str, shape: Shape, code: Path | None = None) -> Iterator[Site]:
-    """The same in a database of its own. The contender ``kafka`` is bothends with that broker."""
-    broker = places.service_url("kafka") if contender == "kafka" else None
-    with places.database(tables=False) as url, site("bothends" if broker else contender, shape, url, broker, code) as made:
-        yield made
+    """The same in a database of its own. A contender such as ``kafka`` is bothends with that broker."""
+    with tempfile.TemporaryDirectory(prefix="be-") as folder, places.database(tables=False) as url:
+        broker = None
+        if contender not in ("bothends", *PEERS):
+            broker = f"embedded:///{folder}/events.db" if contender == "embedded" else places.service_url(contender)
+        with site("bothends" if broker else contender, shape, url, broker, code) as made:
+            yield made
