@@ -92,6 +92,33 @@ def test_three_queues_leave_room_for_another_client(tmp_path, limited_url, has_c
     assert "connection_refused" not in project.log()
 
 
+@pytest.mark.parametrize(
+    ("options", "setting", "said"),
+    [
+        ({}, {}, ["so handlers get fewer"]),
+        ({}, {"BOTHENDS_CONNECTIONS": "9"}, ["may need 28 connections", "can be refused", "at most 4"]),
+        ({}, {"BOTHENDS_CONNECTIONS": "4"}, []),
+        ({"concurrency": 2}, {}, ["may need 22 connections", "can be refused"]),
+    ],
+)
+def test_doctor_counts_the_connections_of_callbacks(tmp_path, limited_url, options, setting, said):
+    with closing(Project(tmp_path, limited_url)) as project:
+        project.settings(f"TASKS = {{'default': {{'BACKEND': {BACKEND!r}, 'QUEUES': {QUEUES!r}, 'OPTIONS': {options!r}}}}}")
+        write_tasks(project, TASKS)
+        printed = project.python(
+            """
+            from contextlib import suppress
+            from django.core.management import call_command, execute_from_command_line
+            call_command("migrate", run_syncdb=True)
+            with suppress(SystemExit):  # the tests' server has other risks
+                execute_from_command_line(["manage.py", "bothends", "doctor"])
+            """,
+            **setting,
+        )
+    assert "consumer shop.tasks.mail" in printed
+    assert ("(connections)" in printed, [part for part in said if part in printed]) == (bool(said), said), printed
+
+
 HANDLERS = """
 import time
 from pathlib import Path

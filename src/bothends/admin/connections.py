@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 from bothends.admin.console import Database
-from bothends.core.lending import OTHER_CONNECTIONS, SHARED, THREADS, budget
+from bothends.core.lending import OTHER_CONNECTIONS, THREADS, WITH_DJANGO, Budget, budget
 from bothends.core.risks import Risk
 from bothends.service import Consumer
 from bothends.stores.connection import is_pooled
@@ -31,19 +31,22 @@ def risks(database: Database, consumers: Sequence[Consumer], setting: int | None
     if math.isinf(limit.least):
         return
     processes = max(1, database.ask(_processes(database.store.admin)))
-    wanted = _wanted(consumers, setting)
-    need = processes * (wanted + OTHER_CONNECTIONS)
+    each = 1 if all(consumer.service.orm is None for consumer in consumers) else WITH_DJANGO
+    wanted = _at_once(consumers, budget(setting, math.inf))
+    need = processes * (wanted * each + OTHER_CONNECTIONS)
     if need < limit.least:
         return
     whose = limit._fields[limit.index(limit.least)]
-    gets = min(wanted, budget(setting, limit.least).most)
-    room = math.ceil(limit.least / processes) - 1 - OTHER_CONNECTIONS
+    gets = _at_once(consumers, budget(setting, limit.least, each))
+    leaves_room = processes == 1 and gets < wanted and gets * each + OTHER_CONNECTIONS <= limit.least
+    room = (math.ceil(limit.least / processes) - 1 - OTHER_CONNECTIONS) // each
+    callbacks, lost = ("", "") if each == 1 else (", as many for on_commit callbacks,", ", and a refused callback is lost")
     yield Risk(
         "warning",
         "connections",
-        f"{processes} worker {'process' if processes == 1 else 'processes'} may need {need} connections ({wanted} for handlers "
-        f"and {OTHER_CONNECTIONS} others in each), and the {whose}'s limit is {limit.least:g}, so "
-        + ("handlers get fewer" if gets < wanted and processes == 1 else "other clients can be refused"),
+        f"{processes} worker {'process' if processes == 1 else 'processes'} may need {need} connections ({wanted} for handlers"
+        f"{callbacks} and {OTHER_CONNECTIONS} others in each), and the {whose}'s limit is {limit.least:g}, so "
+        + ("handlers get fewer" if leaves_room else f"other clients can be refused{lost}"),
         _FIXES[whose] + (f", or set `connections` to at most {room}" if room > 0 else ""),
     )
 
@@ -57,7 +60,7 @@ def _processes(admin: AdminSteps) -> Steps[int]:
     return len(found)
 
 
-def _wanted(consumers: Sequence[Consumer], setting: int | None) -> int:
+def _at_once(consumers: Sequence[Consumer], limits: Budget) -> int:
     """Returns the most connections that handlers use at once, without the extra ones for consumers that would starve."""
     own = shared = 0
     for consumer in consumers:
@@ -65,4 +68,4 @@ def _wanted(consumers: Sequence[Consumer], setting: int | None) -> int:
         has_own = (consumer.concurrency or 1) > 1 and False in effects
         own += (consumer.concurrency or 0) if has_own else 0
         shared += (consumer.concurrency or THREADS) if not has_own or True in effects else 0
-    return own + min(SHARED, shared) if setting is None else min(setting, own + shared)
+    return int(min(limits.most, own + min(limits.shared, shared)))

@@ -25,6 +25,7 @@ __all__ = [
     "SHARED",
     "STARVED_S",
     "THREADS",
+    "WITH_DJANGO",
     "Budget",
     "Lending",
     "Loan",
@@ -41,6 +42,8 @@ SHARED = 8
 """Connections that the handlers of a process share, unless the setting ``connections`` gives another number."""
 OTHER_CONNECTIONS = 10
 """Most connections of a worker process with a relay, besides those of its handlers."""
+WITH_DJANGO = 2
+"""Connections that one loan can take: Django opens its own for a run's ``on_commit`` callbacks, before the loan ends."""
 STARVED_S = 1.0
 """Seconds in which no shared connection has come back, after which a consumer that holds none gets an extra one."""
 IDLE_S = 30.0

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextvars import copy_context
 
+from bothends.core.lending import WITH_DJANGO
 from bothends.handling.transactions.delivery import log_fields
 from bothends.system import deadline
 from bothends.telemetry import logs
@@ -55,8 +56,7 @@ class Crew:
     def start(self, connections: int | None) -> None:
         """``connections`` is the setting."""
         shared, config = self._shared, self._shared.config
-        # Django opens a connection of its own for a run's ``on_commit`` callbacks, before the loan ends.
-        shared.host.lender.join(connections, 1 if config.consumer.service.orm is None else 2)
+        shared.host.lender.join(connections, 1 if config.consumer.service.orm is None else WITH_DJANGO)
         has_use = bool(config.consumer.topics) and config.store.dialect.has_server
         connects = has_use and shared.host.lender.is_first(kind_of(config.consumer))
         with shared.monitor as in_flight:
