@@ -55,3 +55,42 @@ def test_each_transaction_has_the_projects_settings_and_leaves_none(tmp_path, pg
         project.until(lambda: len(project.sql("select id from shop_effect")) == ORDERS)
     assert project.sql("select distinct name from shop_effect") == [("America/Lima blue, America/Lima blue",)]
     assert on_each_session(url, SESSIONS, SESSION_STATE) == as_new
+
+
+CALLBACKS = """
+from django.db import connection, transaction
+from bothends.django import service
+from shop.events import OrderPlaced
+from shop.models import Effect
+
+def bare():
+    connection.cursor().execute("SET app.tenant = 'blue'")
+    Effect.objects.create(name="bare")
+
+@transaction.atomic
+def within_atomic():
+    connection.cursor().execute("set local app.tenant = 'blue'")
+    Effect.objects.create(name="atomic")
+
+@service.consumer("plain").handle(OrderPlaced)
+def plain(placed):
+    for callback in (bare, within_atomic, lambda: Effect.objects.update(name="last")):
+        transaction.on_commit(callback)
+"""
+
+
+@pytest.mark.parametrize("is_pooled", [True, False])
+def test_a_callback_that_relies_on_its_session_is_warned_of(tmp_path, pg_database, pooled, is_pooled):
+    url = pooled(pg_database, size=SESSIONS) if is_pooled else pg_database
+    with closing(Project(tmp_path, pg_database)) as project:
+        project.settings(f"DATABASES['default'] = {database_of(url)!r}")
+        project.write("shop/handlers.py", CALLBACKS)
+        project.python("""
+            from django.core.management import call_command
+            call_command("migrate", run_syncdb=True)
+            with transaction.atomic():
+                outbox.add(OrderPlaced("1"))
+        """)
+        project.start("bothends", "run", BOTHENDS_PARTITIONS="1")
+        project.until(lambda: project.sql("select name from shop_effect") == [("last",), ("last",)])
+    assert project.log().count("changes a setting outside of atomic()") == is_pooled

@@ -17,10 +17,10 @@ from django.urls import set_script_prefix
 from bothends.contexts import RUNNING
 from bothends.django.leftovers import Snapshot, changed_ones_replaced
 from bothends.errors import EffectNotAllowed
-from bothends.handling.running.django_writes import JUDGE, is_write
+from bothends.handling.running.django_writes import JUDGE, is_setting, is_write, warn
 from bothends.handling.running.orm import Orm
 from bothends.service import Consumer, name_of
-from bothends.stores.django_connections import forget_session, lent, typed
+from bothends.stores.django_connections import forget_session, is_behind_pooler, lent, typed
 from bothends.stores.guard import Guard
 from bothends.telemetry import logs
 
@@ -63,10 +63,18 @@ def call_after_commit(consumer: str, callbacks: list[Callable[[], object]]) -> N
         _call(consumer, callback)
 
 
-def _call(consumer: str, callback: Callable[[], object]) -> bool:
+def _warn_of_setting(pooled: str | None, alias: str, sql: object) -> None:
+    if alias == pooled and not connections[alias].in_atomic_block and is_setting(sql):
+        warn(
+            "an on_commit callback changes a setting outside of atomic(), behind a pooler: its next statement may run in "
+            "another session, with another tenant's settings; put the callback's queries into one atomic()"
+        )
+
+
+def _call(consumer: str, callback: Callable[[], object], pooled: str | None = None) -> bool:
     """Calls what a handler has given to ``on_commit``, and returns whether that worked. An error is logged, since the message
-    can no longer fail."""
-    allowing = JUDGE.set(lambda alias, sql: None)
+    can no longer fail. ``pooled`` is the alias that is known to lead to a pooler."""
+    allowing = JUDGE.set(partial(_warn_of_setting, pooled))
     try:
         callback()
         for one in connections.all(initialized_only=True):
@@ -109,6 +117,7 @@ class Afterwards(NamedTuple):
 class DjangoOrm(Orm):
     """Runs each handler as a view runs with ``ATOMIC_REQUESTS``, in the transaction that the worker has begun."""
 
+    _pooled = False
     _lent: Any = None
     _clean: Snapshot
     """``_lent`` as each run must find it."""
@@ -135,6 +144,7 @@ class DjangoOrm(Orm):
             made = lent(own, driver)
         finally:
             connections[self._alias] = running
+        self._pooled = is_behind_pooler(made)
         if self._lent is None:
             self._take(made)
         else:
@@ -190,9 +200,10 @@ class DjangoOrm(Orm):
         context = copy_context()
         context.run(HANDLER.set, None)
         context.run(RUNNING.set, None)
+        pooled = self._alias if self._pooled else None
 
         def bound(callbacks: list[Callable[[], object]]) -> list[Callable[[], object]]:
-            return [partial(context.run, _call, self._consumer, callback) for callback in callbacks]
+            return [partial(context.run, _call, self._consumer, callback, pooled) for callback in callbacks]
 
         self._afterwards.append(Afterwards(bound(on_commit), bound(always), self._clean.choices()))
 

@@ -21,6 +21,7 @@ __all__ = [
     "dialect_of",
     "forget_session",
     "in_transaction",
+    "is_behind_pooler",
     "lent",
     "may_fail_on_locks",
     "own_broker",
@@ -175,6 +176,15 @@ class _Lent:
 
     def close_if_unusable_or_obsolete(self) -> None:
         """Does nothing, so that a handler may call ``close_old_connections``."""
+
+
+def is_behind_pooler(wrapper: Any) -> bool:
+    """Takes a result of ``lent``."""
+    if wrapper.vendor == "sqlite":
+        return False
+    from bothends.stores.postgresql.pooler import pooler_of  # its package needs psycopg 3
+
+    return pooler_of(wrapper.connection) is not None
 
 
 def forget_session(wrapper: Any) -> None:

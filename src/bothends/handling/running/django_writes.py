@@ -12,13 +12,14 @@ from typing import Any
 
 from bothends.contexts import RUNNING
 
-__all__ = ["JUDGE", "is_write", "listen", "warn", "watch"]
+__all__ = ["JUDGE", "is_setting", "is_write", "listen", "warn", "watch"]
 
 _WRITE = re.compile(
     r"(?:[\s(]|--[^\n]*\n|/\*(?>.*?\*/))*+"
     r"(?:insert|update|delete|merge|replace|truncate|create|alter|drop|call|with\b.*?[()]\s*+(?:insert|update|delete|merge))\b",
     re.I | re.S,
 )
+_SETTING = re.compile(r"\s*+set\s|.*?\bset_config\s*+\(", re.I | re.S)
 _READ_CHARS = 2_000
 _NOT_THE_CALLER = ("asgiref", "bothends", "contextlib", "django")
 
@@ -26,6 +27,11 @@ _NOT_THE_CALLER = ("asgiref", "bothends", "contextlib", "django")
 def is_write(sql: object) -> bool:
     """Returns whether a statement changes rows by its own words. One that is no text counts as a write."""
     return not isinstance(sql, str) or _WRITE.match(sql, 0, _READ_CHARS) is not None
+
+
+def is_setting(sql: object) -> bool:
+    """Returns whether a statement changes a setting by its own words."""
+    return isinstance(sql, str) and _SETTING.match(sql, 0, _READ_CHARS) is not None
 
 
 def warn(text: str) -> None:
