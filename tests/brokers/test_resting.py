@@ -152,6 +152,20 @@ class TestEmbedded:
             patch.setattr(FileLog, "version", fail)
             assert ended.result(HANG_S)
 
+    def test_a_member_looks_for_itself_if_the_watcher_has_another_file(
+        self, broker: Any, topic: str, reader: Any, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        """It has, once the log is deleted or the working directory is another. Then it ends each rest at once."""
+        waits, wait = list[object](), FileLog.wait
+        monkeypatch.setattr(FileLog, "all_ends", lambda log: {})
+        monkeypatch.setattr(FileLog, "wait", lambda log, version, _: waits.append(log) or wait(log, version, LONG_S))
+        until(lambda: reader.poll(timeout_s=0.0) == [] and reader.subscription._caught_up_at is not None)
+        (thread := threading.Thread(target=reader.subscription.rest, args=(LONG_S, bool), daemon=True)).start()
+        until(lambda: waits or not thread.is_alive())
+        assert thread.is_alive(), "nothing has changed in the member's file"
+        publish(broker, numbered(topic, 0, 1))
+        until(lambda: not thread.is_alive())
+
 
 @pytest.mark.parametrize("kind", [REDIS])
 class TestRedis:

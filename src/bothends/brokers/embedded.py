@@ -51,6 +51,8 @@ _log = logs.get("brokers")
 _EXPIRE_EVERY_S = 60.0
 _WAIT_MIN_S = 0.002
 _WAIT_MAX_S = 0.02
+_UNWATCHED_S = 0.1
+"""Seconds for which a member waits for a commit in its own file, after the watcher has ended its rest."""
 _READ_BYTES_MAX = 8 * 1024 * 1024
 TRIM_ROWS = 5_000
 """Records that one transaction removes."""
@@ -180,6 +182,7 @@ class FileLog(GroupsInRows):
         self._keep_s = keep_s
         self._expire_at = 0.0
         self._watcher, self._news = watcher, threading.Event()
+        self._is_woken = False
         self._ended: dict[Partition, tuple[str, int]] = {}
         """The topic's id and the offset of each partition's latest read, since the last call of ``version``."""
 
@@ -293,7 +296,7 @@ class FileLog(GroupsInRows):
             return {Partition(name, number): (log, high) for name, number, log, high in rows}
 
     def version(self) -> int:
-        self._ended = {}
+        self._ended, self._is_woken = {}, False
         self._news.clear()
         return self._file.data_version()
 
@@ -306,9 +309,12 @@ class FileLog(GroupsInRows):
 
     def rest(self, version: int, timeout_s: float) -> None:
         with self._watcher.watching(self._ended, self._news):
-            self._news.wait(timeout_s)
+            has_news = self._news.wait(timeout_s)
+        if has_news and not self._is_woken:  # a watcher that fails, or finds another file at the path, always has news
+            self.wait(version, min(timeout_s, _UNWATCHED_S))
 
     def wake(self) -> None:
+        self._is_woken = True
         self._news.set()
 
     # Retention
