@@ -68,6 +68,8 @@ def test_the_settings_of_a_connect_listener_outlast_those_of_a_handler(desk: Des
         cursor.execute("set app.tenant = 'a;b'; set lock_timeout = '77s'")
         cursor.execute("select set_config('app.region', %s, false)", ["north :x"])
         cursor.execute("create temp table scratch (n int)")
+        for unrepeatable in ("set transaction read write", "set app.a = 1; prepare p as select 1", "set app.b = 1; commit"):
+            cursor.execute(unrepeatable)
 
     def work(session: Session) -> None:
         names = ("app.tenant", "app.region", "lock_timeout", "idle_in_transaction_session_timeout")

@@ -48,6 +48,7 @@ _SETTINGS = re.compile(
 _COMMIT = re.compile(r"\s*(?:commit|end)\b", re.I)
 """The database itself refuses a handler's COMMIT only if the transaction has added an inbox row, which a retry has not."""
 _STAYS = re.compile(r"\bpg_(?:try_)?advisory_lock|\bprepare\s|\bwith\s+hold\b|\blisten\s", re.I)
+_OF_THE_TRANSACTION = re.compile(r"(?:^|;)\s*+(?:begin|start|commit|end|rollback|abort|set\s+transaction)\b", re.I)
 _WRITE = re.compile(r"\s*(?:insert|update|delete|merge)\b(?!.*(?:\breturning\b|;\s*\S))", re.I | re.S)
 
 
@@ -87,6 +88,13 @@ def _leaves(text: str) -> tuple[bool, bool, bool]:
 
 def _alters(sending: Any) -> bool:
     return _leaves((_text_of(sending) or "")[:_READ_CHARS])[0]
+
+
+def _is_repeatable_setting(sending: Any) -> bool:
+    """Returns whether a statement may change a setting, and can be sent again in the midst of a transaction."""
+    text = (_text_of(sending) or "")[:_READ_CHARS]
+    alters, occupies, _ = _leaves(text)
+    return alters and not occupies and _OF_THE_TRANSACTION.search(text) is None
 
 
 @lru_cache(maxsize=4096)
@@ -282,7 +290,7 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
                 self.lock.acquire()
         if (pooler := pooler_of(self)) is not None:
             gen = self._behind(pooler, gen)
-        elif self._noted is not None and _alters(gen):
+        elif self._noted is not None and _is_repeatable_setting(gen):
             gen = noting(self._noted, gen)
         return self._wait(gen, *arguments, **options)
 
@@ -337,7 +345,7 @@ class GuardedAsyncPsycopg(_Psycopg, psycopg.AsyncConnection[Any]):
                 await self.lock.acquire()
         if (pooler := pooler_of(self)) is not None:
             gen = self._behind(pooler, gen)
-        elif self._noted is not None and _alters(gen):
+        elif self._noted is not None and _is_repeatable_setting(gen):
             gen = noting(self._noted, gen)
         return await self._wait(gen, *arguments, **options)
 
