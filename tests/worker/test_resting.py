@@ -11,6 +11,7 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers import open_broker
+from bothends.brokers.log.subscription import LogSubscription
 from bothends.worker import Worker
 from tests.brokers.patience import LONG_S, be_patient
 from tests.waiting import HANG_S, until
@@ -56,6 +57,27 @@ def test_an_event_a_pause_and_a_stop_wake_it(desk: Desk, broker: Any) -> None:
         until(lambda: paused(worker) == assigned(worker) != set())
         desk.sql(f"update {desk.table('consumers')} set paused = false returning id")
         until_it_rests(worker)
+
+
+def test_it_polls_seldom_while_a_handler_waits(desk: Desk, broker: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    begun, may_end, waits, poll = threading.Event(), threading.Event(), list[float](), LogSubscription.poll
+
+    def noted(subscription: LogSubscription, max_records: int, timeout_s: float) -> Any:
+        if begun.is_set():
+            waits.append(timeout_s)
+        return poll(subscription, max_records, timeout_s)
+
+    def handler(event: object, ctx: Any) -> None:
+        begun.set()
+        assert may_end.wait(HANG_S)
+
+    monkeypatch.setattr(LogSubscription, "poll", noted)
+    desk.declare(handler, timeout_s=HANG_S)
+    with working(desk, broker):
+        publish(broker, desk, [("1", "a")])
+        until(lambda: len(waits) >= 30)
+        may_end.set()
+    assert waits[29] == 0.1
 
 
 def test_a_retry_that_hangs_is_timed_out(desk: Desk, broker: Any) -> None:

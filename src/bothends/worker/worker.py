@@ -9,6 +9,7 @@ stays in its group whatever they do. A partition is paused while too many of its
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import threading
 import time
@@ -67,6 +68,9 @@ REVOKE_S = 2.0
 """Seconds for which a partition is kept for its running batches, so that they can be acknowledged. Slower ones finish without
 it."""
 _IDLE_POLL_S, _BUSY_POLL_S = 0.1, 0.01
+_QUIET_SHARE = 0.2
+"""A busy poll lasts this share of the time in which no message has come or ended, within the two limits above. Else thirty
+consumers that wait would take the interpreter from the few that run, and so wait ever longer."""
 _BACKLOG_S, _BACKLOG_POLL_S = 0.25, 0.05
 """Polls are rarer while handlers have so much to compute: each takes the interpreter from them."""
 _REST_S = 1.0
@@ -150,6 +154,8 @@ class Worker:
         self._maintenance: Maintenance
         self._crew: Crew
         self._subscription: Subscription | None = None
+        self._moved_at = 0.0
+        """When a message has last come or been acknowledged."""
         self._denied_until: float | None = None
         """When the broker's latest refusal counts as over. A member that may not read is still given partitions."""
 
@@ -336,10 +342,11 @@ class Worker:
         self._balance(subscription)
         for_one_thread = isinstance(subscription, QueueSubscription) and subscription.must_spare_keys()
         with self.monitor as in_flight:
-            room = in_flight.room(time.monotonic(), for_one_thread=for_one_thread)
-            wait_s = _BUSY_POLL_S if len(in_flight) else _IDLE_POLL_S
+            room = in_flight.room(now_s := time.monotonic(), for_one_thread=for_one_thread)
+            quiet_s = now_s - self._moved_at if len(in_flight) else math.inf
+            wait_s = min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s), _IDLE_POLL_S)
             if in_flight.computes_for_s() > _BACKLOG_S:
-                wait_s = _BACKLOG_POLL_S
+                wait_s = max(wait_s, _BACKLOG_POLL_S)
             must_go_back = in_flight.must_go_back()
         if must_go_back:
             _log.info("database_restarted", consumer=self.group, effect="the worker goes on from the stored positions")
@@ -395,6 +402,7 @@ class Worker:
         keys = list(map(self._key_of, records))  # not under the lock, since a format's key is user code
         with self.monitor as in_flight:
             in_flight.take_in(records, keys)
+        self._moved_at = time.monotonic()
 
     def _key_of(self, record: Record) -> DispatchKey | None:
         consumer, key = self._shared.config.consumer, record.key
@@ -414,6 +422,7 @@ class Worker:
             positions = in_flight.acknowledge()
         if positions:
             subscription.ack(positions)
+            self._moved_at = time.monotonic()
 
     def _balance(self, subscription: Subscription) -> None:
         with self.monitor as in_flight:
