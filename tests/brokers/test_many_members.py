@@ -292,6 +292,17 @@ def test_thirty_that_borrow_at_once_are_served_in_order_on_two_connections(proce
     assert served == list(range(30))
 
 
+def test_only_a_poll_is_quick_to_open_the_second_reader(process: Process) -> None:
+    readers = process.broker._readers
+    process.callback(readers.release, process)
+    with readers.lent(process) as first:
+        with pytest.raises(PublishError, match="no answer in time"), readers.lent(process, 0.1):
+            pass
+        assert readers._all == {first}
+        with poll_limit(HANG_S), readers.lent(process) as second:
+            assert second is not first
+
+
 def test_the_wait_for_a_reader_ends_with_the_poll(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.time_limit.POLL_S", 0.05)
     readers = process.broker._readers

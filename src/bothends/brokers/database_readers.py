@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from bothends.brokers.time_limit import may_begin, time_left
+from bothends.brokers.time_limit import is_polling, may_begin, time_left
 from bothends.config.urls import mask
 from bothends.errors import Blame, PublishError
 from bothends.stores.log_tables import LogTables
@@ -23,7 +23,9 @@ _log = logs.get("brokers")
 _MOST = 2
 _WAIT_S = 5.0
 _SECOND_AFTER_S = 0.02
-"""Seconds that a borrower waits before it opens the second connection, which takes longer than most statements."""
+"""Seconds that a poll waits before it opens the second connection, which takes longer than most statements."""
+_PATIENCE = 50
+"""Other borrowers wait so many times as long. They delay no record, and they also meet in a process that is idle."""
 _SURPLUS_S = 5.0
 """Seconds after which the second connection is closed if nobody has needed it."""
 ASK_AGAIN_S = 10.0
@@ -88,8 +90,9 @@ class Readers:
         )
 
     def _wait(self, waiter: _Waiter, deadline: float) -> None:
-        while (left_s := deadline - time.monotonic()) > 0 and not waiter.served.wait(min(left_s, _SECOND_AFTER_S)):
-            if may_begin():
+        patience_s = _SECOND_AFTER_S * (1 if is_polling() else _PATIENCE)
+        while (left_s := deadline - time.monotonic()) > 0 and not waiter.served.wait(min(left_s, patience_s)):
+            if left_s >= patience_s and may_begin():
                 self._grow()
 
     def _stop_waiting(self, waiter: _Waiter) -> LogTables | None:

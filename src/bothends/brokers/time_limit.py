@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-__all__ = ["POLL_S", "may_begin", "poll_limit", "time_left"]
+__all__ = ["POLL_S", "is_polling", "may_begin", "poll_limit", "time_left"]
 
 POLL_S = 3.0
 """Seconds that a poll may last beyond its own timeout, to end the requests that it has begun."""
@@ -38,6 +38,10 @@ def poll_limit(timeout_s: float) -> Iterator[float]:
 def time_left(most_s: float) -> float:
     """Returns how many seconds to wait for the next answer: ``most_s``, or less near the end of a poll."""
     return max(_LEAST_S, min(most_s, _ends_at.get() - time.monotonic()))
+
+
+def is_polling() -> bool:
+    return _ends_at.get() < math.inf
 
 
 def may_begin() -> bool:
