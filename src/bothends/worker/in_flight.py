@@ -102,6 +102,8 @@ class InFlight:
         self.news = False
         """Whether a waiting thread may have something to do. The monitor resets it."""
         self.counts = OutcomeCounts()
+        self.handed_out_s = 0.0
+        """When a thread has last got work."""
         self._acknowledged_first, self._goes_back = acknowledged_first, goes_back
         self._server: str | None = None
         self._must_go_back = False
@@ -355,7 +357,8 @@ class InFlight:
             return None
         heapq.heappop(self._vacant)
         self._working[index] = self._quick[index] = thread
-        thread.began_s, thread.seen = now_s, (math.inf, now_s)
+        self.handed_out_s = thread.began_s = now_s
+        thread.seen = (math.inf, now_s)
         self._dispatcher.hold(thread.work)
         self._offer()
         return thread.work

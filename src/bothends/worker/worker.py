@@ -69,8 +69,8 @@ REVOKE_S = 2.0
 it."""
 _IDLE_POLL_S, _BUSY_POLL_S = 0.1, 0.01
 _QUIET_SHARE = 0.2
-"""A busy poll lasts this share of the time in which no message has come or ended, within the two limits above. Else thirty
-consumers that wait would take the interpreter from the few that run, and so wait ever longer."""
+"""A busy poll lasts this share of the time in which no message has come, begun or ended, within the two limits above. Else
+thirty consumers that wait would take the interpreter from the few that run, and so wait ever longer."""
 _BACKLOG_S, _BACKLOG_POLL_S = 0.25, 0.05
 """Polls are rarer while handlers have so much to compute: each takes the interpreter from them."""
 _REST_S = 1.0
@@ -343,7 +343,7 @@ class Worker:
         for_one_thread = isinstance(subscription, QueueSubscription) and subscription.must_spare_keys()
         with self.monitor as in_flight:
             room = in_flight.room(now_s := time.monotonic(), for_one_thread=for_one_thread)
-            quiet_s = now_s - self._moved_at if len(in_flight) else math.inf
+            quiet_s = now_s - max(self._moved_at, in_flight.handed_out_s) if len(in_flight) else math.inf
             wait_s = min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s), _IDLE_POLL_S)
             if in_flight.computes_for_s() > _BACKLOG_S:
                 wait_s = max(wait_s, _BACKLOG_POLL_S)
