@@ -166,6 +166,9 @@ class Shop:
 
         until(what, meanwhile=self._look, said=said)
 
+    def until_calls_wait(self, count: int) -> None:
+        until_none_left(lambda: max(0, count - len(self.gateway.waiting)), wait=self.until)
+
     def kill(self) -> None:
         """Sends SIGKILL to the worker, and waits until its calls have ended. Its supervisor starts another."""
         [child] = self._children()
@@ -205,15 +208,16 @@ def test_all_calls_wait_at_once_and_each_effect_happens_once_under_kills(
     """The gateway answers nothing while the test waits for all calls, so a worker that runs fewer at a time never gets on."""
     shop = Shop(stack, tmp_path, pg_database, calls, call_s)
     gateway = shop.gateway
-    shop.until(lambda: len(gateway.waiting) == calls)
+    shop.until_calls_wait(calls)
     shop.kill()
-    shop.until(lambda: len(gateway.waiting) == calls)
+    shop.until_calls_wait(calls)
+    assert len(gateway.waiting) == calls
 
     gateway.answers = calls // 2
     shop.until(lambda: shop.count("paid") >= calls // 10)
     gateway.answers = 0
     shop.kill()  # amid calls, stored results and transactions
-    shop.until(lambda: len(gateway.waiting) >= calls // 2)
+    shop.until_calls_wait(calls // 2)
 
     gateway.answers = math.inf
     until_none_left(lambda: max(0, calls * ORDERS - shop.count("paid")), wait=shop.until)

@@ -271,6 +271,12 @@ def test_a_locked_row_of_one_consumer_stops_no_other_and_is_a_trouble(
         if ctx.attempt < 3:
             raise TimeoutError
 
+    def of_the_two() -> list[Any]:
+        """The database also has the consumers of other tests."""
+        return [
+            one for one in desk.run(troubles.noted(desk.store.admin)) if one.place in (desk.consumer.name, other.consumer.name)
+        ]
+
     monkeypatch.setattr("bothends.worker.troubles._OUTAGE_S", 0.0)
     monkeypatch.setattr(host_connections, "_LOCK_S", 0.01)
     monkeypatch.setattr("bothends.worker.maintenance._LOCKED_REST_S", 0.1)
@@ -284,9 +290,9 @@ def test_a_locked_row_of_one_consumer_stops_no_other_and_is_a_trouble(
             frozen.execute("select from bothends.consumers where name = %s for update", [desk.consumer.name])
             publish(broker, desk, [("1", "a")])
             until(lambda: other.effects() == ["1"])
-            [noted] = until(lambda: desk.run(troubles.noted(desk.store.admin)))
+            [noted] = until(of_the_two)
             assert (noted.place, noted.trouble.kind) == (desk.consumer.name, "worker_cut_off")
-        until(lambda: not desk.run(troubles.noted(desk.store.admin)))
+        until(lambda: not of_the_two())
     processed = "select processed from bothends.consumers where name = :name"
     assert desk.sql(processed, name=desk.consumer.name) == [(1,)]
 
