@@ -27,7 +27,7 @@ class Desk:
         self.url, self.stack = url, stack
         self.steps = open_store(url).sessions
         self.db = stack.enter_context(psycopg.connect(url, autocommit=True))
-        self.db.execute("delete from bothends.sessions")
+        self.db.execute("delete from bothends.sessions; delete from bothends.runs; delete from bothends.blocked_keys")
         self.other = self.connect()
 
     def role(self, *member_of):
