@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import sys
 from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import ExitStack
 from typing import Any
 
 from bench.figures import figure, goal, report
-from bench.replicas import PEERS, Burst, Idle, Shape, Site, fresh_site, versions
+from bench.replicas import PEERS, Burst, Idle, Shape, Site, fresh_site, idle_use, versions
 
 __all__ = ["BURST_CONNECTIONS", "IDLE_CONNECTIONS", "STATEMENTS_PER_MIN", "WAIT_S", "footprint", "measure"]
 
@@ -24,12 +25,15 @@ _UNITS = {"connections": "connections", "threads": "threads", "memory_mb": "MB"}
 _IDLE_UNITS = _UNITS | {"statements_per_min": "statements/min", "cpu_ms_per_min": "ms/min"}
 
 
-def footprint(site: Site, settle_s: float, seconds: float, burst: int) -> tuple[Idle, Burst]:
-    """Starts a worker with default settings, watches it idle, and gives each of its consumers a burst."""
-    worker = site.start(counted=True)
-    [idle] = site.idle([worker], settle_s, seconds)
-    site.start_relay()
-    return idle, site.burst(worker, burst)
+def footprint(sites: Sequence[Site], settle_s: float, seconds: float, burst: int) -> list[tuple[Idle, Burst]]:
+    """Starts a worker on each site with default settings, and watches all at once while they are idle. Then each consumer gets
+    a burst, one site after the other."""
+    workers = [site.start(counted=True) for site in sites]
+    found = []
+    for site, worker, idle in zip(sites, workers, idle_use(workers, settle_s, seconds), strict=True):
+        site.start_relay()
+        found.append((idle, site.burst(worker, burst)))
+    return found
 
 
 def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
@@ -43,21 +47,23 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
 
     for _ in range(rounds):
         for consumers in sizes:
-            for contender in ("bothends", "kafka", *(() if quick else PEERS)):
-                with fresh_site(contender, Shape(consumers, wait_s=WAIT_S)) as site:
-                    idle, busy = footprint(site, settle_s, seconds, burst)
+            contenders = ("bothends", "kafka", *(() if quick else PEERS))
+            with ExitStack() as stack:
+                sites = [stack.enter_context(fresh_site(one, Shape(consumers, wait_s=WAIT_S))) for one in contenders]
+                found = footprint(sites, settle_s, seconds, burst)
+            for contender, (idle, busy) in zip(contenders, found, strict=True):
                 keep(f"{contender}_{consumers}_idle", idle, _IDLE_UNITS)
                 keep(f"{contender}_{consumers}_burst", busy, _UNITS)
         with ExitStack() as stack:
             brokers = BROKERS_QUICK if quick else BROKERS
             sites = [stack.enter_context(fresh_site(broker, Shape(sizes[-1]))) for broker in brokers]
-            watched = sites[0].idle([site.start(counted=True) for site in sites], settle_s, seconds)
+            watched = idle_use([site.start(counted=True) for site in sites], settle_s, seconds)
         for broker, idle in zip(brokers, watched, strict=True):
             keep(f"{broker}_{sizes[-1]}_idle", idle, _IDLE_UNITS)
         for source in ("wal", "poll"):
             with fresh_site("bothends", Shape()) as site:
                 relay = site.start("relay", counted=True, relay_source=source)
-                keep(f"relay_{source}_idle", site.idle([relay], settle_s, seconds)[0], _IDLE_UNITS)
+                keep(f"relay_{source}_idle", idle_use([relay], settle_s, seconds)[0], _IDLE_UNITS)
     figures = {name: figure(values, unit) for (name, unit), values in seen.items()}
     limits = {
         "idle_connections": IDLE_CONNECTIONS,
@@ -69,7 +75,7 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
         """One worker with default settings, on up to ten topics, reaches PostgreSQL through a proxy that counts connections and
         statements. After it is ready and has settled, it is watched while idle. Then each consumer gets a burst of messages,
         whose handlers wait and insert a row. Threads, memory and processor time are those of all its processes, the
-        supervisor included. The workers on further brokers are watched all at once.""",
+        supervisor included. Several idle workers are watched at once.""",
         "The server's own processor time. Memory that processes share is counted for each.",
         setting={"rounds": rounds, "seconds": seconds, "burst": burst, "wait_ms": WAIT_S * 1000, **versions()},
         figures=figures,

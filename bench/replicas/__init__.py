@@ -25,7 +25,7 @@ from bench.replicas.shape import DONE, Shape
 from bench.replicas.wire import Wire, wire
 from bothends.brokers import open_broker
 
-__all__ = ["PEERS", "Burst", "Idle", "Replica", "Shape", "Site", "fresh_site", "site", "versions"]
+__all__ = ["PEERS", "Burst", "Idle", "Replica", "Shape", "Site", "fresh_site", "idle_use", "site", "versions"]
 
 PEERS = ("procrastinate", "pgqueuer")
 _PINS = ROOT / "bench" / "consumers" / "peers.txt"
@@ -93,6 +93,22 @@ class Replica(NamedTuple):
             with suppress(psutil.NoSuchProcess):
                 process.kill()
         self.process.wait()
+
+
+def idle_use(replicas: Sequence[Replica], settle_s: float, seconds: float) -> list[Idle]:
+    """Lets counted replicas settle, and then watches them."""
+    time.sleep(settle_s)
+    began, cpu_s, found = time.monotonic(), [one.cpu_s() for one in replicas], []
+    wires = [one.wire for one in replicas if one.wire is not None]
+    for counting in wires:
+        counting.reset()
+    time.sleep(seconds)
+    for one, counting, before_s in zip(replicas, wires, cpu_s, strict=True):
+        sent, cpu_ms = Counter(dict(counting.statements)), 1000 * (one.cpu_s() - before_s)
+        minutes = (time.monotonic() - began) / 60
+        rates = sent.total() / minutes, cpu_ms / minutes
+        found.append(Idle(counting.most, one.threads(), one.memory_mb(), *rates, sent.most_common(12)))
+    return found
 
 
 class Site:
@@ -191,21 +207,6 @@ class Site:
 
     def begun_again(self) -> int:
         return sum(count - 1 for note, count in Counter(self.notes()).items() if note[0] == "began")
-
-    def idle(self, replicas: Sequence[Replica], settle_s: float, seconds: float) -> list[Idle]:
-        """Lets counted replicas settle, and then watches them."""
-        time.sleep(settle_s)
-        began, cpu_s, found = time.monotonic(), [one.cpu_s() for one in replicas], []
-        wires = [one.wire for one in replicas if one.wire is not None]
-        for counting in wires:
-            counting.reset()
-        time.sleep(seconds)
-        for one, counting, before_s in zip(replicas, wires, cpu_s, strict=True):
-            sent, cpu_ms = Counter(dict(counting.statements)), 1000 * (one.cpu_s() - before_s)
-            minutes = (time.monotonic() - began) / 60
-            rates = sent.total() / minutes, cpu_ms / minutes
-            found.append(Idle(counting.most, one.threads(), one.memory_mb(), *rates, sent.most_common(12)))
-        return found
 
     def burst(self, worker: Replica, count: int) -> Burst:
         """Gives each consumer so many messages, and watches the worker until all have had their effect. Its connections are 0

@@ -12,7 +12,7 @@ def test_thirty_consumers_stay_within_the_budget(
 ) -> None:
     url = request.getfixturevalue("kafka_url") if broker == "kafka" else None
     with site("bothends", Shape(30, wait_s=WAIT_S, prefix=topic_prefix), pg_database, url) as running:
-        idle, burst = footprint(running, settle_s=15.0, seconds=20.0, burst=20)
+        [(idle, burst)] = footprint([running], settle_s=15.0, seconds=20.0, burst=20)
         assert running.ask("select count(*), count(distinct (consumer, id)) from done") == [(600, 600)]
     print(idle, burst, sep="\n")
     assert idle.connections <= IDLE_CONNECTIONS
