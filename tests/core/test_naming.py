@@ -1,0 +1,24 @@
+"""What a message is called."""
+
+import pytest
+
+from bothends.core.naming import NAME_MAX, message_name, name_from
+from bothends.message import Message
+
+
+@pytest.mark.parametrize("path", ["shop.tasks.mail", "my-app.0001_first.run", "laden.tasks.grüße", "a." + "b" * (NAME_MAX - 2)])
+def test_a_call_is_named_after_its_task(path):
+    assert message_name(Message("1", "shop", "django.task", subject=path)) == path
+
+
+def test_the_subject_of_an_event_is_no_name():
+    assert message_name(Message("1", "shop", "order.paid", subject="order.o17")) == "order.paid"
+    assert message_name(None) == ""
+
+
+@pytest.mark.parametrize(
+    "subject",
+    [None, "", "17", "a..b", "a.b\n", "a.\x1b[2J", "a.b\u202e", "<b>a.b</b>", "ann@example.org", "a." + "b" * NAME_MAX],
+)
+def test_only_a_dotted_path_names_a_task(subject):
+    assert name_from("django.task", subject) == "django.task"
