@@ -1,6 +1,6 @@
 """Makes docs/reference/metrics.md."""
 
-from bothends.telemetry.metrics import OF_DATABASES, OF_PROCESSES, OTHER, TOPICS_MAX, Metric
+from bothends.telemetry.metrics import OF_DATABASES, OF_PROCESSES, OTHER, TASKS_MAX, TOPICS_MAX, Metric
 
 
 def _table(metrics: dict[str, Metric]) -> str:
@@ -16,10 +16,12 @@ def reference() -> str:
 
 [Metrics and autoscaling](../how-to/metrics.md) shows how to turn them on. No label holds an id, a key or an error text.
 Topics beyond the first {TOPICS_MAX} share the label `{OTHER}`.
+So do tasks beyond the first {TASKS_MAX}, and those that the worker does not know.
 
 ## Of one process
 
 From `--metrics-port`. Combine processes with `sum`. Each series starts at 0, except for topics that only `add` names.
+Those of a task start with its first call.
 Counters survive the death of a child process, but lose its last half second.
 
 {_table(OF_PROCESSES)}

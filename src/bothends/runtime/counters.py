@@ -39,7 +39,7 @@ class Counters:
         self._lock = threading.Lock()
         self._delivered: dict[str, Counter[str]] = {}
         self._published = 0
-        self._failures: dict[tuple[str, str, str], _Seen] = {}
+        self._failures: dict[tuple[str, str, str, str | None], _Seen] = {}
 
     def observe(self, record: object) -> None:
         if isinstance(record, Delivered):
@@ -69,7 +69,7 @@ class Counters:
         if record.outcome == "dead":
             _log.error("message_dead", **fields, do="bothends dead list")
             return
-        which = (record.consumer, record.outcome, record.fingerprint)
+        which = (record.consumer, record.outcome, record.fingerprint, record.task)
         now = time.monotonic()
         with self._lock:
             seen = self._failures.get(which)
@@ -98,8 +98,10 @@ class Counters:
             repeated = [(which, seen.since) for which, seen in self._failures.items() if seen.since]
             for seen in self._failures.values():
                 seen.since = 0
-        for (consumer, outcome, fingerprint), more in repeated:
-            _log.warning("failures_repeated", consumer=consumer, outcome=outcome, fingerprint=fingerprint, more_since=more)
+        for (consumer, outcome, fingerprint, task), more in repeated:
+            _log.warning(
+                "failures_repeated", consumer=consumer, task=task, outcome=outcome, fingerprint=fingerprint, more_since=more
+            )
         if published:
             _log.info("counts", published=published)
         for consumer, outcomes in sorted(delivered.items()):

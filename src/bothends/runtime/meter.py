@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 import time
 from bisect import bisect_left
@@ -36,8 +37,8 @@ class Meter:
             for outcome in ("published", "rejected", "dead")
         )
 
-    def worker(self, group: str, consumer: Consumer) -> Callable[[str, float, bool], None]:
-        """Returns the function that counts a handler's call: (event type, seconds, whether it raised)."""
+    def worker(self, group: str, consumer: Consumer) -> Callable[[str, float, bool, str | None], None]:
+        """Returns the function that counts a handler's call: (event type, seconds, whether it raised, task)."""
         self.observe(Delivered(group, {outcome.value: 0 for outcome in Outcome}, 0.0))
         series = {
             handler.event.type: [("handler_duration_seconds", group, name_of(handler.function), how) for how in ("ok", "error")]
@@ -45,14 +46,25 @@ class Meter:
         }
         self._tally.add((one, _EMPTY) for both in series.values() for one in both)
 
-        def timed(type: str, seconds: float, failed: bool) -> None:
-            one, bucket = series[type][failed], bisect_left(BUCKETS_S, seconds)
-            with self._lock:
-                counts = self._calls.get(one) or self._calls.setdefault(one, list(_EMPTY))
-                counts[bucket] += 1
-                counts[-1] += seconds
+        def timed(type: str, seconds: float, failed: bool, task: str | None) -> None:
+            self._count(series[type][failed], seconds)
+            if task is not None:
+                label = task if _is_loaded(task) else OTHER
+                both = [("task_duration_seconds", group, label, how) for how in ("ok", "error")]
+                self._count(both[failed], seconds, beside=both[not failed])
 
         return timed
+
+    def _count(self, series: Series, seconds: float, beside: Series | None = None) -> None:
+        """Counts one call. ``beside`` begins at 0 with it."""
+        bucket = bisect_left(BUCKETS_S, seconds)
+        with self._lock:
+            if (counts := self._calls.get(series)) is None:
+                counts = self._calls[series] = list(_EMPTY)
+                if beside is not None:
+                    self._calls.setdefault(beside, list(_EMPTY))
+            counts[bucket] += 1
+            counts[-1] += seconds
 
     def observe(self, record: object) -> None:
         if isinstance(record, Delivered):
@@ -68,6 +80,12 @@ class Meter:
             calls, self._calls = self._calls, {}
         self._tally.add(calls.items())
         return self._tally.read(reset=reset)
+
+
+def _is_loaded(task: str) -> bool:
+    """Returns whether this process has something of that name. A call can name anything, and must not use up the labels."""
+    module, _, name = task.rpartition(".")
+    return name in getattr(sys.modules.get(module), "__dict__", ())
 
 
 def _delivered(record: Delivered) -> Iterator[tuple[Series, Sequence[float]]]:

@@ -102,8 +102,8 @@ def mute(package: str, threads: str) -> None:
 
 
 class MessageFields(logging.Filter):
-    """Adds the fields of the message that is being handled to each record: consumer, type, id, source, key, attempt,
-    correlation_id, trace_id and span_id. Redacts the record by the rules of ``Service(redact=...)``.
+    """Adds the fields of the message that is being handled to each record: consumer, type, task, id, source, key,
+    attempt, correlation_id, trace_id and span_id. Redacts the record by the rules of ``Service(redact=...)``.
 
     Processes that bothends starts have this filter. An application with its own logging must add it to the *handler*.
     Fields that a line already has are not changed.

@@ -24,6 +24,7 @@ __all__ = [
     "OF_DATABASES",
     "OF_PROCESSES",
     "OTHER",
+    "TASKS_MAX",
     "TOPICS_MAX",
     "Collector",
     "Series",
@@ -37,6 +38,10 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 BUCKETS_S = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 3600.0)
 TOPICS_MAX, OTHER = 100, "(other)"
 """Most topics with a label of their own, and the label of the rest. Applications can make up topics while they run."""
+TASKS_MAX = 200
+"""Most tasks with a label of their own."""
+_BOUNDED = {"relay_published_total": (1, TOPICS_MAX), "task_duration_seconds": (2, TASKS_MAX)}
+"""By metric: the place in its series of a label whose values are not declared, and the most values."""
 
 Series = tuple[str, ...]
 """A metric's name without ``bothends_``, and the values of its labels."""
@@ -61,6 +66,9 @@ OF_PROCESSES = {
     "inbox_duplicates_total": Metric("counter", "consumer", "Duplicates that the inbox kept from the handlers."),
     "handler_duration_seconds": Metric(
         "histogram", "consumer handler outcome", "Calls of a handler, including repeats after a rollback: ok or error."
+    ),
+    "task_duration_seconds": Metric(
+        "histogram", "consumer task outcome", "Those calls of a handler that run a Django task, by the task: ok or error."
     ),
     "delivery_latency_seconds": Metric(
         "histogram", "consumer", "From the event's time to its handler's commit, including delays, retries and redrives."
@@ -124,15 +132,16 @@ class Tally:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._values: dict[Series, Sequence[float]] = {}
-        self._topics = {OTHER}
+        self._labels = {metric: {OTHER} for metric in _BOUNDED}
 
     def add(self, values: Iterable[tuple[Series, Sequence[float]]]) -> None:
         with self._lock:
             for series, more in values:
-                if series[0] == "relay_published_total" and series[1] not in self._topics:
-                    if len(self._topics) > TOPICS_MAX:
-                        series = (series[0], OTHER, series[2])
-                    self._topics.add(series[1])
+                if (labels := self._labels.get(series[0])) is not None:
+                    at, most = _BOUNDED[series[0]]
+                    if series[at] not in labels and len(labels) > most:
+                        series = (*series[:at], OTHER, *series[at + 1 :])
+                    labels.add(series[at])
                 before = self._values.get(series)
                 self._values[series] = more if before is None else [a + b for a, b in zip(before, more, strict=True)]
 

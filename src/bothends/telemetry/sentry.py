@@ -15,7 +15,7 @@ from bothends.telemetry.sentry_redaction import Hiding
 __all__ = ["Scopes", "Sentry", "active", "flush", "guarded"]
 
 _log = logs.get("sentry")
-_TAGS = ("consumer", "type")
+_TAGS = ("consumer", "type", "task")
 _TASK_LOGGERS = ("django_tasks", "django.tasks")
 _HOOKS = ("before_send", "before_send_transaction", "before_send_log", "before_send_metric", "before_send_span")
 """Options through which all passes last. A scope's processors see only events, and not yet the stack of a message."""

@@ -15,6 +15,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 from bothends.codecs.cloudevents import carrier_of
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.consuming import Failure, describe_error, plain, traceback_of
+from bothends.core.naming import task_from, task_of
 from bothends.message import Message
 from bothends.telemetry import logs
 
@@ -24,6 +25,8 @@ _W3C = TraceContextTextMapPropagator()
 _KINDS = {"create": SpanKind.PRODUCER, "send": SpanKind.CLIENT, "process": SpanKind.CONSUMER, "settle": SpanKind.CLIENT}
 _TRACESTATE_MAX = 512
 """Characters that W3C asks to pass on. A longer one is left out."""
+_TASK = "bothends.task"
+"""The attribute with the name of a task. Its spans are named after it, since all tasks of a queue share a topic."""
 LINKS_MAX = 128
 _WARN_AGAIN_S = 60.0
 _log = logs.get("traces")
@@ -64,6 +67,7 @@ class Spans:
                 "messaging.message.conversation_id": row.attributes.get("correlationid"),
                 "messaging.message.body.size": len(row.body or b""),
                 "cloudevents.event_type": row.type,
+                _TASK: task_from(row.type, row.attributes.get("subject")),
                 "cloudevents.event_source": row.source,
             },
         )
@@ -88,6 +92,7 @@ class Spans:
                     "messaging.system": system,
                     "messaging.message.id": envelope.get("id"),
                     "cloudevents.event_type": envelope.get("type"),
+                    _TASK: task_from(envelope.get("type", ""), envelope.get("subject")),
                 },
                 began_ns,
             )
@@ -167,7 +172,7 @@ class Spans:
     ) -> Span:
         type_ = operation if operation in _KINDS else "settle"
         return self._begin(
-            f"{operation} {topic}",
+            f"{operation} {attributes.get(_TASK) or topic}",
             parent,
             _KINDS[type_],
             {
@@ -188,6 +193,7 @@ def _about(message: Message) -> dict[str, Any]:
         "messaging.message.conversation_id": message.correlation_id,
         "messaging.destination.partition.id": str(message.partition) if message.partition >= 0 else None,
         "cloudevents.event_type": message.type,
+        _TASK: task_of(message),
         "cloudevents.event_source": message.source,
     }
 

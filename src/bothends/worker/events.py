@@ -7,6 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from bothends.core.consuming import describe_error, fingerprint
+from bothends.core.naming import task_of
 from bothends.handling.transactions.delivery import Delivery, hide_all, problem_failure
 
 __all__ = ["Delivered", "Failed", "failed_of", "failed_together"]
@@ -34,6 +35,7 @@ class Failed(NamedTuple):
     reason: str
     error: str
     fingerprint: str
+    task: str | None = None
 
 
 def failed_of(consumer: str, delivery: Delivery) -> Failed | None:
@@ -52,6 +54,7 @@ def failed_of(consumer: str, delivery: Delivery) -> Failed | None:
         failure.reason,
         failure.error,
         failure.fingerprint,
+        task_of(delivery.message),
     )
 
 

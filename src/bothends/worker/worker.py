@@ -113,7 +113,7 @@ class Worker:
         connections: int | None = None,
         registry_url: str | None = None,
         services: Sequence[str] | None = None,
-        timed: Callable[[str, float, bool], None] | None = None,
+        timed: Callable[[str, float, bool, str | None], None] | None = None,
         host: Host | None = None,
     ) -> None:
         self.turns = 0

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextvars import Context, copy_context
 from functools import partial
 
+from bothends.core.naming import TASK_TYPE, message_name
 from bothends.core.states import Outcome
 from bothends.handling.transactions.delivery import Delivery, hide_all, log_fields
 from bothends.service import name_of
@@ -14,8 +15,6 @@ from bothends.telemetry import sentry
 from bothends.telemetry.sentry_redaction import Hiding
 
 __all__ = ["context_for", "report_dead"]
-
-_TASK = "django.task"
 
 
 def context_for(consumer: str, deliveries: Sequence[Delivery]) -> Context:
@@ -54,8 +53,8 @@ def _name(delivery: Delivery) -> str | None:
     """Returns the dotted name of the handler, or of the task of Django that it runs."""
     if delivery.handler is None or delivery.message is None:
         return None
-    if delivery.message.type == _TASK:
-        return getattr(delivery.event, "task", None)
+    if delivery.message.type == TASK_TYPE:
+        return message_name(delivery.message)
     function = delivery.handler.function
     while isinstance(function, partial):
         function = function.func

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Hashable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -16,6 +17,7 @@ from bothends.codecs.resent import Resent, find, hidden
 from bothends.core.consuming import Failure, OutcomeUnknown, describe_error, fingerprint_of_reason
 from bothends.core.error_texts import quote_error, text_of
 from bothends.core.hashing import content_hash
+from bothends.core.naming import cause_of_task, task_of
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.core.states import Outcome
 from bothends.errors import Undecodable
@@ -150,6 +152,7 @@ class Delivery(msgspec.Struct, eq=False):
 
     def to_stored(self, *, reason: str, error: str, fingerprint: str) -> StoredMessage:
         """Returns the message as it is stored when it is parked or dead, with the position of its first delivery."""
+        fingerprint = cause_of_task(fingerprint, task_of(self.message))
         self.why = reason, error, fingerprint
         if (was := self.stored) is not None:
             return was._replace(
@@ -196,7 +199,7 @@ class Delivery(msgspec.Struct, eq=False):
     def charge(self, failure: Failure) -> None:
         """Counts the run that has just failed."""
         self.company = 0
-        self.failure = failure
+        self.failure = replace(failure, fingerprint=cause_of_task(failure.fingerprint, task_of(self.message)))
         self.attempts, self.crashes, self.history = failure.attempts, failure.crashes, failure.history
 
 
@@ -324,6 +327,8 @@ def log_fields(consumer: str, deliveries: Sequence[Delivery], attempt: int | Non
     these are their ids and what they share."""
     first, message = deliveries[0], deliveries[0].message
     shared = {"consumer": consumer, "type": message.type if message is not None else None}
+    if (task := task_of(message)) is not None:
+        shared["task"] = task
     if len(deliveries) > 1:
         return shared | {"id": [delivery.name[1] for delivery in deliveries], "attempt": 1, **traces.log_fields(None)}
     return shared | {
@@ -345,7 +350,7 @@ def problem_failure(delivery: Delivery, *, hold: bool) -> Failure:
         fate="dead",
         reason=problem.reason,
         error=describe_error(problem, delivery.hide),
-        fingerprint=fingerprint_of_reason(problem.reason, detail),
+        fingerprint=cause_of_task(fingerprint_of_reason(problem.reason, detail), task_of(delivery.message)),
         attempts=delivery.attempts,
         crashes=delivery.crashes,
         delay_s=0.0,

@@ -25,13 +25,14 @@ _WARN_EVERY_S = 60.0
 class Pace:
     """Knows how long the messages of one consumer take; its threads share this object. ``transaction_s`` is the time that
     several messages of one transaction may take together. ``clock`` returns the seconds of a monotonic clock; the default
-    is ``time.monotonic`` as it is when this object is made. ``timed`` gets each call, for metrics: type, seconds, failed."""
+    is ``time.monotonic`` as it is when this object is made. ``timed`` gets each call, for metrics: type, seconds, failed,
+    and the task if it has run one."""
 
     def __init__(
         self,
         transaction_s: float = math.inf,
         clock: Callable[[], float] | None = None,
-        timed: Callable[[str, float, bool], None] | None = None,
+        timed: Callable[[str, float, bool, str | None], None] | None = None,
     ) -> None:
         self._timed = timed
         self.transaction_s = transaction_s
@@ -40,10 +41,10 @@ class Pace:
         self._sending_s: dict[str, float] = {}  # likewise, for the writes that it leaves in a pipeline
         self._warned_at_s: dict[str, float] = {}  # by handler
 
-    def ran(self, type: str, seconds: float, messages: int = 1, failed: bool = False) -> None:
+    def ran(self, type: str, seconds: float, messages: int = 1, failed: bool = False, task: str | None = None) -> None:
         """Notes how long a call with messages of this type took."""
         if self._timed is not None:
-            self._timed(type, seconds, failed)
+            self._timed(type, seconds, failed, task)
         each_s = seconds / messages
         known_s = self._seconds.get(type, each_s)
         if messages == 1 and seconds < self.transaction_s:

@@ -15,6 +15,7 @@ import msgspec
 from bothends.core.backoff import Backoff
 from bothends.core.consuming import SwallowedError, describe_error, judge, judge_crash
 from bothends.core.grouping import grouped
+from bothends.core.naming import task_of
 from bothends.core.states import Outcome
 from bothends.errors import StoreUnavailable, Undecodable
 from bothends.handling.transactions.commands import (
@@ -258,7 +259,7 @@ class HandlerTransaction(ABC):
             self.discards.runs.pop()
             raise
         seconds = pace.clock() - began_s - called.waited_s
-        pace.ran(head.handler.event.type, seconds, len(deliveries), called.error is not None)
+        pace.ran(head.handler.event.type, seconds, len(deliveries), called.error is not None, task_of(head.message))
         if enter is None and (self.slowest is None or seconds > self.slowest[0]):
             self.slowest = seconds, head
         self._overran = self._overran or seconds > self.config.consumer.timeout_s
