@@ -235,6 +235,7 @@ def _ask(tour: _Tour) -> None:
 def _look(tour: _Tour, accepted_risks: tuple[str, ...]) -> None:
     stock = f"{tour.name}.stock"
     assert stock in tour.text("status")
+    tour.until(lambda: tour("running") == [])
     for command, status in (("status", 0), ("health", 1), ("metrics", 0)):
         said = tour.text(command, status=status) + tour.cli.err
         assert stock in said

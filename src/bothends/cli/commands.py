@@ -30,6 +30,7 @@ _COMMANDS = {
     "work": "processes",
     "run": "processes",
     "status": "status",
+    "running": "running",
     "config": "status",
     "trace": "trace",
     "health": "status",

@@ -41,6 +41,7 @@ from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.leases import LeaseSteps
 from bothends.stores.common.markers import MarkerSteps
 from bothends.stores.common.parking import ParkingSteps
+from bothends.stores.common.running import RunningSteps
 from bothends.stores.common.sequences import SequenceSteps
 from bothends.stores.common.sessions import SessionSteps
 from bothends.stores.connection_limit import ConnectionLimit
@@ -69,6 +70,7 @@ __all__ = [
     "ParkingSteps",
     "RelaySteps",
     "RowSteps",
+    "RunningSteps",
     "SessionSteps",
     "Store",
 ]
@@ -176,6 +178,7 @@ class Store(ABC):
         self.sequences = SequenceSteps(admin)
         self.markers = MarkerSteps(admin)
         self.sessions = SessionSteps()
+        self.running = RunningSteps(admin)
         self.groups = GroupRows(admin)
         self.hosts = HostSteps(self)
 

@@ -8,7 +8,8 @@ from bothends.stores.steps import Steps
 __all__ = ["renew_all"]
 
 _SESSIONS = """
-    update {s}.sessions set beat = beat + 1 where name in (select name from {s}.sessions where worker = :worker {skip})
+    update {s}.sessions set beat = beat + 1, renewed = {now}
+    where name in (select name from {s}.sessions where worker = :worker {skip})
     returning set_config('synchronous_commit', 'off', true)"""
 _LEASED = (
     ("blocked_keys", "consumer, topic, key, keyed", "lease_until is not null"),

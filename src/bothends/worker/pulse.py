@@ -1,4 +1,4 @@
-"""Keeps the sessions and leases of a process's workers alive, on a thread that does nothing else.
+"""Keeps the sessions and leases of a process's workers alive, on a thread that does little else: it notes long calls.
 
 None of its statements waits for a locked row. While one waits all the same, for a locked table or on a connection that has
 fallen silent, the same thread renews the sessions and leases on another connection.
@@ -23,6 +23,7 @@ from bothends.stores.steps import Result, Sql, Steps, drive, run
 from bothends.telemetry import logs
 from bothends.worker.host_connections import ANSWER_S, Rank
 from bothends.worker.host_state import HostState
+from bothends.worker.long_calls import LongCalls
 from bothends.worker.shared_state import SharedState
 
 __all__ = ["Pulse"]
@@ -38,6 +39,7 @@ class Pulse:
         self._host, self._store, self._workers, self._ended = host, host.store, workers, ended
         self._every_s = host.shortest_lease_s / 4
         self._watch = SessionWatch(host.shortest_lease_s)
+        self._long_calls = LongCalls(host.store)
         self._beat_at_s = self._tick_at_s = -math.inf
         self.error: Exception | None = None
         """Why the last beat has failed. The chores thread reads and reports it."""
@@ -50,6 +52,7 @@ class Pulse:
             while not self._ended.is_set():
                 try:
                     self._tick()
+                    self._long_calls.store(self._workers(), self._connection)  # first: on SQLite a renewal may have to wait
                     if time.monotonic() >= self._beat_at_s:
                         self._beat(self._connection)
                         for steps in self._renewals():
@@ -59,6 +62,8 @@ class Pulse:
                     self._connection.rollback()
                     self.error, self._beat_at_s = error, time.monotonic() + min(_OUTAGE_S, self._every_s / 2)
                 self._ended.wait(max(0.0, min(self._beat_at_s, self._tick_at_s) - time.monotonic()))
+            if not self._store.dialect.has_server:  # its note is a file, which does not go with the start marker
+                self._long_calls.store((), self._connection)
 
     def _tick(self) -> None:
         if (now_s := time.monotonic()) >= self._tick_at_s:

@@ -18,6 +18,7 @@ from bothends.core.grouping import grouped
 from bothends.core.naming import task_of
 from bothends.core.states import Outcome
 from bothends.errors import StoreUnavailable, Undecodable
+from bothends.handling.transactions.calls import OpenCall, call_of
 from bothends.handling.transactions.commands import (
     Commands,
     Control,
@@ -92,6 +93,10 @@ class HandlerTransaction(ABC):
         self.inbox = config.store.inbox
         self.run: int | None = None
         """The start marker that is open."""
+        self.open_call: OpenCall | None = None
+        """The call that runs now, unless the start marker names it. The pulse thread reads this."""
+        self._marked_s: float | None = None
+        """When the start marker was written, if it has several messages."""
         self.contended = False
         """Whether a transaction met a lock. The next batches should then be smaller."""
         self.parted: list[tuple[Sequence[Delivery], BaseException]] = []
@@ -120,7 +125,7 @@ class HandlerTransaction(ABC):
         """Notes that the run of ``culprits`` was abandoned. The thread that has taken over calls this, and then ``commands``.
         A single culprit is charged, unless it may have waited for another message's pipelined write. From now on each
         message has a transaction of its own, so that the next timeout cannot undo the storing of this one."""
-        self._most = 1
+        self._most, self.open_call = 1, None
         self.config.suspects.leave(culprits[0].name)
         if not self._pipelined:
             self._blame(culprits, error)
@@ -159,7 +164,9 @@ class HandlerTransaction(ABC):
             alone=alone,
             crashes=suspect.crashes if suspect else 0,
             replaces=suspect.alone if suspect else (),
+            call=call_of(deliveries).encoded() if len(deliveries) == 1 else "",
         )
+        self._marked_s = None if len(deliveries) == 1 else self.config.pace.clock()
         if suspect is not None:
             suspect.alone.clear()
 
@@ -253,11 +260,15 @@ class HandlerTransaction(ABC):
         assert head.handler is not None
         began_s = pace.clock()
         self.discards.runs.append(deliveries)
+        if self._marked_s is not None and self.run is not None:
+            self.open_call = OpenCall(self.run, deliveries, self._marked_s, began_s)
         try:
             called: HandlerResult = yield HandlerCall(deliveries, enter, bool(self._pipelined))
         except NotBegun:
             self.discards.runs.pop()
+            self.open_call = None
             raise
+        self.open_call = None  # not in a ``finally``: an abandoned thread must not touch what its successor has set
         seconds = pace.clock() - began_s - called.waited_s
         pace.ran(head.handler.event.type, seconds, len(deliveries), called.error is not None, task_of(head.message))
         if enter is None and (self.slowest is None or seconds > self.slowest[0]):
@@ -397,7 +408,7 @@ class HandlerTransaction(ABC):
     def _part(self, part: Sequence[Delivery]) -> Commands[None]:
         """Carries out one transaction, a suspect's while nothing else runs. If it ends without a commit, decides what
         that means for its messages."""
-        head = part[0]
+        head, self.open_call = part[0], None
         if not (yield Control.FENCE):
             if head.failure is None or not head.begun:
                 raise NotBegun

@@ -200,10 +200,12 @@ class InboxSteps(ParkingSteps):
         alone: bool = False,
         crashes: int = 0,
         replaces: Sequence[int] = (),
+        call: str = "",
     ) -> Steps[int]:
         """Alone. Writes a start marker: the process ``worker`` is about to run these messages (JSON: [[source, id], ...]) on
         this connection. Deletes the markers in ``replaces``. Returns the marker's number. It must survive the death of the
-        process, not that of the machine. ``alone`` and ``crashes`` come back in ``open_runs``."""
+        process, not that of the machine. ``alone`` and ``crashes`` come back in ``open_runs``, and ``call`` in
+        ``RunningSteps.begun``."""
 
     def mark_lapses(self, run: int, lapses: int, *, alone: bool) -> Steps[bool]:
         """Alone. Changes what a suspect's start marker says: whether it runs ``alone``, and how many crashes were charged to no

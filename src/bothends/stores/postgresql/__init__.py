@@ -21,6 +21,7 @@ from bothends.stores.postgresql.hosts import PostgresqlHosts
 from bothends.stores.postgresql.inbox import PostgresqlInbox
 from bothends.stores.postgresql.outbox import PostgresqlOutbox
 from bothends.stores.postgresql.risks import risks
+from bothends.stores.postgresql.running import PostgresqlRunning
 from bothends.stores.postgresql.sessions import PostgresqlSessions
 from bothends.stores.steps import Steps, run
 
@@ -52,6 +53,7 @@ class PostgresqlStore(Store):
         self.inbox = PostgresqlInbox(admin)
         self.hosts = PostgresqlHosts(self)
         self.sessions = PostgresqlSessions(admin)
+        self.running = PostgresqlRunning(admin)
         self.groups = PostgresqlGroups(admin)
 
     @cached_property

@@ -82,18 +82,20 @@ class PostgresqlInbox(InboxSteps):
         alone: bool = False,
         crashes: int = 0,
         replaces: Sequence[int] = (),
+        call: str = "",
     ) -> Steps[int]:
         result = yield self._texts.sql(
             """
             with quick as materialized (select set_config('synchronous_commit', 'off', true)),
                  replaced as (delete from {s}.runs where id = any(:replaces::bigint[]))
-            insert into {s}.runs (consumer, worker, backend_pid, by_sessions, messages, alone, crashes)
-            select :consumer, :worker, pg_backend_pid(), true, :messages, :alone, :crashes from quick returning id""",
+            insert into {s}.runs (consumer, worker, backend_pid, by_sessions, messages, alone, crashes, call)
+            select :consumer, :worker, pg_backend_pid(), true, :messages, :alone, :crashes, :call from quick returning id""",
             consumer=consumer,
             worker=worker,
             messages=messages,
             alone=alone,
             crashes=crashes,
+            call=call,
             replaces=list(replaces),
         )
         return int(result.rows[0][0])

@@ -79,9 +79,10 @@ _EXPIRE = f"""
 # A heartbeat begins at random, so that one that was deleted and started again does not look as if it had stood still.
 _RENEW = """
     with quick as materialized (select set_config('synchronous_commit', 'off', true))
-    insert into {s}.sessions as s (name, beat, lease_s, worker)
-    select name, (random() * 1e15)::bigint, :lease_s::float8, :worker from quick, unnest(:names::text[]) name order by name
-    on conflict (name) do update set beat = s.beat + 1, lease_s = excluded.lease_s"""
+    insert into {s}.sessions as s (name, beat, lease_s, worker, renewed)
+    select name, (random() * 1e15)::bigint, :lease_s::float8, :worker, {now}
+    from quick, unnest(:names::text[]) name order by name
+    on conflict (name) do update set beat = s.beat + 1, lease_s = excluded.lease_s, renewed = excluded.renewed"""
 _RIGHTS = """
     select quote_ident(current_user), has_function_privilege('pg_terminate_backend(int, bigint)', 'execute'),
            (select bool_and(has_table_privilege(s.oid, what)) from unnest('{select,insert,update,delete}'::text[]) what)

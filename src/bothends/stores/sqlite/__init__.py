@@ -15,6 +15,7 @@ from bothends.stores.sqlite.hosts import SqliteHosts
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.outbox import SqliteOutbox
 from bothends.stores.sqlite.relay import SqliteRelay
+from bothends.stores.sqlite.running import SqliteRunning
 from bothends.stores.sqlite.sessions import SqliteSessions
 
 __all__ = ["SqliteStore"]
@@ -32,6 +33,7 @@ class SqliteStore(Store):
         self.inbox = SqliteInbox(admin)
         self.hosts = SqliteHosts(self)
         self.sessions = SqliteSessions()
+        self.running = SqliteRunning(admin)
 
     @cached_property
     def relay(self) -> SqliteRelay:

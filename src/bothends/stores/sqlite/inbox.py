@@ -96,13 +96,14 @@ class SqliteInbox(InboxSteps):
         alone: bool = False,
         crashes: int = 0,
         replaces: Sequence[int] = (),
+        call: str = "",
     ) -> Steps[int]:
         """Writes the marker without a flush to disk, since it must survive only the process and not the machine."""
         yield Sql("pragma synchronous = normal", rows=False)
         try:
             result = yield Sql(
-                "insert into bothends_runs (consumer, worker, backend_pid, messages, alone, crashes) "
-                "values (:consumer, :worker, :pid, :messages, :alone, :crashes) returning id",
+                "insert into bothends_runs (consumer, worker, backend_pid, messages, alone, crashes, call) "
+                "values (:consumer, :worker, :pid, :messages, :alone, :crashes, :call) returning id",
                 {
                     "consumer": consumer,
                     "worker": worker,
@@ -110,6 +111,7 @@ class SqliteInbox(InboxSteps):
                     "messages": messages,
                     "alone": int(alone),
                     "crashes": crashes,
+                    "call": call,
                 },
             )
             if replaces:

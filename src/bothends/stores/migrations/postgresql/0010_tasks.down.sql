@@ -1,1 +1,3 @@
 drop table {s}.tasks;
+alter table {s}.runs drop column call;
+alter table {s}.sessions drop column renewed;

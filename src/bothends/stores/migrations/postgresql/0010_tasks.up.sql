@@ -30,3 +30,8 @@ begin
         execute 'grant ' || given.what || ' on {s}.tasks to ' || given.who;
     end loop;
 end $$;
+
+-- The call of a handler that runs under this marker, as JSON; empty if that is not known. These two change only the catalog.
+alter table {s}.runs add column call text not null default '';
+-- Lets a command tell at one look whether a worker lives. Null for workers of earlier releases.
+alter table {s}.sessions add column renewed timestamptz;

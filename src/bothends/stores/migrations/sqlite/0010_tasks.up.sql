@@ -15,3 +15,5 @@ create table bothends_tasks (
 ) strict;
 create index bothends_tasks_check_at on bothends_tasks (check_at);
 create index bothends_tasks_unique on bothends_tasks (unique_key, due) where unique_key is not null;
+
+alter table bothends_runs add column call text not null default '';

@@ -1,0 +1,62 @@
+"""``running``: lists the runs that are going on now."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from bothends.admin.console import console
+from bothends.admin.running import longest_first, runs, which
+from bothends.cli.dead import ConsumerOption, Limit
+from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
+from bothends.cli.output import app_options, as_json, duration, note, say, table
+
+__all__ = ["print_long_runs", "running"]
+
+
+def running(
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    consumer: ConsumerOption = None,
+    limit: Limit = 100,
+    service: ServiceOption = None,
+    json: Json = False,
+) -> None:
+    """List the handlers, tasks and jobs that run now, the longest running first."""
+    with console(app or app_option) as found:
+        places = found.places(consumer, service)
+        rows = longest_first([row for database, name in places for row in runs(found, database, name, service)])
+    if len(rows) > limit:
+        note(f"these are the {limit} longest of {len(rows)} runs; a higher --limit shows more")
+    if json:
+        as_json(rows[:limit])
+    else:
+        _print(rows[:limit])
+
+
+def print_long_runs(consumers: Sequence[dict[str, Any]], app: str | None) -> None:
+    """Prints the part of ``status``; nothing if no run is long."""
+    if rows := longest_first([row for consumer in consumers for row in consumer["long_runs"]]):
+        say()
+        _print(rows)
+        if (count := sum(consumer["running"] for consumer in consumers)) > len(rows):
+            say(f"{count} runs in all: bothends running{app_options(app)}")
+
+
+def _print(rows: Sequence[dict[str, Any]]) -> None:
+    table(
+        ("running for", "consumer", "name", "key", "attempt", "message", "worker"),
+        [
+            [
+                duration(row["age_s"]),
+                row["consumer"],
+                "not known" if row["name"] is None else row["name"],
+                row["key"],
+                row["attempt"],
+                which(row),
+                row["worker"] + ("" if row["worker_alive"] else " (may have died)"),
+            ]
+            for row in rows
+        ],
+        empty="nothing runs",
+    )

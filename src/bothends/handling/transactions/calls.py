@@ -1,0 +1,32 @@
+"""Says which call of a handler runs under a start marker, for ``bothends running``.
+
+The marker of one message says so from the start, in the statement that is sent anyway. Effects, tasks and all handlers that are
+known to be slow have such markers. For the marker of several messages, the pulse adds the call once it has run for long.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from bothends.core.naming import message_name
+from bothends.core.running import Call
+from bothends.handling.transactions.delivery import Delivery
+from bothends.stores.rows import queue_key
+
+__all__ = ["OpenCall", "call_of"]
+
+
+class OpenCall(NamedTuple):
+    """A call that runs under a start marker with several messages. The times are those of ``Pace.clock``."""
+
+    run: int
+    deliveries: Sequence[Delivery]
+    marked_s: float
+    began_s: float
+
+
+def call_of(deliveries: Sequence[Delivery], after_s: float = 0.0) -> Call:
+    first = deliveries[0]
+    key = None if first.message is None or first.message.key is None else queue_key(first.message.key)
+    return Call(*first.name, message_name(first.message), key, first.attempts + 1, len(deliveries), after_s)

@@ -1,0 +1,71 @@
+"""Reads from the start markers which handlers run now, and notes which message of a batch has run for long."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from bothends.core.running import Call, Handled
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.steps import Steps
+from bothends.system.processes import lives
+
+__all__ = ["MARKERS_MAX", "Begun", "RunningSteps"]
+
+MARKERS_MAX = 10_000
+_BEGUN = """
+    select r.id, r.consumer, r.worker, r.messages, r.call, {age:r.opened},
+        (select min(coalesce((
+            select case when i.changed_at > r.opened then 2 when i.state = 'p' then 1 end from {s}.inbox i
+            where i.consumer = r.consumer and i.source = m.source and i.id = m.id), 0)) from {pairs:r.messages} m)
+    from {s}.runs r where r.consumer {any:consumers} and not r.voided order by r.id desc limit :most"""
+
+
+class Begun(NamedTuple):
+    """An open start marker."""
+
+    id: int
+    consumer: int
+    worker: str
+    names: tuple[tuple[str, str], ...]
+    """(source, id) of its messages."""
+    call: Call | None
+    """None if it has several messages of which none has run for long, or is of an earlier release."""
+    age_s: float
+    handled: Handled
+    worker_lives: bool | None = None
+    """None if that cannot be told from here."""
+
+
+class RunningSteps:
+    """No promise depends on these steps. The defaults are correct for every database. They note nothing, and know only of
+    this host's workers whether they live."""
+
+    def __init__(self, texts: AdminSteps) -> None:
+        self._texts = texts
+
+    def begun(self, consumers: Collection[int]) -> Steps[list[Begun]]:
+        """Alone, and only reads. Returns the newest MARKERS_MAX open start markers of these consumers, the newest first."""
+        found = yield self._texts.sql(_BEGUN, consumers=self._texts.values(consumers), most=MARKERS_MAX)
+        here = {name: lives(name) for name in {row[2] for row in found.rows}}
+        markers = [
+            Begun(id, consumer, worker, _names(names), Call.decoded(call), age_s, Handled(handled or 0), here[worker])
+            for id, consumer, worker, names, call, age_s, handled in found.rows
+        ]
+        return (yield from self._completed(markers)) if markers else []
+
+    def _completed(self, markers: Sequence[Begun]) -> Steps[list[Begun]]:
+        """Adds what only this kind of database knows."""
+        yield from ()
+        return list(markers)
+
+    def note(self, worker: str, calls: Mapping[int, Call | None]) -> Steps[set[int]]:
+        """Inside if the database has a server, else alone. Stores for these start markers which call runs; None: it has ended.
+        Must neither wait for a handler's transaction nor make it fail. Returns the markers for which it must be tried again."""
+        yield from ()
+        return set()
+
+
+def _names(text: str) -> tuple[tuple[str, str], ...]:
+    return tuple((source, id) for source, id in json.loads(text))

@@ -1,0 +1,311 @@
+"""What runs now can be seen, and nothing else is shown as running."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import threading
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bothends import Retry
+from bothends.admin.console import Console
+from bothends.admin.running import runs
+from bothends.app import observed
+from bothends.brokers.contract import Broker
+from bothends.brokers.memory import MemoryBroker
+from bothends.core.running import Call
+from bothends.system.processes import this_process
+from bothends.worker import long_calls
+from bothends.worker.long_calls import LongCalls
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import TOPIC, Desk
+from tests.worker.working import publish, time_out, working
+
+on_postgresql = pytest.mark.parametrize(
+    "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True
+)
+BATCHES = {"transaction_s": HANG_S}
+"""The first message runs alone, since its time is unknown, and all others in one transaction."""
+ONE_KEY = [("first", "o"), ("second", "o"), ("slow", "o"), ("last", "o")]
+ELSEWHERE = "elsewhere/1:7:7"
+
+
+@pytest.fixture(autouse=True)
+def _at_once(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", desk.store.url)
+    monkeypatch.setattr("bothends.worker.pulse._TICK_S", 0.02)
+    monkeypatch.setattr("bothends.worker.worker._IDLE_POLL_S", 0.03)
+    monkeypatch.setattr(long_calls, "LONG_S", 0.0)
+
+
+@pytest.fixture
+def broker() -> Iterator[Broker]:
+    with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as made:
+        made.create_topic(TOPIC, 1)
+        yield made
+
+
+def seen(desk: Desk) -> list[dict[str, Any]]:
+    with closing(Console(observed(desk.service), HANG_S)) as console:
+        return runs(console, console.database(desk.service))
+
+
+def brief(desk: Desk) -> list[tuple[Any, ...]]:
+    return [(one["message_id"], one["key"], one["name"], one["attempt"], one["messages"]) for one in seen(desk)]
+
+
+class Gate:
+    """Keeps the handlers of messages whose id begins with ``slow`` waiting."""
+
+    def __init__(self) -> None:
+        self.opened, self.waiting = threading.Event(), list[str]()
+
+    def plain(self, event: Any, ctx: Any) -> None:
+        if ctx.message.id.startswith("slow"):
+            self.waiting.append(ctx.message.id)
+            assert self.opened.wait(HANG_S)
+
+    def batch(self, events: Any, ctx: Any) -> None:
+        if len(events) > 1:
+            self.waiting.append(ctx.messages[0].id)
+            assert self.opened.wait(HANG_S)
+
+    async def coroutine(self, event: Any, ctx: Any) -> None:
+        if ctx.message.id.startswith("slow"):
+            self.waiting.append(ctx.message.id)
+            while not self.opened.is_set():  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+
+
+@contextmanager
+def held(desk: Desk, broker: Broker, gate: Gate, count: int = 1, **options: Any) -> Iterator[Any]:
+    """Runs a worker until ``count`` handlers wait. Afterwards nothing must be shown."""
+    assert desk.config  # it registers the consumer, which on SQLite would wait for the handler
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    try:
+        with working(desk, broker, loop=loop, **options) as worker:
+            try:
+                until(lambda: len(gate.waiting) >= count)
+                yield worker
+            finally:
+                gate.opened.set()
+            until(lambda: not seen(desk))
+    finally:
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join(HANG_S)
+        loop.close()
+
+
+@pytest.fixture
+def notes(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+    """What the pulse has sent to the database."""
+    sent, note = list[Any](), LongCalls._note
+    monkeypatch.setattr(LongCalls, "_note", lambda self, *given: (sent.append(given[1]), note(self, *given))[1])
+    return sent
+
+
+@pytest.mark.parametrize("effects", [False, True], ids=["transaction", "effects"])
+@pytest.mark.parametrize("kind", ["plain", "coroutine"])
+def test_a_message_that_runs_alone_is_seen_without_a_statement_more(
+    desk: Desk, broker: Broker, notes: list[Any], kind: str, effects: bool
+) -> None:
+    gate = Gate()
+    desk.declare(getattr(gate, kind), effects=effects, timeout_s=HANG_S)
+    publish(broker, desk, [("slow", "o1"), ("behind", "o1")])
+    with held(desk, broker, gate):
+        [run] = seen(desk)
+        assert run | {"age_s": 0} == {
+            "consumer": desk.consumer.name,
+            "name": "order.placed",
+            "key": "o1",
+            "source": "orders",
+            "message_id": "slow",
+            "messages": 1,
+            "one_of": [],
+            "attempt": 1,
+            "age_s": 0,
+            "worker": this_process(),
+            "worker_alive": True,
+        }
+        assert notes == []
+
+
+@pytest.mark.parametrize("kind", ["plain", "coroutine"])
+def test_of_a_batch_the_slow_message_is_named(desk: Desk, broker: Broker, kind: str) -> None:
+    gate = Gate()
+    desk.declare(getattr(gate, kind), timeout_s=HANG_S)
+    publish(broker, desk, ONE_KEY)
+    turns, store = list[None](), LongCalls.store
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(LongCalls, "store", lambda *given: (store(*given), turns.append(None)))
+        with held(desk, broker, gate, **BATCHES):
+            assert [len(json.loads(names)) for (names,) in desk.rows("messages", "runs")] == [3]
+            turns.clear()
+            until(lambda: len(turns) >= 2)
+            assert brief(desk) == [("slow", "o", "order.placed", 1, 1)]
+    assert not list(Path(desk.store.url.removeprefix("sqlite:///")).parent.glob("*-running*"))
+
+
+def test_a_long_call_is_stored_once(desk: Desk, broker: Broker, notes: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    gate, turns, store = Gate(), list[None](), LongCalls.store
+    monkeypatch.setattr(LongCalls, "store", lambda *given: (store(*given), turns.append(None)))
+    desk.declare(gate.plain, timeout_s=HANG_S)
+    publish(broker, desk, ONE_KEY)
+    with held(desk, broker, gate, **BATCHES):
+        until(lambda: brief(desk)[0][0] == "slow")
+        turns.clear()
+        until(lambda: turns)
+        notes.clear()
+        until(lambda: len(turns) >= 5)
+        assert notes == []
+
+
+def test_quick_handlers_cost_no_statement(
+    desk: Desk, broker: Broker, notes: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Until a call is long, its batch says that it is not known which message runs."""
+    monkeypatch.setattr(long_calls, "LONG_S", HANG_S)
+    gate = Gate()
+    desk.declare(gate.plain, timeout_s=HANG_S)
+    publish(broker, desk, ONE_KEY)
+    with held(desk, broker, gate, **BATCHES):
+        assert brief(desk) == [(None, None, None, None, 3)]
+        assert seen(desk)[0]["one_of"] == ["second", "slow", "last"]
+    assert notes == []
+
+
+def test_the_call_of_a_batch_handler_is_one_run(desk: Desk, broker: Broker) -> None:
+    gate = Gate()
+    desk.declare_batch(gate.batch, timeout_s=HANG_S)
+    publish(broker, desk, ONE_KEY)
+    with held(desk, broker, gate, **BATCHES):
+        until(lambda: brief(desk) == [("second", "o", "order.placed", 1, 3)], said=lambda: seen(desk))
+
+
+def test_a_retry_has_its_attempt(desk: Desk, broker: Broker) -> None:
+    gate = Gate()
+
+    def fails_twice(event: Any, ctx: Any) -> None:
+        if ctx.attempt < 3:
+            raise ConnectionError
+        gate.plain(event, ctx)
+
+    desk.declare(fails_twice, timeout_s=HANG_S, retry=Retry(attempts=3, first_s=0.001))
+    publish(broker, desk, [("slow", "o1")])
+    with held(desk, broker, gate):
+        assert brief(desk) == [("slow", "o1", "order.placed", 3, 1)]
+
+
+@pytest.mark.parametrize("messages", [[("slow", "o")], ONE_KEY[:3]], ids=["alone", "batch"])
+def test_a_thread_that_was_given_up_is_no_run(desk: Desk, broker: Broker, messages: list[tuple[str, str]]) -> None:
+    gate = Gate()
+    desk.declare(gate.plain, timeout_s=HANG_S, retry=Retry(attempts=1))
+    publish(broker, desk, messages)
+    with held(desk, broker, gate, **BATCHES) as worker:
+        until(lambda: [one[0] for one in brief(desk)] == ["slow"])
+        time_out(worker)
+        if len(messages) > 1:  # it has run behind another one, so it runs again alone
+            until(lambda: len(gate.waiting) == 2)
+            assert brief(desk) == [("slow", "o", "order.placed", 1, 1)]
+            time_out(worker)
+        until(lambda: desk.rows("message_id", "dead_letters"))
+        assert seen(desk) == []
+
+
+@on_postgresql
+def test_a_thousand_calls_in_flight(desk: Desk, broker: Broker, notes: list[Any]) -> None:
+    gate = Gate()
+    desk.declare(gate.coroutine, effects=True, concurrency=1000, timeout_s=10 * HANG_S)
+    publish(broker, desk, [(f"slow{n}", f"o{n}") for n in range(1000)])
+    with held(desk, broker, gate, 1000):
+        assert {one["key"] for one in seen(desk)} == {f"o{n}" for n in range(1000)}
+    assert notes == []
+
+
+@on_postgresql
+@pytest.mark.parametrize("lock", ["select from bothends.runs for update", "lock table bothends.runs in exclusive mode"])
+def test_the_pulse_waits_for_no_lock_and_tries_again(
+    desk: Desk, broker: Broker, notes: list[Any], monkeypatch: pytest.MonkeyPatch, lock: str
+) -> None:
+    monkeypatch.setattr(long_calls, "LONG_S", HANG_S)
+    gate = Gate()
+    desk.declare(gate.plain, timeout_s=HANG_S)
+    publish(broker, desk, ONE_KEY)
+    with held(desk, broker, gate, **BATCHES):
+        desk.connection.begin()
+        desk.connection.driver.execute(lock)
+        monkeypatch.setattr(long_calls, "LONG_S", 0.0)
+        until(lambda: len(notes) >= 3)
+        assert brief(desk)[0][0] is None
+        desk.connection.rollback()
+        until(lambda: brief(desk)[0][0] == "slow")
+    assert len(gate.waiting) == 1
+
+
+# Start markers as workers leave them
+
+
+@pytest.fixture
+def mark(desk: Desk) -> Callable[..., int]:
+    desk.declare(lambda event, ctx: None)
+
+    def marked(*ids: str, worker: str = this_process(), call: Call | None = None) -> int:
+        desk.run(desk.store.sessions.of(worker).open(desk.connection.driver, 60.0))
+        names, said = json.dumps([["orders", id] for id in ids]), call.encoded() if call else ""
+        return int(desk.run(desk.store.inbox.mark_start(desk.config.number, worker, names, call=said)))
+
+    return marked
+
+
+def make_older(desk: Desk, seconds: float) -> None:
+    desk.connection.execute(desk.store.admin.change("update {s}.runs set opened = {earlier:opened}", by=seconds))
+
+
+def test_the_age_is_the_databases_and_has_no_limit(desk: Desk, mark: Callable[..., int]) -> None:
+    mark("a", "b", call=Call("orders", "b", "order.placed", b"\xff\x00\n", 1, after_s=100_000.0))
+    make_older(desk, 300_000.0)
+    [run] = seen(desk)
+    assert (round(run["age_s"], -4), run["key"]) == (200_000, "base64:/wAK")
+
+
+def test_a_run_of_an_earlier_release_is_not_denied(desk: Desk, mark: Callable[..., int]) -> None:
+    mark("old")
+    assert brief(desk) == [("old", None, None, None, 1)]
+
+
+def test_markers_that_a_live_worker_has_lost_are_no_runs(desk: Desk, mark: Callable[..., int]) -> None:
+    for ids in (["handled"], ["again"], ["again"], ["in", "a", "batch"]):
+        mark(*ids)
+    make_older(desk, 3_600.0)
+    desk.deliver(desk.record("handled"))
+    desk.run(desk.store.inbox.void(this_process(), [mark("given up")]))
+    assert brief(desk) == [("again", None, None, None, 1)]
+
+
+@on_postgresql
+def test_a_worker_of_another_host_counts_while_it_renews_its_session(desk: Desk, mark: Callable[..., int]) -> None:
+    """Its connection stays open if the host is lost, and behind a pooler."""
+    mark("m1", worker=ELSEWHERE)
+    assert [one["worker_alive"] for one in seen(desk)] == [True]
+    desk.sql("update bothends.sessions set renewed = null where worker = :worker", worker=ELSEWHERE)
+    assert [one["worker_alive"] for one in seen(desk)] == [None]  # of an earlier release
+    desk.sql("update bothends.sessions set renewed = now() - interval '61 s' where worker = :worker", worker=ELSEWHERE)
+    assert seen(desk) == []
+    desk.run(desk.store.sessions.of(ELSEWHERE).open(desk.connection.driver, 60.0))
+    assert len(seen(desk)) == 1
+
+
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+def test_on_sqlite_a_worker_of_another_container_may_have_died(desk: Desk, mark: Callable[..., int]) -> None:
+    mark("m1", worker=ELSEWHERE)
+    assert [one["worker_alive"] for one in seen(desk)] == [None]
+    make_older(desk, 3_600.0)
+    assert seen(desk) == []
