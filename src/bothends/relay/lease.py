@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from bothends.brokers.contract import Broker
 from bothends.core.backoff import Breaker
+from bothends.core.gathering import Gathering
 from bothends.core.relaying import fair_share, lanes_of, mask_of, surplus
 from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch
@@ -28,6 +29,7 @@ from bothends.stores import Store
 from bothends.stores.common.leases import Survey
 from bothends.stores.connection import is_pooled
 from bothends.stores.contract import RelaySteps
+from bothends.stores.receipts import GivesReceipts
 from bothends.stores.refusals import Refusals
 from bothends.stores.restores import Restore
 from bothends.stores.steps import Executor, run
@@ -71,7 +73,9 @@ class RelayLease:
     ) -> None:
         self._steps, self._executor, self._broker, self._name = steps, executor, broker, name
         self._settings, self._wake_up, self._observe = settings, wake_up, observe
-        self._breaker = Breaker()
+        self._breaker, self._gathering = Breaker(), Gathering(settings.batch_max)
+        self._gathers = isinstance(broker, GivesReceipts)
+        """Whether the broker is a database server. The clients of others batch by themselves, or a page costs them little."""
         self.me = run(
             steps.leases.register(
                 name=name,
@@ -156,12 +160,20 @@ class RelayLease:
             self._source.turn(now, broker_away=False)
             if self._lister.turn(now):
                 self._source.notify()
-            if self._pipeline.room:
+            if self._pipeline.room and now >= self._gathering.until_s:
                 if time.monotonic() - self._renewed_at > self._settings.lease_s / 2:
                     self._tick(time.monotonic())  # this process was frozen, so another relay may have its lanes
-                more = self._source.fetch(now)
+                more = self._fetch(now)
         if not more and not settled:
             self._pause(now, stopping)
+
+    def _fetch(self, now: float) -> bool:
+        window = self._pipeline.window
+        before = len(window)
+        more = self._source.fetch(now)
+        if self._gathers and len(window) > before and window[-1].rows:
+            self._gathering.sent(len(window[-1].rows), now)
+        return more
 
     def _pause(self, now: float, stopping: bool) -> None:
         """Waits until the broker reports, an event is due, a notification comes, or the lease has to be renewed."""
@@ -171,6 +183,10 @@ class RelayLease:
         if self._pipeline.again or self._pipeline.full:  # waits for room in the publisher
             left = max(left, _REPORT_WAIT_S)
         elif self._pipeline.fresh and self._pipeline.collect(_GRAIN_S):
+            return
+        if (gathers_s := self._gathering.until_s - time.monotonic()) > 0:
+            if self._wake_up.wait(gathers_s):
+                self._source.notify()
             return
         if not stopping and not self._breaker.open and self._source.wait(self._wake_up, self._tick_at):
             return
