@@ -91,6 +91,16 @@ async def test_the_log_has_full_names_as_status_has(
     assert named == {"eu-shop.stock"}
 
 
+async def test_it_says_that_no_process_is_replaced(
+    urls: dict[str, str], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setenv("BOTHENDS_REPLACE_AFTER_RUNS", "1")
+    shop = Service("shop", **urls)
+    shop.consumer("stock").handle(OrderPlaced)(lambda order, ctx: None)
+    async with running(shop):
+        assert [record.levelname for record in caplog.records if "never_replaced" in record.getMessage()] == ["WARNING"]
+
+
 async def test_a_worker_records_the_application_that_was_started(urls: dict[str, str], tmp_path: Path) -> None:
     """It is known by its handlers, so an embedded worker and one of ``bothends work`` count as the same application."""
     shop = Service("shop", **urls)

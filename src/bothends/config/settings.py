@@ -180,6 +180,17 @@ class Settings:
         low=0,
         high=8,
     )
+    replace_after_runs: int = _setting(
+        int,
+        0,
+        "A worker process is [replaced](../how-to/deployment.md#replace-worker-processes) after about this many runs of "
+        "handlers or tasks, and finishes those that have begun; 0: never.",
+        low=0,
+        high=1_000_000_000,
+    )
+    replace_at_mb: int = _setting(
+        int, 0, "The same, when its resident memory has reached this size; 0: never.", unit="megabytes", low=0, high=10_000_000
+    )
     lease_s: float = _setting(
         float,
         4.0,

@@ -31,6 +31,7 @@ from bothends.runtime.counters import Counters
 from bothends.runtime.meter import Meter
 from bothends.runtime.probes import Probes
 from bothends.runtime.purger import Purger
+from bothends.runtime.replacement import Replacement
 from bothends.runtime.spawning import Report
 from bothends.runtime.threads import Component, ComponentThreads
 from bothends.runtime.topic_maker import TopicMaker
@@ -55,7 +56,7 @@ _TOPICS_MAX = 10_000
 class Assembly:
     """Makes the relays and workers of one process. The running event loop also runs the coroutines of asynchronous handlers and
     lifespans. ``changed`` is set when a relay or worker is ready or has ended. ``exit`` ends the process when too many handlers
-    are stuck; it must be None unless a supervisor starts a new one."""
+    are stuck; it must be None unless a supervisor starts a new one. So must ``replacement``."""
 
     def __init__(
         self,
@@ -64,7 +65,10 @@ class Assembly:
         meter: Meter | None = None,
         probes: Probes | None = None,
         exit: Callable[[int], object] | None = None,
+        replacement: Replacement | None = None,
     ) -> None:
+        self._replacement = replacement
+        self._purging: dict[str, Purger] = {}
         self._meter, self._probes, self._exit = meter, probes, exit
         self._app, self._loop, self._changed = app, asyncio.get_running_loop(), changed
         self._brokers: dict[str, Broker] = {}
@@ -86,8 +90,8 @@ class Assembly:
         """Makes the threads of one task, and enters the services' lifespans until the block ends.
 
         ``task`` has the keys ``role`` (``relay``, ``work`` or ``both``), ``service``, ``consumers``, ``member``,
-        ``purges``, ``adopt`` and ``stop_timeout_s``. Raises ConfigError for a task that can never run, for instance without
-        a consumer or a URL.
+        ``purges``, ``adopt``, ``handover`` and ``stop_timeout_s``. Raises ConfigError for a task that can never run, for
+        instance without a consumer or a URL.
         """
         components: list[Component] = []
         describes: dict[str, Any] = {}
@@ -108,12 +112,15 @@ class Assembly:
                 for consumer in consumers:
                     components += self._worker(consumer, membership.index, resources.get(consumer.service.name), task)
                 components.append(Component("membership", membership.run, helps=True))
+                if self._replacement is not None:
+                    watch = partial(self._replacement.run, partial(self._hand_over, membership))
+                    components.append(Component("replacement", watch, helps=True))
                 if task.get("purges", True):
                     for consumer in consumers:
                         purged.setdefault(consumer.service, []).append(consumer)
                 describes |= {"consumers": [self._group(c) for c in consumers], "member": membership.index}
             await asyncio.to_thread(self._check_schemas)  # before a broker is used: an embedded log would upgrade itself
-            components += self._purgers(purged)
+            components += self._purgers(purged, (task.get("handover") or {}).get("purge_at", {}))
             if self._counts_s:
                 components.append(Component("counters", self._counters.run, helps=True))
             stack.callback(self._counters.flush)
@@ -122,8 +129,14 @@ class Assembly:
             threads = ComponentThreads(components, self._tell, describes)
             if self._probes is not None:
                 self._probes.event_loop(self._loop)
-                stack.enter_context(self._probes.running(threads.stop_event))
+                # A process that was replaced can still get stuck in its last runs.
+                stack.enter_context(self._probes.running(threading.Event() if self._replacement else threads.stop_event))
             yield threads
+
+    def _hand_over(self, membership: MemberNumber) -> dict[str, object]:
+        """Frees the member number for the successor, and returns its ``handover``."""
+        membership.release()
+        return {"purge_at": {name: purger.due_at for name, purger in self._purging.items()}}
 
     def report(self, threads: ComponentThreads) -> Report:
         """Returns the next report for the supervisor. Any thread may call it."""
@@ -132,7 +145,7 @@ class Assembly:
         unready = [
             f"{one.name} {'has stopped: see the log' if one.ended else 'is starting'}"
             for one in threads.components
-            if one.ended or not one.ready.is_set()
+            if (one.error is not None or not one.may_end) and (one.ended or not one.ready.is_set())
         ]
         return Report(list(self._meter.read(reset=True).items()), self._probes.dead, self._probes.away() + unready)
 
@@ -264,6 +277,9 @@ class Assembly:
         store = self.store(settings, consumer.service.schema)
         # A job never calls its broker, so it needs no URL.
         broker = self.broker(settings).grouped(store) if consumer.schedule is None else open_broker("memory://jobs")
+        timed = None if self._meter is None else self._meter.worker(self._group(consumer), consumer)
+        if self._replacement is not None:
+            timed = self._replacement.counting(self._group(consumer), timed)
         worker = Worker(
             consumer,
             store,
@@ -282,11 +298,14 @@ class Assembly:
             transaction_s=settings.transaction_s,
             connections=settings.connections,
             services=[service.name for service in self._app.services],
-            timed=None if self._meter is None else self._meter.worker(self._group(consumer), consumer),
+            timed=timed,
+            succeeds=task.get("handover") is not None,
             host=self.host(settings, consumer.service.schema),
         )
         component = self._component(f"worker {worker.group}", worker, task, settings if consumer.schedule is None else None)
         component.problem = worker.problem
+        if self._replacement is not None:
+            self._replacement.add(worker, component)
         if cannot_verify(consumer):
             return [component]
         if (verifier := self._verifiers.get(key := (worker.host, need_broker(settings)))) is not None:
@@ -296,7 +315,7 @@ class Assembly:
         verifier = self._verifiers[key] = Verifier(worker, open_own, create=settings.create_topics)
         return [component, Component(f"verifier {consumer.service.name}", verifier.run, helps=True)]
 
-    def _purgers(self, purged: Mapping[Service, Sequence[Consumer]]) -> list[Component]:
+    def _purgers(self, purged: Mapping[Service, Sequence[Consumer]], due_at: Mapping[str, float]) -> list[Component]:
         components = []
         for service, mine in purged.items():
             settings = self._app.settings[service.name]
@@ -307,6 +326,7 @@ class Assembly:
                 store, broker, mine, settings, retentions_beside(self._app, service), host.connect if host else None
             )
             purger.check()
+            purger.due_at, self._purging[service.name] = due_at.get(service.name), purger
             if settings.purge_interval_s > 0:
                 components.append(Component(f"purger {service.name}", purger.run, helps=True))
         return components

@@ -27,7 +27,8 @@ from bothends.errors import BothendsError, ConfigError
 from bothends.runtime.assembly import Assembly, prepare
 from bothends.runtime.meter import Meter
 from bothends.runtime.probes import Probes
-from bothends.runtime.spawning import CANNOT, IDLE, WORKS, Link
+from bothends.runtime.replacement import Limits, Replacement
+from bothends.runtime.spawning import CANNOT, DONE, IDLE, WORKS, Link
 from bothends.runtime.stand_in import Leased
 from bothends.runtime.supervisor import BEAT_S
 from bothends.system.processes import this_process
@@ -111,6 +112,14 @@ def _leased(app: App, task: Mapping[str, Any]) -> list[Leased]:
     return [Leased(*place, this_process(), lease_s) for place, lease_s in shortest.items()]
 
 
+def _replacement(app: App, task: Mapping[str, Any], link: Link) -> Replacement | None:
+    if task["role"] == "relay" or not task.get("replaces"):  # a parent that was started before an upgrade replaces none
+        return None
+    consumers = app.consumers(task.get("service"), task.get("consumers") or ())
+    limits = Limits.of(app.settings[consumer.service.name] for consumer in consumers)
+    return None if limits is None else Replacement(limits, link)
+
+
 async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bool]]) -> int:
     stopping, changed = False, asyncio.Event()
 
@@ -126,19 +135,22 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
     _need_real_threads()
     settle_memory()
     meter, probes = (Meter(), Probes(task["stuck_s"])) if task.get("metrics") else (None, None)
-    assembly = Assembly(app, changed, meter, probes, exit=_exit)
+    replacement = _replacement(app, task, link)
+    assembly = Assembly(app, changed, meter, probes, exit=_exit, replacement=replacement)
     async with assembly.threads(task) as threads:
         link.leases_in(_leased(app, task))
         if task.get("metrics"):
             link.report = lambda: assembly.report(threads)
         checks.append(threads.is_alive)
+        if replacement is not None:
+            replacement.start()
         threads.start()
         told = False
         while not stopping and threads.has_work():
             if not threads.is_alive():
                 _exit_with_threads(EXIT_BROKEN)
-            if not told and isinstance(threads.first_error(), ConfigError):
-                break  # a wrong configuration ends the process at its start; later, the other components go on
+            if not told and task.get("handover") is None and isinstance(threads.first_error(), ConfigError):
+                break  # a wrong configuration ends the process at the first start; later, the other components go on
             if not told and threads.is_ready():
                 told = True
                 link.ready()
@@ -146,8 +158,10 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
                 _log.info("ready", host=socket.gethostname(), **threads.describes, stopped=stopped or None)
             changed.clear()
             await changed.wait()
+        if replacement is not None:
+            replacement.end()
         drained = await asyncio.to_thread(threads.stop, whole_stop_s(task["stop_timeout_s"]))
-        link.say(b"b")  # with the last counts
+        link.say(DONE if replacement is not None and replacement.has_handed_over else b"b")  # with the last counts
         error = threads.first_error()
     if isinstance(error, ConfigError):
         return EXIT_WRONG_USE

@@ -47,7 +47,15 @@ async def running(service: Service, *, relay: bool = True, workers: bool = True,
     if workers and relay and not service.consumers:
         workers = False
         warn_without_handlers(service.name)
-    timeout_s = app.settings[service.name].stop_timeout_s
+    settings = app.settings[service.name]
+    if workers and (settings.replace_after_runs or settings.replace_at_mb):
+        _log.warning(
+            "never_replaced",
+            service=service.name,
+            effect="replace_after_runs and replace_at_mb do nothing under running(), which has no supervisor",
+            do="run the workers with `bothends work`, or let your web server restart its processes",
+        )
+    timeout_s = settings.stop_timeout_s
     task = {"role": "both" if relay and workers else "relay" if relay else "work", "stop_timeout_s": timeout_s}
     changed = asyncio.Event()
     async with Assembly(app, changed, of_application() if metrics else None).threads(task) as threads:

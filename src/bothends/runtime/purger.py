@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Sequence
 from contextlib import closing
 
@@ -43,6 +44,9 @@ class Purger:
         self._store, self._broker, self._mine, self._settings, self._retentions = store, broker, mine, settings, retentions
         self._connect, self._warned = connect or store.connect, False
         self._refusals = Refusals(store, OUTBOX, f"{settings.service} purge", "the purge", connect)
+        self.due_at: float | None = None
+        """When it purges next (monotonic seconds). A process that replaces another one takes this over, since each may live for
+        less than ``purge_grace_s``."""
 
     def check(self) -> None:
         """Raises ConfigError for a declared retention that is too short.
@@ -66,7 +70,9 @@ class Purger:
         """
         ready.set()
         wait_s = max(self._settings.purge_grace_s, self._settings.purge_interval_s)
-        while not stop.wait(wait_s):
+        if self.due_at is not None:
+            wait_s = max(0.0, self.due_at - time.monotonic())
+        while not self._wait(stop, wait_s):
             wait_s = self._settings.purge_interval_s
             try:
                 self._once(stop)
@@ -81,6 +87,11 @@ class Purger:
                     self._warn(error)
             else:
                 self._refusals.succeeded()
+
+    def _wait(self, stop: threading.Event, wait_s: float) -> bool:
+        if not stop.is_set():  # else the last purge may be unfinished, and stays due
+            self.due_at = time.monotonic() + wait_s
+        return stop.wait(wait_s)
 
     def _url_of(self, error: Exception) -> str:
         return self._broker.url if self._broker is not None and isinstance(error, PublishError) else self._store.url

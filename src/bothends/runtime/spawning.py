@@ -5,6 +5,9 @@ application in advance, so that it can start its task at once. It answers whethe
 in that line describes. A child sends single bytes: that answer, heartbeats, and once that it is ready. If metrics are on,
 a ``Report`` follows each heartbeat, as a JSON line. A worker's first one names its databases. The two processes also share
 the memory of ``system/deadline.py``.
+
+For a replacement (``replacement.py``) the parent sends one byte, which allows it. The child then sends ``RETIRES``, a report
+with ``handover``, and ``DONE``.
 """
 
 from __future__ import annotations
@@ -24,10 +27,24 @@ from typing import Any, NamedTuple
 
 from bothends.system import deadline
 
-__all__ = ["CANNOT", "IDLE", "WORKS", "Link", "Report", "SpareProcess", "spawn", "split", "standing_by"]
+__all__ = [
+    "CANNOT",
+    "DONE",
+    "IDLE",
+    "MAY_RETIRE",
+    "RETIRES",
+    "WORKS",
+    "Link",
+    "Report",
+    "SpareProcess",
+    "spawn",
+    "split",
+    "standing_by",
+]
 
 WORKS, IDLE, CANNOT = b"w", b"i", b"x"
 """Answers to ``check``: workers have consumers; only relays are needed; the application is misconfigured or fails."""
+MAY_RETIRE, RETIRES, DONE = b"m", b"q", b"d"
 _SEND_S = 1.0
 _ANSWER_S = 30.0
 _TASK_S = 10.0
@@ -45,6 +62,8 @@ class Report(NamedTuple):
     unready: Sequence[str] = ("starting",)
     leased: Sequence[tuple[str, str, str, float]] | None = None
     """The fields of ``stand_in.Leased`` for each database, in one report only."""
+    handover: Mapping[str, object] | None = None
+    """What its successor must know, in the one report which says that this may begin."""
 
 
 def split(heard: bytes) -> tuple[bytes, list[Report], bytes]:
@@ -143,6 +162,7 @@ class Link:
         self._unsent = b""
         self._page: deadline.Page | None = None
         self.report: Callable[[], Report] | None = None
+        self.may_retire = threading.Event()
 
     def task(self, *, wait: bool = False) -> dict[str, Any]:
         """Receives the parent's next message within ten seconds, or without limit if ``wait`` is true. From the first one on,
@@ -166,6 +186,8 @@ class Link:
     def beat(self, every_s: float, alive: Callable[[], bool]) -> None:
         """Starts a thread that sends heartbeats while ``alive()`` is true, and ends the process when the parent has ended."""
         self._socket.settimeout(every_s)
+        if MAY_RETIRE in self._received:  # it came with the task
+            self.may_retire.set()
         if self._page is not None:
             deadline.attach(self._page)
         threading.Thread(target=self._beats, args=(alive,), name="bothends-beats", daemon=True).start()
@@ -178,16 +200,24 @@ class Link:
             else:
                 deadline.detach()
             try:
-                gone = self._socket.recv(1) == b""
+                heard = self._socket.recv(1)
             except TimeoutError:  # the parent normally sends nothing; this timeout is the interval between heartbeats
                 continue
             except OSError:
-                gone = True
-            if gone:
+                heard = b""
+            if not heard:
                 os._exit(ORPHANED)
+            if heard == MAY_RETIRE:
+                self.may_retire.set()
 
     def ready(self) -> None:
         self.say(b"r")
+
+    def retires(self) -> None:
+        self.say(RETIRES)
+
+    def hand_over(self, handover: Mapping[str, object]) -> None:
+        self._send(_line(Report(handover=handover)))
 
     def leases_in(self, databases: Sequence[tuple[str, str, str, float]]) -> None:
         """Tells the parent where it must renew leases while a handler computes."""
@@ -214,8 +244,8 @@ class Link:
 
 
 def _line(report: Report) -> bytes:
-    """A parent that was started before an upgrade knows only the first three fields."""
-    return json.dumps(report if report.leased else report[:3]).encode() + b"\n"
+    """A parent that was started before an upgrade knows only the first three or four fields."""
+    return json.dumps(report if report.handover is not None else report[: 4 if report.leased else 3]).encode() + b"\n"
 
 
 def _die_with(parent: int) -> None:

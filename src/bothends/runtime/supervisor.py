@@ -3,6 +3,9 @@ kills those that no longer respond, and stops all within a time limit. As proces
 
 It is one loop over sockets, and knows nothing about events. ``spawning.py`` says what the sockets carry. A child that is
 silent because a handler holds the interpreter's lock is left alone, and ``stand_in.py`` renews its leases meanwhile.
+
+A child that has reached a limit (``replacement.py``) gets a successor, and finishes its runs beside it. The successor may
+retire only when that child has ended, so a task has two processes at most.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from dataclasses import dataclass, field
 
 from bothends.core.backoff import Backoff
 from bothends.core.stopping import whole_stop_s
-from bothends.runtime.spawning import Report, SpareProcess, spawn, split
+from bothends.runtime.spawning import DONE, MAY_RETIRE, RETIRES, Report, SpareProcess, spawn, split
 from bothends.runtime.stand_in import Leased, StandIn
 from bothends.system.deadline import QUIET_S, Page
 from bothends.system.orphans import children, reap_orphans
@@ -79,6 +82,20 @@ class _Child:
     """When it was last found silent within a handler's time."""
     computes: bool = False
     """Whether the log has said so since its last heartbeat."""
+    handover: Mapping[str, object] | None = None
+    """From its predecessor, for its next start."""
+    excused_until: float = 0.0
+    """Until then its start is no problem, since it replaces a child that was ready."""
+    may_retire: bool = False
+    """Whether it was told so."""
+    has_successor: bool = False
+    done_at: float | None = None
+    """When it has finished its last run, after it has got a successor."""
+
+    def unready(self, now: float) -> Sequence[str]:
+        if self.has_successor:
+            return ()
+        return [problem for problem in self.report.unready if now >= self.excused_until or not problem.endswith("starting")]
 
 
 class Supervisor:
@@ -133,7 +150,8 @@ class Supervisor:
         """Returns everything that keeps a child from working."""
         if self._signals:
             return ["stopping"]
-        return self.dead() + [f"{child.task.name}: {problem}" for child in self._children for problem in child.report.unready]
+        now = time.monotonic()
+        return self.dead() + [f"{child.task.name}: {problem}" for child in self._children for problem in child.unready(now)]
 
     def run(self) -> int:
         before = {s: signal.signal(s, self._signalled) for s in (signal.SIGTERM, signal.SIGINT)}
@@ -160,6 +178,7 @@ class Supervisor:
             excused, last = now - last > self._silence_s / 2, now
             for child in self._children:
                 self._tend(child, now, excused)
+            self._allow_replacements()
             self._announce()
             started = [one.process for one in self._children if one.process] + [one.process for one in self._standing_by]
             reap_orphans(started, earlier)
@@ -193,6 +212,16 @@ class Supervisor:
             self._ended(child, code, now)
         elif excused:
             child.heard_at = now
+        elif child.done_at is not None and now - child.done_at > whole_stop_s(self._stop_timeout_s):
+            _log.warning(
+                "child_killed",
+                child=child.task.name,
+                child_pid=child.process.pid,
+                effect="it was replaced and had finished its runs, but did not end",
+                do="look for a thread or a lifespan of the application that does not end",
+            )
+            self._kill(child)
+            self._forget(child)
         elif self._computes(child, child.process.pid, now):
             return
         elif now - max(child.heard_at, child.computed_at) > (self._silence_s if child.has_beaten else START_S):
@@ -245,7 +274,8 @@ class Supervisor:
         child.process, child.link, child.page = started.process, started.link, started.page
         child.heard_at, child.ready_at, child.has_beaten = now, None, False
         child.started_at = child.complained_at = now
-        started.give(child.task.task)
+        started.give({**child.task.task, "replaces": True, "handover": child.handover})
+        child.handover, child.may_retire = None, False
         self._selector.register(started.link, selectors.EVENT_READ, child)
 
     def _stand_by(self) -> SpareProcess | None:
@@ -268,6 +298,9 @@ class Supervisor:
             self._spare_after_s = min(2 * self._spare_after_s, SPARE_AFTER_CAP_S)
         if len(self._standing_by) >= self._spares or now - self._started_at < self._spare_after_s:
             return
+        self._add_spare(now)
+
+    def _add_spare(self, now: float) -> None:
         self._started_at = now
         task = self._children[-1].task  # all tasks have the same application
         with contextlib.suppress(OSError):  # out of memory: go on without a spare
@@ -296,13 +329,37 @@ class Supervisor:
             return
         child.heard_at, child.has_beaten, child.computes = time.monotonic(), True, False
         signs, reports, child.unread = split(child.unread + heard)
+        if b"r" in signs and child.ready_at is None:
+            child.ready_at = child.heard_at
+        if RETIRES in signs and not self._standing_by and self._stop_by is None:
+            self._add_spare(child.heard_at)  # it imports the application while the child leaves its groups
+        if DONE in signs:
+            child.done_at = child.heard_at
         for report in reports:
+            if report.handover is not None:
+                self._add_successor(child, report.handover)
+                continue
             child.report = report
             if report.leased and child.stand_in is None:
                 child.stand_in = StandIn(child.task.name, [Leased(*database) for database in report.leased])
             self._tally.add((tuple(series), numbers) for series, numbers in report.counted)
-        if b"r" in signs and child.ready_at is None:
-            child.ready_at = child.heard_at
+
+    def _add_successor(self, child: _Child, handover: Mapping[str, object]) -> None:
+        excused_until = 0.0 if child.ready_at is None else child.heard_at + UNREADY_S
+        # A new list, since other threads read the old one.
+        self._children = [*self._children, _Child(child.task, handover=handover, excused_until=excused_until)]
+        child.has_successor = True
+
+    def _allow_replacements(self) -> None:
+        draining = {child.task.name for child in self._children if child.has_successor}
+        for child in self._children:
+            if child.link is not None and not child.may_retire and child.task.name not in draining:
+                child.may_retire = True
+                with contextlib.suppress(OSError):  # it has died, as its exit status will show
+                    child.link.send(MAY_RETIRE)
+
+    def _forget(self, child: _Child) -> None:
+        self._children = [one for one in self._children if one is not child]
 
     def _hang_up(self, child: _Child) -> None:
         if child.stand_in is not None:
@@ -321,6 +378,14 @@ class Supervisor:
             child.finished = True
             self._killed += code == -signal.SIGKILL
             return
+        how, child.excused_until = f"signal {signal.Signals(-code).name}" if code < 0 else f"exit {code}", 0.0
+        if child.has_successor:
+            self._forget(child)
+            if code in (0, EXIT_WRONG_USE):  # it has logged the consumer that had stopped
+                _log.info("child_replaced", child=child.task.name, child_pid=pid)
+            else:
+                self._died(child, pid, how)
+            return
         if code == EXIT_WRONG_USE:
             child.finished = True
             if not self._was_running:  # a wrong configuration stops all children at the first start; later, the others go on
@@ -329,7 +394,6 @@ class Supervisor:
             return
         lived_s = now - child.ready_at if child.ready_at is not None else 0.0
         child.short_lives = 0 if lived_s >= SHORT_LIFE_S else child.short_lives + 1
-        how = f"signal {signal.Signals(-code).name}" if code < 0 else f"exit {code}"
         self._again(child, now, how, pid)
 
     def _again(self, child: _Child, now: float, how: str, pid: int = 0) -> None:
@@ -337,13 +401,17 @@ class Supervisor:
         over = child.short_lives - 1
         delay_s = 0.0 if over < 1 else _START_AGAIN.after(over)
         child.start_at = now + delay_s
+        self._died(child, pid, how, delay_s)
+
+    def _died(self, child: _Child, pid: int, how: str, delay_s: float | None = None) -> None:
         self._tally.add([(("process_restarts_total", child.task.name), [1])])
         _log.warning("child_died", child=child.task.name, child_pid=pid, how=how, delay_s=delay_s)
 
     def _announce(self) -> None:
-        if not self._was_running and all(c.ready_at is not None for c in self._children):
+        current = [child for child in self._children if not child.has_successor]
+        if not self._was_running and all(child.ready_at is not None for child in current):
             self._was_running = True
-            _log.info("running", children=len(self._children))
+            _log.info("running", children=len(current))
 
     def _begin_stop(self, now: float) -> None:
         self._stop_by = now + whole_stop_s(self._stop_timeout_s)

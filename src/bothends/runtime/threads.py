@@ -44,6 +44,8 @@ class Component:
     error: BaseException | None = None
     thread: threading.Thread | None = None
     ended: bool = False
+    may_end: bool = False
+    """Whether it was told to end before the others."""
 
 
 class ComponentThreads:
@@ -89,7 +91,7 @@ class ComponentThreads:
     def is_alive(self) -> bool:
         """Returns False if a component has ended unexpectedly, and not for an error that an operator must fix."""
         return self.stop_event.is_set() or not any(
-            m.ended and not isinstance(m.error, ConfigError | PositionLost) for m in self.components
+            m.ended and not m.may_end and not isinstance(m.error, ConfigError | PositionLost) for m in self.components
         )
 
     def has_work(self) -> bool:

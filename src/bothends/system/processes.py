@@ -1,4 +1,4 @@
-"""Names processes in the database, finds out whether a named process still runs, and reads the machine's boot clock.
+"""Names processes in the database, finds out whether a named process still runs, and reads its memory and the boot clock.
 
 A name is ``host:pid:started``. ``host`` includes the number of the process-id namespace, since containers may share a host
 name. ``started`` is the time when the process began, since process ids are reused.
@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import os
 import socket
+import sys
 import time
 from functools import lru_cache
 from pathlib import Path
 
-__all__ = ["boot_clock", "boot_id", "is_stopped", "lives", "this_process"]
+__all__ = ["boot_clock", "boot_id", "is_stopped", "lives", "resident_mb", "this_process"]
 
 _HOST_MAX = 40
 _ASK_S = 5.0
@@ -38,6 +39,16 @@ def is_stopped(pid: int) -> bool:
     except OSError:
         state = _ask("ps", "-o", "state=", "-p", str(pid))
     return state.startswith(("T", "t"))
+
+
+def resident_mb() -> float:
+    """Returns the resident memory of this process. Without /proc, the most that it has had."""
+    try:
+        return int(Path("/proc/self/statm").read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 1024**2
+    except OSError:
+        import resource  # missing on Windows
+
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / (1024**2 if sys.platform == "darwin" else 1024)
 
 
 def boot_clock() -> float:

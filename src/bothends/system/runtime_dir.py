@@ -62,6 +62,8 @@ class MemberNumber:
         self._groups = sorted(set(groups))
         self._where = where
         self._files: list[IO[bytes]] = []
+        self._lock = threading.Lock()
+        """Lets any thread call ``keep`` and ``release``."""
         if index is not None:
             self.index = index
             return
@@ -75,8 +77,9 @@ class MemberNumber:
 
     def keep(self) -> None:
         """Updates the time of the lock files, which shows that this process is alive."""
-        for file in self._files:
-            os.utime(file.fileno())
+        with self._lock:
+            for file in self._files:
+                os.utime(file.fileno())
 
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
         """Calls ``keep`` each second, until ``stop``."""
@@ -110,6 +113,7 @@ class MemberNumber:
         return True
 
     def release(self) -> None:
-        for file in self._files:
-            file.close()
-        self._files.clear()
+        with self._lock:
+            for file in self._files:
+                file.close()
+            self._files.clear()

@@ -203,7 +203,12 @@ class InFlight:
     def jam(self, why: Stall | None) -> None:
         """Stops handing out work, because too many abandoned threads are stuck. None ends that."""
         self._jam, self.news = why, True
-        while why and self._dispatcher.leases:  # they run out, so other workers can retry the keys
+        if why:
+            self.drop_waiting_keys()
+
+    def drop_waiting_keys(self) -> None:
+        """Lets the leases run out that no thread has begun, so that other workers can retry their keys."""
+        while self._dispatcher.leases:
             self._end_lease(self._dispatcher.leases.pop())
 
     def balance(self) -> tuple[list[Partition], list[Partition]]:

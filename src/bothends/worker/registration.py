@@ -93,6 +93,7 @@ def register(
     services: Sequence[str] | None,
     go_on: Callable[[], bool],
     connect: Connect | None = None,
+    succeeds: bool = False,
 ) -> Registration | None:
     """Finds or makes the consumer's row. Returns None if ``go_on()`` is false while the consumer is taken over from an earlier
     release."""
@@ -148,7 +149,7 @@ def register(
         if row.processed and consumer.topics and (keep_s := _keep_s(consumer, broker)) is not None:
             run(note_purgeable(store.admin, row.id, keep_s), connection)
         run(inbox.wake_schema(row.id), connection)
-        run(note_start(store, row.id, name, database), connection)
+        run(note_start(store, row.id, name, database, succeeds=succeeds), connection)
         recovered = run(recoveries(store.admin, row.id), connection)
         former = run(former_types(store.admin, consumer, row.id), connection)
         is_open = run(has_open(store.admin, row.id), connection)

@@ -31,10 +31,12 @@ _MOVED_S = 86_400.0
 """Seconds for which a new address of the database is a warning."""
 
 
-def note_start(store: Store, consumer: int, name: str, database: DatabaseId) -> Steps[None]:
+def note_start(store: Store, consumer: int, name: str, database: DatabaseId, *, succeeds: bool = False) -> Steps[None]:
     """Records a start, since a worker that is killed again and again never lives long enough to report a trouble. Warns if the
-    last start found the same database at another address: a snapshot of a server cannot be told from a failover."""
-    yield from store.inbox.saw(consumer, "start", [uuid.uuid4().hex])
+    last start found the same database at another address: a snapshot of a server cannot be told from a failover. One
+    that ``succeeds`` a process that has made way for it is no restart."""
+    if not succeeds:
+        yield from store.inbox.saw(consumer, "start", [uuid.uuid4().hex])
     whose = f"{database.id} "
     before = next(iter((yield from seen(store.admin, "address", consumer))), "")
     if before.startswith(whose) and before != whose + database.name:

@@ -89,7 +89,7 @@ class Worker:
     alone. With ``adopt`` the worker takes over a consumer group that is recorded for another database. ``room`` limits
     the parked messages. ``services`` names those of the application, so that a renamed one is noticed.
     ``host`` is shared with the process's other workers on this store; without it the worker has one of its own.
-    For ``timed`` see ``Pace``, for ``exit`` see ``Crew``.
+    For ``timed`` see ``Pace``, for ``exit`` see ``Crew``, for ``succeeds`` see ``note_start``.
     """
 
     def __init__(
@@ -115,6 +115,7 @@ class Worker:
         services: Sequence[str] | None = None,
         timed: Callable[[str, float, bool, str | None], None] | None = None,
         host: Host | None = None,
+        succeeds: bool = False,
     ) -> None:
         self.turns = 0
         """Grows as long as the poll thread is not stuck. Probes read it."""
@@ -122,6 +123,9 @@ class Worker:
         """Grows while this worker reads, and finds nothing to do. The verifier reads it, like the next one."""
         self.reads_as: Registration | None = None
         """Set once it has joined its group."""
+        self.has_made_way = False
+        """Whether it stops, and another process may join its group under its name."""
+        self._succeeds, self._retires, self._is_hurried = succeeds, False, False
         self.consumer, self.store, self.broker = consumer, store, broker
         self.host = host or Host(store)
         self.host.expect(lease_s)
@@ -139,6 +143,7 @@ class Worker:
         self._thread_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
         keeps_positions = isinstance(broker, RecordsBroker) and not any(map(queue_of, consumer.topics))
         reads_queues = any(queues_for(broker, topic) is not None for topic in consumer.topics)
+        self._runs_all_taken = reads_queues or consumer.at_most_once
         self.monitor = Monitor(
             InFlight(
                 self._thread_count,
@@ -185,6 +190,7 @@ class Worker:
                 services=self._services,
                 go_on=partial(self._goes_on, stop),
                 connect=self.host.connect,
+                succeeds=self._succeeds,
             ),
             stop,
             self.store.url,
@@ -218,9 +224,23 @@ class Worker:
         """Returns why this worker takes no messages although it runs, or None. Any thread may call it."""
         return self._crew.problem if hasattr(self, "_crew") else None
 
+    def retire(self) -> None:
+        """Stops as ``stop`` does, but ``stop_timeout_s`` begins only with ``hurry``. Any thread may call both."""
+        self._retires = True
+        if not self._runs_all_taken:
+            with self.monitor as in_flight:
+                in_flight.stop()
+
+    def hurry(self) -> None:
+        self._is_hurried = True
+
+    def needs_partitions(self) -> bool:
+        """Returns whether this worker stays in its group until its last run has ended."""
+        return bool(self.consumer.topics) and (self.consumer.at_most_once or not self.consumer.inbox)
+
     def _goes_on(self, stop: threading.Event) -> bool:
         self.turns += 1
-        return not stop.is_set()
+        return not stop.is_set() and not self._retires
 
     # Starting
 
@@ -513,15 +533,24 @@ class Worker:
 
     def _finish_runs(self, stop_timeout_s: float) -> None:
         """Lets running batches finish. Messages that no thread has begun are left to the other members of the group."""
-        halt_at_s, leave_at_s = time.monotonic() + stop_timeout_s, time.monotonic() + REVOKE_S
+        halt_at_s, leave_at_s = math.inf, time.monotonic() + (0.0 if self._retires else REVOKE_S)
+
+        def has_time() -> bool:
+            nonlocal halt_at_s
+            self.turns += 1
+            if self._is_hurried or not self._retires:
+                halt_at_s = min(halt_at_s, time.monotonic() + stop_timeout_s)
+            return time.monotonic() < halt_at_s
+
+        has_time()
         with self.monitor as in_flight:
             in_flight.pause("stopping", True)
-        while self.consumer.at_most_once and self._is_busy() and time.monotonic() < halt_at_s:
+        while self.consumer.at_most_once and self._is_busy() and has_time():
             self._take_in(self._keep_membership())  # they are acknowledged already
             time.sleep(_BUSY_POLL_S)
         with self.monitor as in_flight:
             in_flight.stop()
-        while not self._crew.join(time.monotonic() + 2 * _BUSY_POLL_S) and time.monotonic() < halt_at_s:
+        while not self._crew.join(time.monotonic() + 2 * _BUSY_POLL_S) and has_time():
             self._keep_membership()
             if time.monotonic() >= leave_at_s:
                 self._make_way()
@@ -540,12 +569,15 @@ class Worker:
         with self.monitor as in_flight:
             needs_partitions, settled = in_flight.needs_partitions(), in_flight.acknowledge()
             running = [item.record.origin for work in in_flight.unsettled() for item in work.items]
+            if self._retires:  # its last round, which gives them up, may be far off
+                in_flight.drop_waiting_keys()
         if subscription is not None and settled:
             subscription.ack(settled)
         if isinstance(subscription, QueueSubscription):
             subscription.keep_only(running)
         elif not needs_partitions:
             self._leave_group()
+        self.has_made_way = self._subscription is None or isinstance(subscription, QueueSubscription)
 
     def _keep_membership(self) -> list[Record]:
         """Keeps this worker in the group while the last batches run. Returns records that still come."""

@@ -1,0 +1,196 @@
+"""Lets a worker process make way for a fresh one, after ``replace_after_runs`` or at ``replace_at_mb``.
+
+    a limit is reached ─▶ workers retire ─▶ all have left their groups ─▶ the last run ends
+    the supervisor:       starts a spare    gives it the task             allows that one's replacement
+
+A worker that retires begins no more work, and its runs have no time limit but their own.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import random
+import threading
+import time
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+from bothends.config.settings import Settings
+from bothends.system.processes import resident_mb
+from bothends.telemetry import logs
+
+if TYPE_CHECKING:
+    from bothends.runtime.threads import Component
+    from bothends.worker import Worker
+
+__all__ = ["Limits", "Parent", "Replacement"]
+
+Timed = Callable[..., None]
+
+_SPREAD = 0.1
+"""Each process lowers its limits by a random share up to this one, so that processes with the same load end one by one."""
+_START_MB = 10
+"""About what connections and threads add to a process that has imported the application."""
+_TURN_S, _TURN_MAX_S = 2.0, 10.0
+"""Seconds in which a worker may still begin its first run: since it is ready, and at most since the process began. Else a
+consumer with a backlog would use up each process before the others have joined their groups."""
+_IDLE_S, _BUSY_S = 1.0, 0.02
+"""Seconds between two looks at the memory: at most, and at least."""
+_log = logs.get("child")
+
+
+class Limits(NamedTuple):
+    runs: float = math.inf
+    memory_mb: float = math.inf
+
+    @classmethod
+    def of(cls, settings: Iterable[Settings]) -> Limits | None:
+        """Returns the lowest limits of these services, or None if none has one."""
+        each = [cls(one.replace_after_runs or math.inf, one.replace_at_mb or math.inf) for one in settings]
+        lowest = cls(*map(min, zip(cls(), *each, strict=True)))
+        return None if lowest == cls() else lowest
+
+    def is_too_low(self, fresh_mb: float) -> bool:
+        return self.memory_mb <= fresh_mb + _START_MB
+
+    def drawn(self, fresh_mb: float, chance: float) -> Limits:
+        """Returns the limits of one process, which has ``fresh_mb`` before its first run. ``chance`` is from 0 to 1."""
+        share = 1 - _SPREAD * chance
+        room_mb = fresh_mb if self.is_too_low(fresh_mb) else self.memory_mb - fresh_mb
+        return Limits(self.runs * share, fresh_mb + room_mb * share)
+
+
+class Parent(Protocol):
+    may_retire: threading.Event
+    """Set when the process that this one has replaced has ended."""
+
+    def retires(self) -> None: ...
+
+    def hand_over(self, handover: Mapping[str, object]) -> None: ...
+
+
+@dataclass(eq=False, slots=True)
+class _Member:
+    worker: Worker
+    component: Component
+    ready_at: float = math.inf
+
+    def has_made_way(self) -> bool:
+        return self.component.ended or self.worker.has_made_way
+
+
+class Replacement:
+    """Any thread may call any method, once all workers are added."""
+
+    def __init__(self, limits: Limits, parent: Parent) -> None:
+        self._given, self._limits, self._parent = limits, Limits(), parent
+        self._members: list[_Member] = []
+        self._counter, self._runs = itertools.count(1), 0
+        self._have_run: set[str] = set()
+        self._look_at = math.inf
+        self._woken = threading.Event()
+        self._lock = threading.Lock()
+        """Guards the fields below."""
+        self._began_at = 0.0
+        self._has_complained = self._ends = False
+        self.has_begun = False
+        """Whether a limit was reached, and workers retire."""
+        self.has_handed_over = False
+
+    def counting(self, group: str, timed: Timed | None) -> Timed:
+        """Returns a worker's ``timed``, which also calls the given one."""
+        counter, have_run = self._counter, self._have_run
+
+        def ran(*call: object) -> None:
+            if timed is not None:
+                timed(*call)
+            have_run.add(group)
+            self._runs = runs = next(counter)
+            # On the handler's thread, so that it takes no further work.
+            if runs >= self._limits.runs or time.monotonic() >= self._look_at:
+                self._look(runs)
+
+        return ran
+
+    def add(self, worker: Worker, component: Component) -> None:
+        self._members.append(_Member(worker, component))
+
+    def start(self) -> None:
+        """Must be called when the application is loaded, and before the workers run."""
+        fresh_mb, self._began_at = resident_mb(), time.monotonic()
+        self._limits = self._given.drawn(fresh_mb, random.SystemRandom().random())  # an application may seed ``random``
+        self._look_at = 0.0 if self._limits.memory_mb < math.inf else math.inf
+        if self._given.is_too_low(fresh_mb):
+            _log.error(
+                "memory_limit_too_low",
+                replace_at_mb=self._given.memory_mb,
+                fresh_mb=round(fresh_mb + _START_MB),
+                effect=f"this process is replaced at {self._limits.memory_mb:.0f} MB instead",
+                do="set replace_at_mb well above the size of a fresh process",
+            )
+
+    def run(self, handover: Callable[[], Mapping[str, object]], stop: threading.Event, ready: threading.Event) -> None:
+        """Watches until ``end``, or until the successor may begin. Then it sets ``stop`` for the helpers, and gives the
+        parent the result of ``handover``."""
+        ready.set()
+        while True:
+            self._woken.clear()
+            ends = self._ends or stop.is_set()
+            self._look(self._runs)
+            if self.has_begun and all(member.has_made_way() for member in self._members):
+                stop.set()
+                self._parent.hand_over(handover())
+                self.has_handed_over = True
+                return
+            if ends:
+                return
+            self._woken.wait(_BUSY_S if self.has_begun else _IDLE_S)
+
+    def end(self) -> None:
+        """The process stops, so from now on runs have only ``stop_timeout_s``."""
+        with self._lock:
+            self._ends = True
+            for member in self._members:
+                member.worker.hurry()
+        self._woken.set()
+
+    def _look(self, runs: int) -> None:
+        with self._lock:
+            now = time.monotonic()
+            for member in self._members:
+                if member.component.ready.is_set():
+                    member.ready_at = min(member.ready_at, now)
+            if not self._ends and (self.has_begun or self._begins(runs, now)):
+                self._retire(now)
+
+    def _begins(self, runs: int, now: float) -> bool:
+        """A process that has run nothing is never replaced: its successor would get no further."""
+        memory_mb = 0.0
+        if now >= self._look_at:
+            self._look_at, memory_mb = now + _BUSY_S, resident_mb()
+        if not runs or (runs < self._limits.runs and memory_mb < self._limits.memory_mb):
+            return False
+        limit = "replace_after_runs" if runs >= self._limits.runs else "replace_at_mb"
+        if not self._parent.may_retire.is_set():
+            if not self._has_complained:
+                self._has_complained = True
+                _log.warning(
+                    "replacement_waits", limit=limit, effect="this process works on until the one before it has finished"
+                )
+            return False
+        self.has_begun = True
+        _log.info("retiring", limit=limit, runs=runs, memory_mb=round(resident_mb()))
+        self._parent.retires()
+        self._woken.set()
+        return True
+
+    def _retire(self, now: float) -> None:
+        """The successor cannot begin while a run needs its partition. So such consumers go first, and the others work on."""
+        first = [one for one in self._members if one.worker.needs_partitions() and not one.has_made_way()]
+        for member in first or self._members:
+            turn_ends_at = min(member.ready_at + _TURN_S, self._began_at + _TURN_MAX_S)
+            if member.worker.group in self._have_run or now >= turn_ends_at:
+                member.component.may_end = True
+                member.worker.retire()
