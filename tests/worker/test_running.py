@@ -20,6 +20,7 @@ from bothends.app import observed
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.running import Call
+from bothends.stores.common.running import Note
 from bothends.system.processes import this_process
 from bothends.worker import long_calls
 from bothends.worker.long_calls import LongCalls
@@ -105,10 +106,10 @@ def held(desk: Desk, broker: Broker, gate: Gate, count: int = 1, **options: Any)
 
 
 @pytest.fixture
-def notes(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+def notes(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     """What the pulse has sent to the database."""
-    sent, note = list[Any](), LongCalls._note
-    monkeypatch.setattr(LongCalls, "_note", lambda self, *given: (sent.append(given[1]), note(self, *given))[1])
+    sent, note = list[Any](), desk.store.running.note
+    monkeypatch.setattr(desk.store.running, "note", lambda given: (sent.append(given), note(given))[1])
     return sent
 
 
@@ -231,23 +232,39 @@ def test_a_thousand_calls_in_flight(desk: Desk, broker: Broker, notes: list[Any]
 
 
 @on_postgresql
-@pytest.mark.parametrize("lock", ["select from bothends.runs for update", "lock table bothends.runs in exclusive mode"])
-def test_the_pulse_waits_for_no_lock_and_tries_again(
-    desk: Desk, broker: Broker, notes: list[Any], monkeypatch: pytest.MonkeyPatch, lock: str
-) -> None:
+def test_the_pulse_leaves_the_start_marker_alone(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    """If it locked that row even for a moment, the batch's COMMIT could give way, and its handlers would run again."""
     monkeypatch.setattr(long_calls, "LONG_S", HANG_S)
     gate = Gate()
     desk.declare(gate.plain, timeout_s=HANG_S)
     publish(broker, desk, ONE_KEY)
     with held(desk, broker, gate, **BATCHES):
-        desk.connection.begin()
-        desk.connection.driver.execute(lock)
+        before = desk.rows("id, xmin::text, xmax::text", "runs")
         monkeypatch.setattr(long_calls, "LONG_S", 0.0)
-        until(lambda: len(notes) >= 3)
-        assert brief(desk)[0][0] is None
-        desk.connection.rollback()
         until(lambda: brief(desk)[0][0] == "slow")
-    assert len(gate.waiting) == 1
+        assert desk.rows("id, xmin::text, xmax::text", "runs") == before
+    until(lambda: not desk.sql("select from bothends.sessions where call like '%slow%'"))
+
+
+def test_a_note_that_fails_is_tried_again_and_harms_no_handler(
+    desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    gate, tries = Gate(), list[None]()
+
+    def refused(notes: Any) -> Any:
+        tries.append(None)
+        raise PermissionError
+
+    desk.declare(gate.plain, timeout_s=HANG_S)
+    publish(broker, desk, ONE_KEY)
+    note = desk.store.running.note
+    monkeypatch.setattr(desk.store.running, "note", refused)
+    with held(desk, broker, gate, **BATCHES):
+        until(lambda: len(tries) >= 3)
+        assert brief(desk)[0][0] is None
+        monkeypatch.setattr(desk.store.running, "note", note)
+        until(lambda: brief(desk)[0][0] == "slow")
+    assert (gate.waiting, caplog.text.count("long_run_not_noted")) == (["slow"], 1)
 
 
 # Start markers as workers leave them
@@ -274,6 +291,20 @@ def test_the_age_is_the_databases_and_has_no_limit(desk: Desk, mark: Callable[..
     make_older(desk, 300_000.0)
     [run] = seen(desk)
     assert (round(run["age_s"], -4), run["key"]) == (200_000, "base64:/wAK")
+
+
+@on_postgresql
+def test_a_note_waits_for_no_row(desk: Desk, mark: Callable[..., int]) -> None:
+    number, session = mark("a", "b"), desk.run(desk.store.sessions.open(desk.connection.driver, 60.0))
+    note = Note(this_process(), number, session, Call("orders", "b", "order.placed", None, 1))
+    with closing(Desk(desk.store)) as other:
+        other.connection.begin()
+        other.sql("select name from bothends.sessions for update")
+        assert not desk.run(desk.store.running.note([note]))
+    until(lambda: desk.run(desk.store.running.note([note, note._replace(run=number - 1, call=None)])))
+    assert brief(desk)[0][0] == "b"
+    assert desk.run(desk.store.running.note([note._replace(call=None)]))
+    assert brief(desk)[0][0] is None
 
 
 def test_a_run_of_an_earlier_release_is_not_denied(desk: Desk, mark: Callable[..., int]) -> None:

@@ -85,13 +85,16 @@ def _started_here(pid: int) -> str:
 
 
 def _started(pid: int) -> str:
-    """Returns when the process began, by the kernel (macOS: by ``ps``, to the second); ``0`` if there is no such process."""
+    """Returns when the process began, by the kernel (macOS: by ``ps``, to the second); ``0`` if there is no such process, or
+    if it has ended and only waits for its parent."""
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19]
+        stat = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        return "0" if stat[0] == "Z" else stat[19]
     except OSError:
         if Path("/proc/self/stat").exists():
             return "0"
-    return "".join(c for c in _ask("ps", "-o", "lstart=", "-p", str(pid)) if c.isalnum()) or "0"
+    state, _, began = _ask("ps", "-o", "state=", "-o", "lstart=", "-p", str(pid)).partition(" ")
+    return "0" if state.startswith("Z") else "".join(c for c in began if c.isalnum()) or "0"
 
 
 def _ask(*command: str) -> str:

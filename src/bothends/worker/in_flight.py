@@ -616,6 +616,9 @@ class InFlight:
         taken, self._markers = self._markers, []
         return taken + _markers_of(self.unsettled() if self.phase is Phase.HALTED else ())
 
+    def session_of(self, work: Work) -> Session | None:
+        return self._threads[work.thread].session
+
     def duties(self) -> Duties:
         works = self.unsettled()
         return Duties(

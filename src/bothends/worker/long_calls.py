@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Sequence
 
-from bothends.core.running import LONG_S, Call
+from bothends.core.running import LONG_S
 from bothends.handling.transactions.calls import OpenCall, call_of
 from bothends.stores import Store
+from bothends.stores.common.running import Note
+from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import run
@@ -16,11 +17,11 @@ from bothends.worker.shared_state import SharedState
 
 __all__ = ["LongCalls"]
 
-_LOCK_S, _SILENT_S = 0.02, 30.0
+_UNSURE_MAX = 10_000
 _log = logs.get("worker")
 
-_Marker = tuple[str, int]
-"""Its worker and its number."""
+_Place = tuple[str, int, Session | None]
+"""The first fields of a ``Note``."""
 
 
 class LongCalls:
@@ -28,34 +29,24 @@ class LongCalls:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._stored: dict[_Marker, OpenCall] = {}
+        self._stored: dict[_Place, OpenCall | None] = {}
+        """None where it is unsure what is stored."""
         self._has_warned = False
 
     def store(self, workers: Sequence[SharedState], connection: Connection) -> None:
         """Stores what has changed since the last call. What fails is tried again with the next, and holds up no heartbeat."""
         now = _long_calls(workers)
-        changes: dict[str, dict[int, Call | None]] = defaultdict(dict)
-        for marker in now.keys() | self._stored.keys():
-            if (call := now.get(marker)) is not self._stored.get(marker):
-                changes[marker[0]][marker[1]] = call and call_of(call.deliveries, call.began_s - call.marked_s)
+        changed = [place for place in self._stored if place not in now]
+        changed += [place for place, call in now.items() if self._stored.get(place) is not call]
+        if not changed:
+            return
+        self._stored |= dict.fromkeys(changed[: max(0, _UNSURE_MAX - len(self._stored))])
         try:
-            for worker, calls in changes.items():
-                for number in calls.keys() - self._note(worker, calls, connection):
-                    self._stored.pop((worker, number), None)
-                    if (worker, number) in now:
-                        self._stored[worker, number] = now[worker, number]
+            if run(self._store.running.note([_note(place, now.get(place)) for place in changed]), connection):
+                self._stored = dict(now)
         except Exception as error:
             connection.rollback()
             self._report(error)
-
-    def _note(self, worker: str, calls: dict[int, Call | None], connection: Connection) -> set[int]:
-        if not self._store.dialect.has_server:
-            return run(self._store.running.note(worker, calls), connection)
-        connection.begin()
-        run(self._store.admin.give_way(_LOCK_S, _SILENT_S), connection)
-        again = run(self._store.running.note(worker, calls), connection)
-        connection.commit()
-        return again
 
     def _report(self, error: Exception) -> None:
         """An outage is reported by the next heartbeat."""
@@ -66,11 +57,17 @@ class LongCalls:
             _log.warning("long_run_not_noted", error=error, effect="`bothends running` names only its batch")
 
 
-def _long_calls(workers: Sequence[SharedState]) -> dict[_Marker, OpenCall]:
+def _note(place: _Place, call: OpenCall | None) -> Note:
+    return Note(*place, None if call is None else call_of(call.deliveries, call.began_s - call.marked_s))
+
+
+def _long_calls(workers: Sequence[SharedState]) -> dict[_Place, OpenCall]:
     found = {}
     for worker in workers:
-        with worker.monitor as in_flight:
-            calls = [work.transaction.open_call for work in in_flight.unsettled() if work.transaction is not None]
         long_before_s = worker.config.pace.clock() - LONG_S
-        found |= {(worker.config.worker, call.run): call for call in calls if call and call.began_s <= long_before_s}
+        with worker.monitor as in_flight:
+            for work in in_flight.unsettled():
+                call = None if work.transaction is None else work.transaction.open_call
+                if call is not None and call.began_s <= long_before_s:
+                    found[worker.config.worker, call.run, in_flight.session_of(work)] = call
     return found

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from bothends.core.running import Call, Handled
+from bothends.stores.common.sessions import Session
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
 
-__all__ = ["MARKERS_MAX", "Begun", "RunningSteps"]
+__all__ = ["MARKERS_MAX", "Begun", "Note", "RunningSteps"]
 
 MARKERS_MAX = 10_000
 _BEGUN = """
@@ -38,6 +39,17 @@ class Begun(NamedTuple):
     """None if that cannot be told from here."""
 
 
+class Note(NamedTuple):
+    """Says which call runs under a start marker."""
+
+    worker: str
+    run: int
+    session: Session | None
+    """That of its transaction."""
+    call: Call | None
+    """None: the call that was noted has ended."""
+
+
 class RunningSteps:
     """No promise depends on these steps. The defaults are correct for every database. They note nothing, and know only of
     this host's workers whether they live."""
@@ -60,11 +72,13 @@ class RunningSteps:
         yield from ()
         return list(markers)
 
-    def note(self, worker: str, calls: Mapping[int, Call | None]) -> Steps[set[int]]:
-        """Inside if the database has a server, else alone. Stores for these start markers which call runs; None: it has ended.
-        Must neither wait for a handler's transaction nor make it fail. Returns the markers for which it must be tried again."""
+    def note(self, notes: Sequence[Note]) -> Steps[bool]:
+        """Alone. Stores the notes for ``begun``, and returns False if that must be tried again. May be repeated.
+
+        Must wait for no row, and must not lock the start markers even for a moment: a batch's COMMIT deletes its marker, and
+        is rolled back rather than wait."""
         yield from ()
-        return set()
+        return True
 
 
 def _names(text: str) -> tuple[tuple[str, str], ...]:

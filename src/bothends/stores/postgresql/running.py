@@ -1,11 +1,11 @@
-"""Tells on PostgreSQL whose handlers run now, and notes long calls in their start markers."""
+"""Tells on PostgreSQL whose handlers run now, and notes a long call in the heartbeat of its session."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from bothends.core.running import Call
-from bothends.stores.common.running import Begun, RunningSteps
+from bothends.stores.common.running import Begun, Note, RunningSteps
 from bothends.stores.postgresql.dialect import texts
 from bothends.stores.postgresql.inbox import WORKER_LIVES
 from bothends.stores.steps import Sql, Steps
@@ -16,15 +16,16 @@ __all__ = ["PostgresqlRunning"]
 _ALIVE = f"""
     with beats as materialized (
         select worker, bool_or({{age:renewed}} <= lease_s) as is_fresh from {{s}}.sessions group by worker)
-    select r.id, {WORKER_LIVES}, b.is_fresh from {{s}}.runs r left join beats b using (worker) where r.id {{any:runs}}"""
-# Handlers run in READ COMMITTED, so their COMMIT can delete a marker that was changed meanwhile.
+    select r.id, {WORKER_LIVES}, b.is_fresh, n.call from {{s}}.runs r left join beats b on b.worker = r.worker
+    left join {{s}}.sessions n on (n.worker, n.run) = (r.worker, r.id) and n.call <> '' where r.id {{any:runs}}"""
 _NOTE = """
     with quick as materialized (select set_config('synchronous_commit', 'off', true)),
     noted as (
-        update {s}.runs r set call = n.call from quick, unnest(:runs::bigint[], :calls::text[]) n (id, call)
-        where r.id = n.id and r.id = any(array(select id from {s}.runs where id {any:runs} and worker = :worker {skip}))
-        returning r.id)
-    select id from {s}.runs where id {any:runs} and worker = :worker except select id from noted"""
+        update {s}.sessions s set run = n.run, call = n.call
+        from quick, unnest(:names::text[], :runs::text[]::bigint[], :calls::text[]) n (name, run, call)
+        where s.name = n.name and s.name = any(array(select name from {s}.sessions where name = any(:names::text[]) {skip}))
+        returning s.name)
+    select name from {s}.sessions where name = any(:names::text[]) except select name from noted"""
 
 
 class PostgresqlRunning(RunningSteps):
@@ -32,15 +33,23 @@ class PostgresqlRunning(RunningSteps):
         if (yield Sql("select pg_is_in_recovery()")).rows[0][0]:  # a standby has neither the sessions nor their table
             return list(markers)
         found = yield self._texts.sql(_ALIVE, runs=[one.id for one in markers])
-        known = {id: (connected, is_fresh) for id, connected, is_fresh in found.rows}
+        known = {id: facts for id, *facts in found.rows}
         completed = []
         for one in markers:
-            connected, is_fresh = known.get(one.id, (False, None))
+            connected, is_fresh, call = known.get(one.id, (False, None, None))
             lives = is_fresh if one.worker_lives is None else one.worker_lives
-            completed.append(one._replace(worker_lives=lives if connected else False))
+            completed.append(
+                one._replace(worker_lives=lives if connected else False, call=Call.decoded(call or "") or one.call)
+            )
         return completed
 
-    def note(self, worker: str, calls: Mapping[int, Call | None]) -> Steps[set[int]]:
-        encoded = texts("" if call is None else call.encoded() for call in calls.values())
-        locked = yield self._texts.sql(_NOTE, runs=list(calls), calls=encoded, worker=worker)
-        return {id for (id,) in locked.rows}
+    def note(self, notes: Sequence[Note]) -> Steps[bool]:
+        """A session's next call replaces the one that has ended."""
+        latest = {one.session: one for one in sorted(notes, key=lambda one: one.call is not None) if one.session is not None}
+        locked = yield self._texts.sql(
+            _NOTE,
+            names=texts(latest),
+            runs=texts(str(one.run) for one in latest.values()),
+            calls=texts("" if one.call is None else one.call.encoded() for one in latest.values()),
+        )
+        return not locked.rows

@@ -9,11 +9,11 @@ from __future__ import annotations
 import json
 import os
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from bothends.core.running import Call
-from bothends.stores.common.running import Begun, RunningSteps
+from bothends.stores.common.running import Begun, Note, RunningSteps
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["SqliteRunning"]
@@ -24,14 +24,14 @@ _SUFFIX = "-running"
 class SqliteRunning(RunningSteps):
     def _completed(self, markers: Sequence[Begun]) -> Steps[list[Begun]]:
         noted = _read((yield from _database()))
-        return [one._replace(call=one.call or noted.get((one.worker, one.id))) for one in markers]
+        return [one._replace(call=noted.get((one.worker, one.id)) or one.call) for one in markers]
 
-    def note(self, worker: str, calls: Mapping[int, Call | None]) -> Steps[set[int]]:
+    def note(self, notes: Sequence[Note]) -> Steps[bool]:
         """Raises OSError."""
         database = yield from _database()
         if not database:  # it is in memory
-            return set()
-        if running := [[worker, run, call.encoded()] for run, call in calls.items() if call is not None]:
+            return True
+        if running := [[worker, run, call.encoded()] for worker, run, _, call in notes if call is not None]:
             draft = Path(f"{database}{_SUFFIX}-{os.getpid()}")
             try:
                 draft.touch(0o600)
@@ -40,9 +40,9 @@ class SqliteRunning(RunningSteps):
                 draft.replace(database + _SUFFIX)
             finally:
                 draft.unlink(missing_ok=True)
-        elif any((worker, run) in _read(database) for run in calls):
+        elif _read(database).keys() & {(one.worker, one.run) for one in notes}:
             Path(database + _SUFFIX).unlink(missing_ok=True)
-        return set()
+        return True
 
 
 def _database() -> Steps[str]:

@@ -31,7 +31,9 @@ begin
     end loop;
 end $$;
 
--- The call of a handler that runs under this marker, as JSON; empty if that is not known. These two change only the catalog.
+-- The call of a handler that runs under this marker, as JSON; empty if that is not known. These columns change only the catalog.
 alter table {s}.runs add column call text not null default '';
 -- Lets a command tell at one look whether a worker lives. Null for workers of earlier releases.
 alter table {s}.sessions add column renewed timestamptz;
+-- The call that runs for long on this session, under the start marker `run` with several messages.
+alter table {s}.sessions add column run bigint, add column call text not null default '';
