@@ -1,13 +1,9 @@
 """The backend for Django's tasks."""
 
 import json
-from contextlib import closing
 from pathlib import Path
 
-import pytest
-
-from tests.django.project import Project
-from tests.django.task_projects import BACKEND, INTERFACE, write_tasks
+from tests.django.task_projects import BACKEND, INTERFACE, dead, effects, write_tasks
 from tests.docs.pages import blocks
 
 PAGE = Path(__file__).parents[2] / "docs/how-to/django-tasks.md"
@@ -91,20 +87,6 @@ with transaction.atomic():
 """
 
 
-@pytest.fixture
-def on_sqlite(tmp_path):
-    with closing(Project(tmp_path)) as made:
-        yield made
-
-
-def effects(project):
-    return sorted(name for (name,) in project.sql("select name from shop_effect"))
-
-
-def dead(project):
-    return project.sql(f"select id, reason from {project.table('dead_letters')} order by reason")
-
-
 def test_tasks_commit_with_their_caller_and_take_effect_once(project):
     project.settings(f"""
         from bothends import Retry
@@ -118,7 +100,7 @@ def test_tasks_commit_with_their_caller_and_take_effect_once(project):
     project.start("bothends", "run")
     expected = ["after a refusal", "alone", "awaited", "child 3", "flaky 3", "from on_commit", "soon"]
     project.until(lambda: set(effects(project)) >= set(expected) and len(dead(project)) == 6)
-    assert [reason for _, reason in dead(project)] == ["permanent"] + ["transient"] * 5
+    assert [reason for reason, _ in dead(project)] == ["permanent"] + ["transient"] * 5
     assert not {"plain was called", "script was imported"} & {path.name for path in project.folder.iterdir()}
 
     (project.folder / "mended").touch()
@@ -165,7 +147,6 @@ def test_what_it_cannot_do_is_refused(on_sqlite):
         """
         @task
         def note(value): ...
-        async def later(): ...
         def plain(): ...
         renamed = task(plain)""",
     )
@@ -193,9 +174,8 @@ def test_what_it_cannot_do_is_refused(on_sqlite):
 
 
 REFUSED = {
-    "note.using(priority=1)": "does not support setting priority",
-    "task(later)": "does not support async",
-    "note.get_result('1')": "NotImplementedError",
+    "note.get_result('1')": "NotImplementedError: TASKS['default'] stores no calls; add 'results': True",
+    "note.get_backend().cancel('1')": "NotImplementedError",
     "note.using(queue_name='other')": "Queue 'other' is not valid",
     "note.enqueue(object())": "TypeError: Unsupported type",
     "note.enqueue({1: 2})": "InvalidEvent",
@@ -213,6 +193,15 @@ REFUSED = {
     "declare(OPTIONS={'TIMEOUT': 1})": "unknown option 'TIMEOUT'",
     "declare(OPTIONS={'retry': 3})": "must be of type Retry",
     "declare(OPTIONS={'timeout_s': 0})": "timeout_s up to 86400",
+    "declare(OPTIONS={'atomic': 'False'})": "must be of type bool",
+    "declare(OPTIONS={'unique': True})": "add 'results': True",
+    "declare(OPTIONS={'results': True, 'results_keep': 7})": "must be of type timedelta",
+    "declare(OPTIONS={'ignore': KeyError})": "must be of type list",
+    "declare(OPTIONS={'ignore': [int]})": "no class of exceptions",
+    "declare(OPTIONS={'tasks': {'shop*': {}}})": "'shop*' in 'tasks' is no name",
+    "declare(OPTIONS={'tasks': {'shop.*': 3}})": "are no dict",
+    "declare(OPTIONS={'tasks': {'shop.*': {'concurrency': 1}}})": "the task 'shop.*' has the unknown option 'concurrency'",
+    "declare(OPTIONS={'tasks': {'shop.*': {'timeout_s': float('nan')}}})": "timeout_s up to 86400",
 }
 
 

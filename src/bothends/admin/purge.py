@@ -26,6 +26,7 @@ from bothends.core.retention import inbox_keep_s
 from bothends.service import Consumer
 from bothends.stores import answered, kept
 from bothends.stores.carried_over import note_row
+from bothends.stores.common import tasks
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import Seen, by_name, recorded, seen_row
 from bothends.stores.contract import AdminSteps
@@ -111,6 +112,7 @@ _EFFECTS = _limited(
     order by e.changed_at""",
 )
 _REQUESTS = _limited("requests", "id, source", _OF_SOURCE + " and deadline < {ago:keep_s} order by deadline")
+_RESULTS = _limited("tasks", "id, source", "check_at < {unix} and coalesce(state = 'ended', false) order by check_at")
 _JOBS = _limited("redrive_jobs", "id", "next_at is null and changed_at < {ago:keep_s}")
 _TRENDS = _limited("dead_counts", "id", "hour between 1 and cast({unix} / 3600 as bigint) - 48")
 _HOLDS = _limited("dead_holds", "consumer, fingerprint", "until < {unix}")
@@ -126,6 +128,8 @@ _PAGES_AT_ONCE = 20
 """A kept page may have megabytes, so a batch has this share of the usual rows."""
 _UNSETTLED_MAX_S = 30 * 86_400.0
 """Seconds for which a missing event delays the purge of its inbox."""
+_LOST_S = 90 * 86_400.0
+"""Seconds after which the call of a task is taken as lost if no inbox knows it."""
 _SKEW_S = 3_600.0
 """Seconds by which the clocks of a producer's and a consumer's database may differ, if the inbox keeps four times as long."""
 # Ids grow with time, so it is enough to look at the lowest ones, and no index on the time is needed.
@@ -198,6 +202,8 @@ def purge(
     """Purges what one service has: inboxes, given ids, and history. ``keeps``: the answer of ``keep_of`` by full name.
     ``retentions``: the answer of ``retentions_beside``."""
     known = run(recorded(admin.table), connection)
+    _batches(connection, admin, "results of tasks", purged, keep_going, partial(_delete, admin, _RESULTS))
+    _batches(connection, admin, "", Purged(), keep_going, partial(tasks.check_due, admin, lost_s=_LOST_S))  # before the inbox
     for name, keep_s in keeps.items():
         if keep_s is not None and (row := by_name(known, name)) is not None:
             purge_inbox(

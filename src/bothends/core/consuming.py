@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import json
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Literal
@@ -29,6 +29,7 @@ __all__ = [
     "HandlerTimeout",
     "OutcomeUnknown",
     "SwallowedError",
+    "class_path",
     "describe_error",
     "fingerprint",
     "fingerprint_of_reason",
@@ -94,9 +95,10 @@ def judge(
     at: str = "",
     jitter: float = 0.0,
     hide: Callable[[str], str] = str,
+    about: Mapping[str, str] | None = None,
 ) -> Failure:
     """Decides what follows from ``error``. ``attempts`` is the number of failed runs before this one, ``at`` the time
-    (RFC 3339). ``hide`` redacts texts."""
+    (RFC 3339). ``hide`` redacts texts. With ``about``, the history keeps that and the error's ``class``."""
     failures = attempts + 1
     decisive = _decisive(error)
     reason, certain = _classify(retry, decisive)
@@ -105,6 +107,7 @@ def judge(
     if isinstance(decisive, RetryAfter):
         delay_s = _bounded(attribute_of(decisive, "seconds", delay_s))
     text = describe_error(decisive, hide)
+    about = None if about is None else {"class": plain(class_path(error))[:ERROR_MAX], **about}
     return Failure(
         fate="dead" if dead else "retry",
         reason=reason,
@@ -113,7 +116,7 @@ def judge(
         attempts=failures,
         crashes=crashes,
         delay_s=0.0 if dead else delay_s,
-        history=history_with(history, at=at, attempt=failures, error=text, trace=traceback_of(error, hide)),
+        history=history_with(history, at=at, attempt=failures, error=text, trace=traceback_of(error, hide), about=about),
         hold=dead and (retry.then == "hold" or isinstance(decisive, OutcomeUnknown)),
     )
 
@@ -182,8 +185,11 @@ def fingerprint(error: BaseException, reason: str) -> str:
     functions = [f"{frame.f_globals.get('__name__', '?')}.{frame.f_code.co_qualname}" for frame in frames]
     own = [function for function in functions if not function.startswith("bothends.")]
     distinct = list(dict.fromkeys(own))[-5:]  # a recursion's depth does not matter
-    kind = f"{type(error).__module__}.{type(error).__qualname__}"
-    return _digest([reason, kind, *distinct])
+    return _digest([reason, class_path(error), *distinct])
+
+
+def class_path(error: BaseException) -> str:
+    return f"{type(error).__module__}.{type(error).__qualname__}"
 
 
 def fingerprint_of_reason(reason: str, detail: str = "") -> str:
@@ -195,13 +201,13 @@ def _digest(parts: Sequence[str]) -> str:
     return hashlib.sha256("\n".join(parts).encode("utf-8", "backslashreplace")).hexdigest()[:16]
 
 
-def history_with(history: str, *, at: str, attempt: int, error: str, trace: str) -> str:
+def history_with(history: str, *, at: str, attempt: int, error: str, trace: str, about: Mapping[str, str] | None = None) -> str:
     """Returns ``history`` with one more entry. Keeps the first and the latest ones, ``HISTORY_MAX`` in all."""
     try:
         entries: list[dict[str, Any]] = json.loads(history)
     except ValueError:
         entries = []
-    entry: dict[str, Any] = {"at": at, "attempt": attempt, "error": error}
+    entry: dict[str, Any] = {"at": at, "attempt": attempt, "error": error, **(about or {})}
     if trace:
         entry["traceback"] = trace
     entries.append(entry)

@@ -10,6 +10,7 @@ from django.core import checks
 from django.db import connections, router
 
 from bothends.config.resolving import resolve
+from bothends.django import tasks
 from bothends.django.conf import configured, project_service
 from bothends.errors import ConfigError, hint
 from bothends.stores.django_connections import may_fail_on_locks
@@ -67,6 +68,8 @@ def _doubts() -> Iterator[checks.CheckMessage]:
             hint="Lock the rows that a handler reads and then changes, with select_for_update().",
             id="bothends.W001",
         )
+    for mistake in tasks.mistakes():
+        yield checks.Warning(f"{mistake}.", hint="Correct the name, or remove it.", id="bothends.W004")
     if not router.allow_migrate(alias, "bothends"):
         yield checks.Warning(
             f"A database router keeps `migrate` from creating and upgrading the tables of bothends in {alias!r}.",

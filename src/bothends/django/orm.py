@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from django.conf import settings
 from django.db import connections, transaction
@@ -15,17 +15,24 @@ from django.db.backends.signals import connection_created
 from django.urls import set_script_prefix
 
 from bothends.contexts import RUNNING
+from bothends.django.autocommit import new_connections
 from bothends.django.leftovers import Snapshot, changed_ones_replaced
 from bothends.errors import EffectNotAllowed
 from bothends.handling.running.django_writes import JUDGE, is_setting, is_write, warn
 from bothends.handling.running.orm import Orm
+from bothends.handling.running.scope import HandlerScope
 from bothends.service import Consumer, name_of
+from bothends.stores.dialect import AdminSteps
 from bothends.stores.django_connections import forget_session, is_behind_pooler, lent, typed
 from bothends.stores.guard import Guard
+from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = ["HANDLER", "DjangoOrm", "after_transaction", "call_after_commit", "orm_for", "refuse_broken"]
+__all__ = ["HANDLER", "ORM", "DjangoOrm", "after_transaction", "call_after_commit", "orm_for", "refuse_broken"]
 
+T = TypeVar("T")
+ORM: ContextVar[DjangoOrm] = ContextVar("bothends_django_orm")
+"""That of the run which has called this code."""
 HANDLER: ContextVar[object | None] = ContextVar("bothends_django_handler", default=None)
 """The ``ctx`` of the handler that has called this code."""
 _ALWAYS: ContextVar[list[Callable[[], object]]] = ContextVar("bothends_django_always")
@@ -166,6 +173,7 @@ class DjangoOrm(Orm):
     def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
         def run() -> None:
             HANDLER.set(ctx)  # each run has context variables of its own
+            ORM.set(self)
             JUDGE.set(self._judge)
             _ALWAYS.set([])
             _set_script_prefix()
@@ -188,6 +196,25 @@ class DjangoOrm(Orm):
                     self._clean.restore()
 
         return run
+
+    def own(self, scope: HandlerScope, work: Callable[[AdminSteps], Steps[T]]) -> T:
+        """Runs statements on those tables of bothends that the project reads through Django."""
+        result: T = scope.own(work(scope.runner.config.store.admin))
+        return result
+
+    @contextmanager
+    def autocommit(self, scope: HandlerScope) -> Iterator[None]:
+        """Surrounds code in a handler with ``effects=True`` that is to run as if no handler had called it."""
+        handling, running = HANDLER.set(None), RUNNING.set(None)
+        try:
+            with self._own_connections(scope):
+                yield
+        finally:
+            RUNNING.reset(running)
+            HANDLER.reset(handling)
+
+    def _own_connections(self, scope: HandlerScope) -> AbstractContextManager[None]:
+        return new_connections(scope.runner.permit.may_commit)
 
     def _sparing_others(self) -> AbstractContextManager[None]:
         """Surrounds users' code, so that it leaves nothing on the connections that Django opens itself."""
@@ -296,7 +323,11 @@ class DjangoOrm(Orm):
         if (run := RUNNING.get()) is not None and run.begun:
             raise EffectNotAllowed(
                 f"a handler writes to the database {alias!r}, which does not commit with its inbox row in {self._alias!r}; "
-                "register it with effects=True, and write there with ctx.once"
+                + (
+                    """give the task "atomic": False in the OPTIONS of TASKS"""
+                    if run.runner.config.consumer.fed_by_service
+                    else "register it with effects=True, and write there with ctx.once"
+                )
             )
 
 

@@ -2,102 +2,69 @@
 
 from __future__ import annotations
 
-import inspect
-import os
-import socket
-import sys
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import nullcontext
-from dataclasses import dataclass, replace
-from datetime import datetime
-from functools import partial
-from traceback import format_exception
-from typing import TYPE_CHECKING, Any
+from dataclasses import replace
+from functools import cache, cached_property
+from typing import Any
 
-import django
+from asgiref.sync import iscoroutinefunction
 from django.conf import settings
-from django.db import connections, transaction
 from django.utils import timezone
 
 from bothends.contexts import Context
-from bothends.core.retry import Retry
-from bothends.django import task_modules
+from bothends.django import task_modules, task_results
 from bothends.django.boxes import outbox
 from bothends.django.conf import configured, project_service
-from bothends.django.orm import after_transaction, refuse_broken
-from bothends.errors import ConfigError, InvalidEvent, Permanent
-from bothends.events import event
+from bothends.django.task_calls import SentCall, TaskCall, arg_names, extras_of, plain
+from bothends.django.task_interface import BaseTaskBackend, Task, TaskResult, signals
+from bothends.django.task_options import BackendOptions, TaskOptions
+from bothends.django.task_runs import TaskRun
+from bothends.errors import ConfigError, InvalidEvent
+from bothends.message import Message
 from bothends.outbox import AddOptions
-from bothends.stores.django_connections import in_transaction
-
-if TYPE_CHECKING or django.VERSION < (6,) or any(app.partition(".")[0] == "django_tasks" for app in settings.INSTALLED_APPS):
-    from django_tasks import signals
-    from django_tasks.backends.base import BaseTaskBackend
-    from django_tasks.base import Task, TaskContext, TaskError, TaskResult, TaskResultStatus
-else:
-    from django.tasks import signals
-    from django.tasks.backends.base import BaseTaskBackend
-    from django.tasks.base import Task, TaskContext, TaskError, TaskResult, TaskResultStatus
+from bothends.service import Consumer, Handler
 
 __all__ = ["Backend"]
 
-_TIMEOUT_S = 300.0
-_OPTIONS: dict[str, tuple[type, ...]] = {
-    "timeout_s": (int, float),
-    "retry": (Retry,),
-    "concurrency": (int,),
-    "owner": (str,),
-    "runbook": (str,),
-}
-"""The parameters of ``Service.consumer`` that ``OPTIONS`` may give, with their types."""
-
-
-@event("django.task")
-@dataclass(frozen=True)
-class TaskCall:
-    """One call of a task. It has no key, so a task that fails lets the others pass."""
-
-    task: str
-    args: list[Any]
-    kwargs: dict[str, Any]
-
-
-@event("django.task")
-@dataclass(frozen=True)
-class _SentCall(TaskCall):
-    """Has a field that workers do not read. So it is no part of the contract, which projects keep as a file."""
-
-    arg_names: list[str]
-    """The parameters that take ``args``, so that any process can redact these by name. The last takes all further ones."""
-
 
 class Backend(BaseTaskBackend):
-    """Enqueues tasks in the caller's transaction, and runs each in one transaction with its inbox row.
+    """Enqueues tasks in the caller's transaction. By default each runs in one transaction with its inbox row.
 
-    Supports ``run_after``. Priorities, stored results and ``async def`` tasks are refused.
+    Supports ``run_after``, ``priority`` and ``async def``, and with ``"results": True`` also ``get_result``.
     """
 
     supports_defer = True
+    supports_async_task = True
+    supports_priority = True
+
+    def __init__(self, alias: str, params: dict[str, Any]) -> None:
+        super().__init__(alias, params)
+        self.supports_get_result = isinstance(self.options, Mapping) and self.options.get("results") is True
+
+    @cached_property
+    def _options(self) -> BackendOptions:
+        return BackendOptions(self.alias, self.options)
 
     def declare_queues(self) -> None:
         """Declares the consumer ``tasks.<queue>`` for each queue. Raises ConfigError for wrong ``QUEUES`` and ``OPTIONS``."""
         service, where = project_service(), f"TASKS[{self.alias!r}]"
         if not self.queues or isinstance(getattr(settings, "TASKS", {})[self.alias].get("QUEUES"), str):
             raise ConfigError(f"{where}: workers must know each queue; list them, as in 'QUEUES': ['default', 'mail']")
-        for name, value in self.options.items():
-            if name not in _OPTIONS:
-                raise ConfigError(f"{where} has the unknown option {name!r}; the options are {', '.join(_OPTIONS)}")
-            if not isinstance(value, _OPTIONS[name]):
-                raise ConfigError(f"{where}: the option {name} must be of type {_OPTIONS[name][-1].__name__}, not {value!r}")
+        options = self._options
         for queue in sorted(self.queues):
             if f"tasks.{queue}" in service.consumers:
                 raise ConfigError(f"{where}: another backend has the queue {queue!r} already; give each its own 'QUEUES'")
-            # In a shared transaction, the failure of one task would repeat the outside calls of the others.
             consumer = service.consumer(
-                f"tasks.{queue}", topic=_topic(queue), batch_max=1, **{"timeout_s": _TIMEOUT_S, **self.options}
+                f"tasks.{queue}",
+                topic=_topic(queue),
+                batch_max=1,  # in a shared transaction, the failure of one task would repeat the outside calls of the others
+                retry=options.default.retry,
+                timeout_s=max(one.timeout_s for one in options.every()),
+                **options.of_consumers,
             )
             consumer.fed_by_service = True
             consumer.handle(TaskCall)(self._handler(queue))
+            self._refine(consumer)
 
     def enqueue(self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult[Any]:
         """Adds the call to the open transaction, or commits it at once if there is none.
@@ -107,140 +74,86 @@ class Backend(BaseTaskBackend):
                 that has another name than its function.
         """
         self.validate_task(task)
+        result, call = self._call(task, args, kwargs)
+        topic = _topic(task.queue_name)
+        added = AddOptions(topic=topic, subject=task.module_path)
+        if task.run_after is not None:
+            added["deliver_at"] = task_results.aware(task.run_after)
+        key = task_results.unique_key(topic, call) if self._options.of(call.task).unique else None
+        with task_results.callers_transaction():
+            if key is not None and (waiting := task_results.joined(task, key)) is not None:
+                return waiting
+            result = replace(result, id=outbox.add(call, using=configured().alias, **added), enqueued_at=timezone.now())
+            if call.has_result:
+                task_results.store(result, call, topic, key=key, keep=self._options.results_keep)
+        signals.task_enqueued.send(type(self), task_result=result)
+        return result
+
+    def get_result(self, result_id: str) -> TaskResult[Any]:
+        """Returns the result of the call ``result_id`` as it is now.
+
+        Raises:
+            NotImplementedError: Without ``"results": True``.
+            TaskResultDoesNotExist: For a call that was not stored, or is older than ``results_keep``.
+        """
+        self._need_results()
+        return task_results.read(self.alias, self.queues, result_id, lambda name: self._options.of(name).timeout_s)
+
+    def cancel(self, result_id: str) -> bool:
+        """Cancels the call ``result_id`` if it waits for its time, its turn or a retry. That commits with the open transaction.
+
+        Returns False if the call runs or has ended, or if another open transaction has joined or cancelled it. Raises as
+        ``get_result`` does.
+        """
+        self._need_results()
+        return task_results.cancel(self.queues, result_id)
+
+    def mistakes(self) -> list[str]:
+        """Says which names in ``OPTIONS`` lead nowhere. Imports their modules."""
+        return list(self._options.mistakes())
+
+    def _need_results(self) -> None:
+        if not self.supports_get_result:
+            raise NotImplementedError(f"TASKS[{self.alias!r}] stores no calls; add 'results': True to its OPTIONS")
+
+    def _call(self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[TaskResult[Any], SentCall]:
         declared = task_modules.loaded(task.module_path, Task)
         if declared is None or declared.func is not task.func or task.func.__module__ == "__main__":
             raise InvalidEvent(f"workers cannot find {task.module_path}; write @task above a function in an app's tasks.py")
         try:
-            result = self._result(task, "", args, kwargs)
-            call = _SentCall(task.module_path, _plain(result.args), _plain(result.kwargs), _arg_names(task, args, kwargs))
+            result = replace(task_results.ready(task, "", args, kwargs), backend=self.alias)
+            return result, SentCall(
+                task.module_path,
+                plain(result.args),
+                plain(result.kwargs),
+                arg_names(task, args, kwargs),
+                priority=int(task.priority),
+                is_async=iscoroutinefunction(task.func),
+                has_result=self._options.results,
+            )
         except RecursionError:  # Django copies them before the codec can apply its limit
             raise InvalidEvent(f"the arguments of {task.module_path} are nested too deeply, or contain themselves") from None
-        options = AddOptions(topic=_topic(task.queue_name), subject=task.module_path)
-        if (due := task.run_after) is not None:
-            options["deliver_at"] = timezone.make_aware(due, timezone.get_default_timezone()) if timezone.is_naive(due) else due
-        alias = configured().alias
-        with nullcontext() if in_transaction(connections[alias]) else transaction.atomic(alias):
-            id = outbox.add(call, using=alias, **options)
-        result = replace(result, id=id, enqueued_at=timezone.now())
-        signals.task_enqueued.send(type(self), task_result=result)
-        return result
 
-    def _handler(self, queue: str) -> Any:
+    def _handler(self, queue: str) -> Callable[[TaskCall, Context[Any]], None]:
         def run_task(call: TaskCall, ctx: Context[Any]) -> None:
-            task = task_modules.declared(call.task, Task).using(backend=self.alias, queue_name=queue, priority=0)
-            now = timezone.now()
-            self._run(
-                replace(
-                    self._result(task, ctx.message.id, call.args, call.kwargs),
-                    status=TaskResultStatus.RUNNING,
-                    enqueued_at=_time(ctx.message.time),
-                    started_at=now,
-                    last_attempted_at=now,
-                    # Django counts attempts by this list. The workers of earlier attempts are not recorded.
-                    worker_ids=[""] * (ctx.attempt - 1) + [f"{socket.gethostname()}:{os.getpid()}"],
-                )
-            )
+            run = TaskRun(type(self), self._options.of(call.task), extras_of(ctx.message))
+            run.carry_out(call, backend=self.alias, queue=queue)
 
         return run_task
 
-    def _run(self, running: TaskResult[Any]) -> None:
-        """Calls the task and sends Django's signals. The end is signalled after the transaction, so that what a
-        receiver writes is kept, and a success only if it was committed."""
-        task, finished = running.task, partial(signals.task_finished.send_robust, type(self))
-        signals.task_started.send(type(self), task_result=running)
-        context = [TaskContext(task_result=running)] if task.takes_context else []
-        try:
-            value = task.call(*context, *running.args, **running.kwargs)
-            _refuse_unfinished(value)
-            refuse_broken(connections[configured().alias])
-        except Exception as error:
-            failure = TaskError(
-                exception_class_path=f"{type(error).__module__}.{type(error).__qualname__}",
-                traceback="".join(format_exception(error)),
-            )
-            failed = replace(running, status=TaskResultStatus.FAILED, finished_at=timezone.now(), errors=[failure])
-            after_transaction(partial(_while_handling, error, partial(finished, task_result=failed)))
-            raise
-        done = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
-        object.__setattr__(done, "_return_value", value)  # as Django's backends do: the class has no other way
-        transaction.on_commit(lambda: finished(task_result=done), using=configured().alias)
+    def _refine(self, consumer: Consumer) -> None:
+        """Gives each call a handler with the options of its task."""
+        [(type_, common)] = consumer.handlers.items()
 
-    def _result(self, task: Task[..., Any], id: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult[Any]:
-        return TaskResult(
-            task=task,
-            id=id,
-            status=TaskResultStatus.READY,
-            enqueued_at=None,
-            started_at=None,
-            finished_at=None,
-            last_attempted_at=None,
-            args=list(args),
-            kwargs=dict(kwargs),
-            backend=self.alias,
-            errors=[],
-            worker_ids=[],
-        )
+        @cache
+        def handler(options: TaskOptions, is_async: bool) -> Handler:
+            return replace(common, effects=is_async or not options.atomic, retry=options.retry, timeout_s=options.timeout_s)
+
+        def refine(call: TaskCall, message: Message) -> Handler:
+            return handler(self._options.of(call.task), extras_of(message).is_async)
+
+        consumer.handlers[type_] = replace(common, refine=refine)
 
 
 def _topic(queue: str) -> str:
     return f"{project_service().name}.tasks.{queue}"
-
-
-def _while_handling(error: Exception, call: Callable[[], object]) -> None:
-    """Calls ``call`` within an ``except``, since receivers such as Django's own take the error from ``sys.exc_info()``."""
-    traceback, context = error.__traceback__, error.__context__
-    try:
-        raise error
-    except Exception:
-        error.__traceback__, error.__context__ = traceback, context
-        call()
-
-
-def _arg_names(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[str]:
-    """Returns the parameters that take ``args``. Empty if the call does not fit them, as when a decorator adds an argument."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        signature = inspect.signature(task.func, annotation_format=Format.STRING)  # names may exist only for type checkers
-    else:
-        signature = inspect.signature(task.func)
-    context = [None] * task.takes_context
-    try:
-        signature.bind(*context, *args, **kwargs)
-    except TypeError:
-        return []
-    return list(signature.bind_partial(*context, *args).arguments)[len(context) :]
-
-
-def _plain(value: Any) -> Any:
-    """Replaces subclasses of text and numbers, such as a rendered template or a member of ``TextChoices``, by their value."""
-    match value:
-        case list():
-            return [_plain(one) for one in value]
-        case dict():
-            return {_plain(key): _plain(one) for key, one in value.items()}
-        case str():
-            return str.__str__(value)
-        case int() if not isinstance(value, bool):
-            return int.__int__(value)
-        case float():
-            return float.__float__(value)
-    return value
-
-
-def _refuse_unfinished(value: object) -> None:
-    """Raises Permanent if a task has returned its work undone. A decorator can hide an ``async def`` until the call."""
-    if inspect.isawaitable(value) or inspect.isgenerator(value) or inspect.isasyncgen(value):
-        if inspect.iscoroutine(value):
-            value.close()
-        raise Permanent(
-            f"the task has returned a {type(value).__name__}, whose code has not run; "
-            "remove async or yield, and call enqueue, not aenqueue"
-        )
-
-
-def _time(text: str | None) -> datetime | None:
-    if text is None:
-        return None
-    time = datetime.fromisoformat(text)
-    return time if settings.USE_TZ else timezone.make_naive(time, timezone.get_default_timezone())

@@ -6,6 +6,7 @@ imports ``Backend`` at its first use.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
@@ -22,6 +23,16 @@ if TYPE_CHECKING:
 
 def declare_queues() -> None:
     """Declares a consumer for each queue of each ``Backend`` in ``TASKS``. Raises ConfigError for wrong settings."""
+    for backend in _backends():
+        backend.declare_queues()
+
+
+def mistakes() -> list[str]:
+    """Says which tasks and errors that ``TASKS`` names do not exist."""
+    return [mistake for backend in _backends() for mistake in backend.mistakes()]
+
+
+def _backends() -> Iterator[Backend]:
     entries = getattr(settings, "TASKS", None)
     if not isinstance(entries, dict):
         return
@@ -30,7 +41,7 @@ def declare_queues() -> None:
         if path == f"{__name__}.Backend" or (path and _has_interface()):
             backend = import_string(path)
             if issubclass(backend, __getattr__("Backend")):
-                backend(alias, entry).declare_queues()
+                yield backend(alias, entry)
 
 
 def _has_interface() -> bool:

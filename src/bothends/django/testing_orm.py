@@ -7,24 +7,28 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
-from typing import Any
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from typing import Any, TypeVar
 
-from django.db import transaction
+from django.db import DatabaseError, connections, transaction
 
 from bothends.contexts import RUNNING
 from bothends.django.leftovers import Snapshot
 from bothends.django.orm import DjangoOrm, call_after_commit
 from bothends.django.threads import other_threads_watched
 from bothends.errors import EffectNotAllowed
-from bothends.handling.running.django_writes import is_write
-from bothends.stores.django_connections import forget_session
+from bothends.handling.running.django_writes import JUDGE, is_write
+from bothends.handling.running.scope import HandlerScope
+from bothends.stores import open_store, steps
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.django_connections import DjangoExecutor, dialect_of, forget_session
 from bothends.stores.django_tests import InnerTransaction, borrowed, kept_open
 from bothends.stores.guard import Phase, guard_of
 
 __all__ = ["BorrowingOrm"]
 
+T = TypeVar("T")
 _SAVEPOINTS = re.compile(r"\s*(savepoint|release|rollback\s+to)\b", re.I)
 _ENDS = re.compile(r"\s*(commit|end|rollback|abort)\b", re.I)
 _CALLBACKS_MAX = 100_000
@@ -37,6 +41,7 @@ class BorrowingOrm(DjangoOrm):
         super().__init__(consumer, own.alias)
         self._own = own
         self._transaction: InnerTransaction | None = None
+        self._keeping_open = ExitStack()
 
     def attach(self, driver: object) -> None:
         self._worker: Any = driver
@@ -52,14 +57,42 @@ class BorrowingOrm(DjangoOrm):
         self._take(connection)
         handle = super().around(call, ctx)
 
-        def run() -> None:
+        def guarded() -> None:
             scope: Any = RUNNING.get()
             checked = scope.connection
             scope.connection = lambda: self.given(checked())
-            with kept_open(self._own.connection, self._guard.refuse), other_threads_watched():
+            with self._keeping_open, other_threads_watched():
+                self._keep_open()
                 handle()
 
-        return run
+        return guarded
+
+    def _keep_open(self) -> None:
+        self._keeping_open.enter_context(kept_open(self._own.connection, self._guard.refuse))
+
+    def own(self, scope: HandlerScope, work: Callable[[AdminSteps], steps.Steps[T]]) -> T:
+        with _unjudged():
+            admin = open_store(f"{dialect_of(self._own)}://", scope.runner.config.consumer.service.schema).admin
+            return steps.run(work(admin), DjangoExecutor(self._own))
+
+    @contextmanager
+    def _own_connections(self, scope: HandlerScope) -> Iterator[None]:
+        """Gives the test's connections. In a ``TestCase`` nothing commits, so callbacks follow at the end of the block."""
+        own, lent, before = self._own, connections[self._alias], len(self._own.run_on_commit)
+        self._keeping_open.close()
+        connections[self._alias] = own
+        try:
+            with _unjudged():
+                try:
+                    with _sparing_the_test(own) if own.in_atomic_block else nullcontext():
+                        yield
+                finally:
+                    own.run_on_commit, added = own.run_on_commit[:before], own.run_on_commit[before:]
+                    self._call_all(deque(one for _, one, _ in added))
+        finally:
+            connections[self._alias] = lent
+            own.ensure_connection()
+            self._keep_open()
 
     def _sparing_others(self) -> AbstractContextManager[None]:
         """Does nothing: they are the test's, and hold its transactions."""
@@ -130,3 +163,27 @@ class BorrowingOrm(DjangoOrm):
         if savepoint and guard.phase is Phase.HANDLER:
             self._worker.execute(text)
         return result
+
+
+@contextmanager
+def _unjudged() -> Iterator[None]:
+    judging = JUDGE.set(lambda _alias, _sql: None)
+    try:
+        yield
+    finally:
+        JUDGE.reset(judging)
+
+
+@contextmanager
+def _sparing_the_test(own: Any) -> Iterator[None]:
+    """Keeps what the block has written, also if it fails, unless the database's error would end the test's transaction."""
+    block: Any = transaction.atomic(own.alias)
+    block._from_testcase = True
+    block.__enter__()
+    try:
+        yield
+    except DatabaseError:
+        own.needs_rollback = True
+        raise
+    finally:
+        block.__exit__(None, None, None)

@@ -11,6 +11,7 @@ from bothends.django.conf import configured
 from bothends.django.testing_orm import BorrowingOrm
 from bothends.errors import ConfigError
 from bothends.stores import open_store
+from bothends.stores.common import tasks
 from bothends.stores.django_connections import DjangoExecutor, dialect_of, in_transaction
 from bothends.stores.django_tests import is_test_database, urls_of
 from bothends.stores.steps import Steps, run
@@ -48,6 +49,7 @@ class DjangoStage(Stage):
 
     def publish(self) -> bool:
         self._take_events()
+        self._copy_failures()
         return super().publish()
 
     def refuse_open_writers(self) -> None:
@@ -74,6 +76,14 @@ class DjangoStage(Stage):
         database = self.database_of(None)
         while taken := self._run(take_events(self._store)):
             database.run(database.store.outbox.add(taken, again=True))
+
+    def _copy_failures(self) -> None:
+        """Results of tasks are read from the test's database, also after the harness is closed."""
+        database = self.database_of(None)
+        for source, id in database.run(tasks.unsettled(database.store.admin)):
+            call = self._run(tasks.row(self._store.admin, source, id))
+            if call is not None and (progress := database.run(tasks.progress_of(database.store.admin, call))) is not None:
+                self._run(tasks.copy_progress(self._store.admin, source, id, progress))
 
     def _run(self, steps: Steps[T]) -> T:
         return run(steps, DjangoExecutor(self._own))

@@ -8,9 +8,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, get_origin, overload
 
+from bothends.core.retry import Retry
 from bothends.deprecated.blocking import runs_coroutines
 from bothends.errors import ConfigError
 from bothends.events import EventType, describe
+from bothends.message import Message
 
 if TYPE_CHECKING:
     from bothends.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context
@@ -37,6 +39,11 @@ class Handler:
     """Whether the function takes a list of events."""
     pipeline: bool = False
     """Whether its writes may be sent after it has returned."""
+    refine: Callable[[Any, Message], Handler] | None = None
+    """Returns the handler for one decoded event, which may differ in ``effects`` and in the next two. Raises Undecodable."""
+    retry: Retry | None = None
+    timeout_s: float | None = None
+    """These two replace the consumer's, whose ``timeout_s`` must be the longest."""
 
     @property
     def name(self) -> str:

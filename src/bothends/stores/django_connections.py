@@ -22,6 +22,7 @@ __all__ = [
     "forget_session",
     "in_transaction",
     "is_behind_pooler",
+    "is_left_open",
     "lent",
     "may_fail_on_locks",
     "own_broker",
@@ -42,6 +43,8 @@ _ONLY_DJANGO = frozenset(
     }
 )
 """Entries of ``OPTIONS`` that are no parameters of libpq, or that bothends sets itself."""
+_IN_TRANSACTION = (2, 3)
+"""The states of libpq for a transaction that is open, and for one that has failed."""
 
 
 def dialect_of(wrapper: Any) -> Literal["postgresql", "sqlite"]:
@@ -89,6 +92,17 @@ def in_transaction(wrapper: Any) -> bool:
     if wrapper.in_atomic_block:
         return not all(block._from_testcase for block in wrapper.atomic_blocks)
     return not wrapper.get_autocommit()
+
+
+def is_left_open(wrapper: Any) -> bool:
+    """Returns whether a transaction is open, also one that Django has not begun."""
+    if (driver := wrapper.connection) is None:
+        return False
+    if wrapper.vendor == "postgresql":
+        return bool(driver.info.transaction_status in _IN_TRANSACTION)
+    if wrapper.vendor == "sqlite":
+        return bool(driver.in_transaction)
+    return bool(wrapper.in_atomic_block or not wrapper.autocommit)
 
 
 class DjangoExecutor:

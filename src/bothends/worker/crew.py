@@ -111,7 +111,7 @@ class Crew:
             _log.error(
                 "handler_abandoned",
                 **log_fields(shared.group, one.culprits),
-                timeout_s=shared.config.consumer.timeout_s,
+                timeout_s=shared.config.timeout_of(one.culprits[0].handler),
                 abandoned=len(self._abandoned),
             )
         if self._abandoned:

@@ -38,7 +38,6 @@ class ThreadPermit(Permit):
         """Those of the connection that the runner has opened last."""
         self._shared, self._monitor, self._config, self._meanwhile = shared, shared.monitor, shared.config, meanwhile
         self._is_entered = False
-        self._timeout_s = shared.config.consumer.timeout_s
         # Replies are never kept out, since the exclusive run may be waiting for one.
         self._isolation = Isolation() if shared.config.consumer.built_in else shared.isolation
 
@@ -137,7 +136,7 @@ class ThreadPermit(Permit):
         return self._monitor.begin(self.work)
 
     def enter(self, culprits: Sequence[Delivery]) -> bool:
-        due_s = time.monotonic() + self._timeout_s
+        due_s = time.monotonic() + self._config.timeout_of(culprits[0].handler)
         self._is_entered = self._monitor.enter(self.work, culprits, due_s)
         if self._is_entered:
             deadline.enter(self.work, due_s)

@@ -110,7 +110,8 @@ class Place:
         self._former = timed_out.session
         assert work.transaction is not None
         if self.permit.may_commit():  # else a stop has ended the work, say, and no message is to blame
-            error = HandlerTimeout(f"the handler ran longer than timeout_s={self._config.consumer.timeout_s:g}")
+            timeout_s = self._config.timeout_of(timed_out.culprits[0].handler)
+            error = HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}")
             work.transaction.time_out(timed_out.culprits, error)
         yield from self._carry_out(work, work.transaction)
 

@@ -51,6 +51,11 @@ ROWS = {
         {"id": "'r' || g", "source": "'shop'", "type": "'t'", "hash": "{key}", "asked_at": "{ago:day_s}"}
         | {"deadline": "{ago:day_s}", "replied_at": "{ago:day_s}", "reply_type": "'t'", "reply": "{body}"}
     ],
+    "tasks": [
+        {"id": f"'{state}' || g", "source": "'shop'", "consumer": "'shop.tasks.default'", "topic": "'t'", "call": "'[]'"}
+        | {"state": f"'{state}'", "due": "{unix}", "keep_s": "60", "check_at": "{unix} + 3600"}
+        for state in ("open", "ended")
+    ],
     "sequences": [{"consumer": "{full}", "topic": "'orders'", "key": "'k' || g", "reached": "1"}],
     "manifests": [
         {"consumer": "{full}", "origin": "{origin}", "number": "g", "since": "{unix}", "count": "1", "missing": "g % 2 = 0"}
@@ -88,6 +93,9 @@ EXPIRED = [
         ("dead_letters", 1, {"changed_at": "{ago:year_s}"}),
         ("effects", 0, {"message_id": _OLD, "changed_at": "{ago:year_s}"}),
         ("requests", 0, {"id": _OLD, "deadline": "{ago:year_s}"}),
+        ("tasks", 0, {"id": _OLD, "check_at": "g"}),
+        ("tasks", 0, {"id": "'lost' || g", "check_at": "g", "due": "g"}),
+        ("tasks", 1, {"id": "'over' || g", "check_at": "g"}),
         ("dropped", 0, {"id": _OLD, "at": "g"}),
     )
 ]

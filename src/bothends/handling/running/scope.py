@@ -8,7 +8,7 @@ import inspect
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
-from typing import Any, ClassVar, Protocol
+from typing import Any, ClassVar, Protocol, cast
 
 from msgspec.structs import asdict
 
@@ -70,6 +70,14 @@ class HandlerScope:
         self._emitted = 0
         self.expected: list[tuple[str, Any]] = []
         """The coroutines that the handler has got and must await, each with the name of its call."""
+
+    @property
+    def delivery(self) -> Delivery:
+        return self._delivery
+
+    def own(self, steps: Steps[Any]) -> Any:
+        """Runs statements of this package on the worker's connection: in the run's transaction, or alone before it."""
+        return self.runner.ask(steps, cast("Executor", self._link.connection))
 
     def _only_within(self, what: str) -> None:
         if self.over:
@@ -216,6 +224,9 @@ class EffectsScope(HandlerScope):
     def connection(self) -> object:
         self._only_open("connection")
         return super().connection()
+
+    def own(self, steps: Steps[Any]) -> Any:
+        return super().own(steps) if self.begun else self.runner.ask(steps, self)
 
     def _keep(self, row: OutboxRow) -> None:
         (self._link.guard.emitted if self.begun else self.rows_added).append(row)

@@ -16,7 +16,7 @@ from bothends.stores.answered import Recovery
 from bothends.stores.carried_over import Carried, id_name
 
 if TYPE_CHECKING:
-    from bothends.service import Consumer
+    from bothends.service import Consumer, Handler
     from bothends.stores.contract import OutboxSteps
     from bothends.stores.inbox_types import OpenRun
     from bothends.stores.steps import Steps
@@ -91,6 +91,13 @@ class ConsumerConfig:
     def retry(self) -> Retry:
         """The consumer's policy. With ``at_most_once`` no message runs a second time."""
         return _NO_RETRY if self.consumer.at_most_once else self.consumer.retry
+
+    def retry_of(self, handler: Handler | None) -> Retry:
+        return self.retry if handler is None or handler.retry is None else handler.retry
+
+    def timeout_of(self, handler: Handler | None) -> float:
+        """Returns the seconds for one run."""
+        return self.consumer.timeout_s if handler is None or handler.timeout_s is None else handler.timeout_s
 
     def open_runs(self) -> Steps[list[OpenRun]]:
         """Reads the start markers of other workers, for ``suspects``."""

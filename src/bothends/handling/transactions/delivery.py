@@ -103,6 +103,8 @@ class Delivery(msgspec.Struct, eq=False):
     """Sentry's scopes of its latest run."""
     error: BaseException | None = None
     """What has made it a dead letter. Kept only for Sentry, since it holds the handler's frames."""
+    about_run: dict[str, str] | None = None
+    """What its history is to keep of the latest run, if that fails."""
 
     def __post_init__(self) -> None:
         if (message := self.message) is not None:
@@ -298,6 +300,8 @@ def with_body(delivery: Delivery) -> Delivery:
         delivery.event = event_of(message, handler.event)
         if delivery.event is DROPPED:
             delivery.decoded, delivery.event, delivery.dropped = DecodeResult.IGNORE, None, True
+        elif handler.refine is not None:
+            delivery.handler = handler.refine(delivery.event, message)
     except Undecodable as error:
         delivery.decoded, delivery.problem = DecodeResult.BROKEN, error
     if handler.event.sequence is not None and delivery.decoded is DecodeResult.RUN:

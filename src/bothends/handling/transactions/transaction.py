@@ -273,7 +273,7 @@ class HandlerTransaction(ABC):
         pace.ran(head.handler.event.type, seconds, len(deliveries), called.error is not None, task_of(head.message))
         if enter is None and (self.slowest is None or seconds > self.slowest[0]):
             self.slowest = seconds, head
-        self._overran = self._overran or seconds > self.config.consumer.timeout_s
+        self._overran = self._overran or seconds > self.config.timeout_of(head.handler)
         if not called.is_good():
             self._obey(called, deliveries)
         self._ran += len(deliveries)
@@ -487,13 +487,14 @@ class HandlerTransaction(ABC):
     def _charge(self, delivery: Delivery, error: BaseException) -> None:
         judged = partial(
             judge,
-            self.config.retry,
+            self.config.retry_of(delivery.handler),
             attempts=delivery.attempts,
             crashes=delivery.crashes,
             history=delivery.history,
             at=self.config.now(),
             jitter=self.config.random(),
             hide=delivery.hide,
+            about=delivery.about_run,
         )
         failure = judged(error)
         if failure.fate == "dead" and (unknown := list((delivery.unknown or {}).values())):  # no later run will notice it
@@ -509,7 +510,7 @@ class HandlerTransaction(ABC):
             return
         delivery.crashes = max(delivery.crashes, suspect.crashes)
         failure = judge_crash(
-            self.config.retry,
+            self.config.retry_of(delivery.handler),
             attempts=delivery.attempts,
             crashes=delivery.crashes,
             history=delivery.history,

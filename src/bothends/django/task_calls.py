@@ -1,0 +1,96 @@
+"""Defines the event that carries one call of a task."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from bothends.django.task_interface import Task
+from bothends.errors import Undecodable
+from bothends.events import event
+from bothends.message import Message
+
+__all__ = ["Extras", "SentCall", "TaskCall", "arg_names", "extras_of", "plain"]
+
+
+@event("django.task")
+@dataclass(frozen=True)
+class TaskCall:
+    """One call of a task. It has no key, so a task that fails lets the others pass."""
+
+    task: str
+    args: list[Any]
+    kwargs: dict[str, Any]
+
+
+@event("django.task")
+@dataclass(frozen=True)
+class SentCall(TaskCall):
+    """Has fields that a call may lack, and that workers of earlier releases do not read. So they are no part of the contract,
+    which projects keep as a file. All but the first are explained in ``Extras``."""
+
+    arg_names: list[str]
+    """The parameters that take ``args``, so that any process can redact these by name. The last takes all further ones."""
+    priority: int
+    is_async: bool
+    has_result: bool
+
+
+class Extras(msgspec.Struct, frozen=True):
+    """What a worker reads of a ``SentCall`` besides its ``TaskCall``."""
+
+    priority: int = 0
+    is_async: bool = False
+    """Whether the task is an ``async def``. A worker must know that before it may import anything."""
+    has_result: bool = False
+    """Whether the call has a row in ``tasks``."""
+
+
+_EXTRAS = msgspec.json.Decoder(Extras)
+
+
+def extras_of(message: Message) -> Extras:
+    """Raises Undecodable."""
+    try:
+        return _EXTRAS.decode(message.body or b"{}")
+    except msgspec.ValidationError as error:
+        raise Undecodable(f"the call of a task has a wrong field: {error}", reason="schema") from None
+    except msgspec.DecodeError:  # another program's body, which only the event's codec reads
+        return Extras()
+
+
+def arg_names(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[str]:
+    """Returns the parameters that take ``args``. Empty if the call does not fit them, as when a decorator adds an argument."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        signature = inspect.signature(task.func, annotation_format=Format.STRING)  # names may exist only for type checkers
+    else:
+        signature = inspect.signature(task.func)
+    context = [None] * task.takes_context
+    try:
+        signature.bind(*context, *args, **kwargs)
+    except TypeError:
+        return []
+    return list(signature.bind_partial(*context, *args).arguments)[len(context) :]
+
+
+def plain(value: Any) -> Any:
+    """Replaces subclasses of text and numbers, such as a rendered template or a member of ``TextChoices``, by their value."""
+    match value:
+        case list():
+            return [plain(one) for one in value]
+        case dict():
+            return {plain(key): plain(one) for key, one in value.items()}
+        case str():
+            return str.__str__(value)
+        case int() if not isinstance(value, bool):
+            return int.__int__(value)
+        case float():
+            return float.__float__(value)
+    return value

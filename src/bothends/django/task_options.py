@@ -1,0 +1,136 @@
+"""Reads the ``OPTIONS`` of a backend for tasks, and finds those that apply to one task."""
+
+from __future__ import annotations
+
+import pkgutil
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, fields
+from datetime import timedelta
+from typing import Any
+
+from bothends.core.retry import Retry
+from bothends.django.task_interface import Task
+from bothends.errors import ConfigError
+
+__all__ = ["BackendOptions", "TaskOptions"]
+
+_TIMEOUT_MAX_S = 86_400
+_KEEP_MIN, _KEEP_MAX = timedelta(minutes=1), timedelta(days=3_650)
+_OF_TASKS: dict[str, tuple[type, ...]] = {
+    "atomic": (bool,),
+    "timeout_s": (int, float),
+    "retry": (Retry,),
+    "ignore": (tuple, list),
+    "unique": (bool,),
+}
+_OF_BACKENDS: dict[str, tuple[type, ...]] = _OF_TASKS | {
+    "results": (bool,),
+    "results_keep": (timedelta,),
+    "tasks": (dict,),
+    "concurrency": (int,),
+    "owner": (str,),
+    "runbook": (str,),
+}
+"""The options with their types."""
+
+
+@dataclass(frozen=True, eq=False)
+class TaskOptions:
+    """The options of one task."""
+
+    atomic: bool = True
+    timeout_s: float = 300.0
+    retry: Retry = Retry()
+    ignore: tuple[type[Exception] | str, ...] = ()
+    """Errors that are no failure. Settings cannot import a model, so a class may be given by its path."""
+    unique: bool = False
+
+    def ignored(self) -> tuple[type[Exception], ...]:
+        """Imports the classes of ``ignore``. Raises ConfigError."""
+        return tuple(map(_error_class, self.ignore))
+
+
+class BackendOptions:
+    """The options of the backend ``alias``. Raises ConfigError for wrong ones, and imports nothing."""
+
+    def __init__(self, alias: str, given: Mapping[str, Any]) -> None:
+        self.where = where = f"TASKS[{alias!r}]"
+        _check(where, given, _OF_BACKENDS)
+        self.results: bool = given.get("results", False)
+        self.results_keep: timedelta = given.get("results_keep", timedelta(days=7))
+        if not _KEEP_MIN <= self.results_keep <= _KEEP_MAX:
+            raise ConfigError(f"{where}: results_keep must be between a minute and ten years, not {self.results_keep}")
+        self.of_consumers = {name: given[name] for name in ("concurrency", "owner", "runbook") if name in given}
+        """Arguments of ``Service.consumer``."""
+        self._named: dict[str, Mapping[str, Any]] = given.get("tasks", {})
+        for name, options in self._named.items():
+            if not isinstance(name, str) or not all(part.isidentifier() for part in name.removesuffix(".*").split(".")):
+                raise ConfigError(f"{where}: {name!r} in 'tasks' is no name; write 'shop.tasks.export', or 'shop.*' for many")
+            _check(f"{where}: the task {name!r}", options, _OF_TASKS)
+        self.default = _merged(given)
+        self._merged = {name: _merged(given, *map(self._named.__getitem__, self._matching(name))) for name in self._named}
+        if not self.results and ("results_keep" in given or any(one.unique for one in self.every())):
+            raise ConfigError(f"{where}: 'unique' and 'results_keep' need stored calls; add 'results': True to OPTIONS")
+
+    def of(self, task: str) -> TaskOptions:
+        """Returns the options of a task. Its own name counts most, and then the longest pattern."""
+        matching = self._matching(task) if self._named else ()
+        return self._merged[matching[-1]] if matching else self.default
+
+    def every(self) -> list[TaskOptions]:
+        return [self.default, *self._merged.values()]
+
+    def _matching(self, name: str) -> list[str]:
+        """Returns the entries of ``tasks`` that apply to a task or a pattern, the most general first."""
+        patterns = sorted((one for one in self._named if one.endswith(".*") and name.startswith(one[:-1])), key=len)
+        return [*patterns, name] if name in self._named and name not in patterns else patterns
+
+    def mistakes(self) -> Iterator[str]:
+        """Imports what the options name, and says which of them can have no effect."""
+        for name in self._named:
+            try:
+                found = pkgutil.resolve_name(name.removesuffix(".*"))
+            except Exception as error:
+                yield f"{self.where}: 'tasks' names {name!r}, which cannot be imported: {error}"
+                continue
+            if name.endswith(".*"):
+                continue
+            if not isinstance(found, Task):
+                yield f"{self.where}: 'tasks' names {name!r}, which is no task; for all tasks of a module write '{name}.*'"
+            elif found.module_path != name:
+                yield f"{self.where}: 'tasks' names {name!r}, whose calls go by the name {found.module_path!r}; write that"
+        for given in dict.fromkeys(one for options in self.every() for one in options.ignore):
+            try:
+                _error_class(given)
+            except ConfigError as error:
+                yield f"{self.where}: {error}"
+
+
+def _merged(*layers: Mapping[str, Any]) -> TaskOptions:
+    given = {one.name: layer[one.name] for layer in layers for one in fields(TaskOptions) if one.name in layer}
+    return TaskOptions(**given | {"ignore": tuple(given.get("ignore", ()))})
+
+
+def _check(where: str, given: object, known: Mapping[str, tuple[type, ...]]) -> None:
+    if not isinstance(given, Mapping):
+        raise ConfigError(f"{where} has options that are no dict; write them as in {{'timeout_s': 600}}")
+    for name, value in given.items():
+        if name not in known:
+            raise ConfigError(f"{where} has the unknown option {name!r}; the options are {', '.join(known)}")
+        if not isinstance(value, known[name]):
+            raise ConfigError(f"{where}: the option {name} must be of type {known[name][-1].__name__}, not {value!r}")
+    if not 0 < given.get("timeout_s", 1) <= _TIMEOUT_MAX_S:
+        raise ConfigError(f"{where}: give a timeout_s up to {_TIMEOUT_MAX_S} and above 0, not {given['timeout_s']!r}")
+    for one in given.get("ignore", ()):
+        if not isinstance(one, str):
+            _error_class(one, f"{where}: ")
+
+
+def _error_class(given: object, where: str = "") -> type[Exception]:
+    try:
+        found = pkgutil.resolve_name(given) if isinstance(given, str) else given
+    except Exception as error:
+        raise ConfigError(f"'ignore' names {given!r}, which cannot be imported: {error}") from error
+    if not (isinstance(found, type) and issubclass(found, Exception)):
+        raise ConfigError(f"{where}'ignore' has {given!r}, which is no class of exceptions; give a class or its path")
+    return found

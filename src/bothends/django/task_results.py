@@ -1,0 +1,203 @@
+"""Makes Django's ``TaskResult`` of a call, and stores, reads and cancels the calls whose results are kept."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import replace
+from datetime import datetime, timedelta
+from functools import cache
+from typing import Any, TypeVar
+
+from django.conf import settings
+from django.db import connections, transaction
+from django.utils import timezone
+
+from bothends.django import task_modules
+from bothends.django.conf import configured, project_service
+from bothends.django.task_calls import SentCall
+from bothends.django.task_interface import Task, TaskError, TaskResult, TaskResultDoesNotExist, TaskResultStatus
+from bothends.stores import Store, open_store
+from bothends.stores.common import tasks
+from bothends.stores.django_connections import in_transaction
+from bothends.stores.joining import join
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "aware",
+    "callers_transaction",
+    "cancel",
+    "joined",
+    "now_text",
+    "read",
+    "ready",
+    "store",
+    "time_of",
+    "unique_key",
+    "worker_id",
+]
+
+T = TypeVar("T")
+_STATUS = {
+    "waiting": TaskResultStatus.READY,
+    "succeeded": TaskResultStatus.SUCCESSFUL,
+    "failed": TaskResultStatus.FAILED,
+    "cancelled": TaskResultStatus.FAILED,
+}
+_CANCELLED = TaskError(exception_class_path="concurrent.futures.CancelledError", traceback="The task was cancelled.\n")
+_ID_MAX = 64
+_LATE_S = 60.0
+"""Seconds after its timeout from which a start marker is that of a dead worker, which nobody has noticed."""
+
+
+def ready(task: Task[..., Any], id: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult[Any]:
+    """Returns the result of a call that has not begun."""
+    return TaskResult(
+        task=task,
+        id=id,
+        status=TaskResultStatus.READY,
+        enqueued_at=None,
+        started_at=None,
+        finished_at=None,
+        last_attempted_at=None,
+        args=list(args),
+        kwargs=dict(kwargs),
+        backend=task.backend,
+        errors=[],
+        worker_ids=[],
+    )
+
+
+def callers_transaction() -> AbstractContextManager[object]:
+    """Opens a transaction on the service's database, unless the caller has one."""
+    alias = configured().alias
+    return nullcontext() if in_transaction(connections[alias]) else transaction.atomic(alias)
+
+
+def unique_key(topic: str, call: SentCall) -> bytes:
+    named = [project_service().source, topic, call.task, call.args, call.kwargs]
+    return hashlib.sha256(json.dumps(named, sort_keys=True, default=repr).encode()).digest()
+
+
+def joined(task: Task[..., Any], key: bytes) -> TaskResult[Any] | None:
+    """Returns the result of an equal call that waits, and now does so until the caller's transaction ends."""
+    found = _run(lambda store: tasks.waiting_equal(store, key, after_s=_after_s(task)))
+    return None if found is None else _result(task, found, tasks.Progress())
+
+
+def store(result: TaskResult[Any], call: SentCall, topic: str, *, key: bytes | None, keep: timedelta) -> None:
+    """Records a call in the caller's transaction."""
+    service, task = project_service(), result.task
+    text = {
+        "task": call.task,
+        "args": call.args,
+        "kwargs": call.kwargs,
+        "priority": call.priority,
+        "run_after": _text(task.run_after),
+        "enqueued_at": _text(result.enqueued_at),
+    }
+    row = tasks.Call(result.id, service.source, f"{service.name}.tasks.{task.queue_name}", topic, json.dumps(text))
+    _run(lambda store: tasks.add(store.admin, row, unique_key=key, after_s=_after_s(task), keep_s=keep.total_seconds()))
+
+
+def read(alias: str, queues: set[str], id: object, timeout_of: Callable[[str], float]) -> TaskResult[Any]:
+    """Returns the result of a call of the backend ``alias``. Raises TaskResultDoesNotExist."""
+    found = _run(lambda store: tasks.read(store, project_service().source, _checked(id)))
+    if found is None or (queue := _queue_of(found[0])) not in queues:
+        raise TaskResultDoesNotExist(id)
+    row, progress, marker = found
+    name = json.loads(row.call)["task"]
+    task = task_modules.declared(name, Task).using(backend=alias, queue_name=queue)
+    if marker is None or marker.age_s > timeout_of(name) + _LATE_S:
+        return _result(task, row, progress)
+    began = _text(timezone.now() - timedelta(seconds=marker.age_s))
+    running = progress._replace(run={"worker": worker_id(marker.worker), "began": began or ""})
+    return replace(_result(task, row, running), status=TaskResultStatus.RUNNING)
+
+
+def cancel(queues: set[str], id: object) -> bool:
+    """Raises TaskResultDoesNotExist."""
+    source, known = project_service().source, _checked(id)
+    with callers_transaction():
+        row = _run(lambda store: tasks.row(store.admin, source, known))
+        if row is None or _queue_of(row) not in queues:
+            raise TaskResultDoesNotExist(id)
+        return _run(lambda store: tasks.cancel(store, source, known, at=now_text()))
+
+
+def _result(task: Task[..., Any], row: tasks.Call, progress: tasks.Progress) -> TaskResult[Any]:
+    call, failed = json.loads(row.call), list(progress.history)
+    runs = [*failed[:1], *[{}] * (progress.failures - len(failed)), *failed[1:]]  # of many, the first and the last are kept
+    if progress.run is not None or progress.status == "succeeded":
+        runs.append(progress.run or {"began": progress.finished_at})
+    times = [time_of(one.get("began") or one.get("at")) for one in (runs[:1] + runs[-1:])] or [None]
+    errors = [
+        TaskError(exception_class_path=one.get("class", "builtins.Exception"), traceback=one.get("traceback") or one["error"])
+        for one in failed
+    ]
+    task = replace(task, priority=call["priority"], run_after=time_of(call["run_after"]))
+    result = replace(
+        ready(task, row.id, call["args"], call["kwargs"]),
+        status=_STATUS[progress.status],
+        enqueued_at=time_of(call["enqueued_at"]),
+        started_at=times[0],
+        last_attempted_at=times[-1],
+        finished_at=time_of(progress.finished_at),
+        errors=[*errors, _CANCELLED] if progress.status == "cancelled" else errors,
+        worker_ids=[one.get("worker", "") for one in runs],
+    )
+    object.__setattr__(result, "_return_value", progress.value)  # as Django's backends do: the class has no other way
+    return result
+
+
+def worker_id(process: str) -> str:
+    """Returns host and process id of a name of ``system.processes``."""
+    host, _, rest = process.rpartition("/")
+    return ":".join([host, *rest.split(":")[1:2]])
+
+
+def _queue_of(row: tasks.Call) -> str:
+    return row.consumer.removeprefix(f"{project_service().name}.tasks.")
+
+
+def _checked(id: object) -> str:
+    """An id may come from a URL, and have characters that the database refuses."""
+    text = str(id)
+    if len(text) > _ID_MAX or not (text.isascii() and text.isprintable()):
+        raise TaskResultDoesNotExist(id)
+    return text
+
+
+def _run(work: Callable[[Store], Steps[T]]) -> T:
+    return join(connections[configured().alias], lambda dialect: work(_store(dialect)), writes=False)
+
+
+@cache
+def _store(dialect: str) -> Store:
+    return open_store(f"{dialect}://", project_service().schema)
+
+
+def aware(time: datetime) -> datetime:
+    return timezone.make_aware(time, timezone.get_default_timezone()) if timezone.is_naive(time) else time
+
+
+def _after_s(task: Task[..., Any]) -> float:
+    return 0.0 if task.run_after is None else aware(task.run_after).timestamp()
+
+
+def _text(time: datetime | None) -> str | None:
+    return None if time is None else aware(time).isoformat()
+
+
+def now_text() -> str:
+    return aware(timezone.now()).isoformat()
+
+
+def time_of(text: str | None) -> datetime | None:
+    """Returns a time of RFC 3339 as the project uses times, with or without a zone."""
+    if not text:
+        return None
+    time = datetime.fromisoformat(text)
+    return time if settings.USE_TZ else timezone.make_naive(time, timezone.get_default_timezone())

@@ -1,0 +1,178 @@
+"""Runs one call of a task in a worker: with or without a transaction, with Django's signals, and with its result."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import json
+from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import replace
+from functools import partial
+from traceback import format_exception
+from typing import Any, cast
+
+from asgiref.sync import async_to_sync, iscoroutinefunction
+from django.db import connections, transaction
+from django.utils import timezone
+
+from bothends.contexts import RUNNING
+from bothends.core.consuming import class_path
+from bothends.django import task_modules
+from bothends.django.conf import configured
+from bothends.django.orm import ORM, after_transaction, refuse_broken
+from bothends.django.task_calls import Extras, TaskCall
+from bothends.django.task_interface import Task, TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
+from bothends.django.task_options import TaskOptions
+from bothends.django.task_results import now_text, ready, time_of, worker_id
+from bothends.errors import Permanent
+from bothends.handling.running.scope import HandlerScope
+from bothends.stores.common import tasks
+from bothends.system.processes import this_process
+from bothends.telemetry import logs
+
+__all__ = ["TaskRun"]
+
+_VALUE_MAX = 900_000
+"""Characters of a return value as JSON."""
+_CANCEL_AFTER_S = 1.0
+"""Seconds after its timeout at which a coroutine is cancelled. The worker has given the run up by then."""
+_log = logs.get("django")
+
+
+class UnstorableValue(Permanent):
+    """The task has done its work, so another attempt would only repeat that. Django's backends report the cause."""
+
+
+class TaskRun:
+    """One attempt, within the handler of its queue. ``sender`` is the backend's class."""
+
+    def __init__(self, sender: type, options: TaskOptions, extras: Extras) -> None:
+        self._sender = sender
+        self._options = options
+        self._extras = extras
+        self._alias = configured().alias
+        self._orm = ORM.get()
+        self._scope = cast("HandlerScope", RUNNING.get())
+        self._delivery = self._scope.delivery
+        self._run = {"worker": worker_id(this_process()), "began": now_text()}
+
+    def carry_out(self, call: TaskCall, *, backend: str, queue: str) -> None:
+        if self._extras.has_result:
+            self._delivery.about_run = self._run
+            if not self._orm.own(self._scope, lambda admin: tasks.begin(admin, *self._delivery.name)):
+                _log.info("task_not_run", task=call.task[:200], cause="it was cancelled, or has its result already")
+                self._store(None)
+                return
+        declared = task_modules.declared(call.task, Task)
+        running = self._running(declared.using(backend=backend, queue_name=queue, priority=self._extras.priority), call)
+        try:
+            with nullcontext() if self._scope.begun else self._orm.autocommit(self._scope):
+                signals.task_started.send(self._sender, task_result=running)
+                value = self._call(running)
+            refuse_broken(connections[self._alias])
+            if self._extras.has_result:
+                value = _storable(value)
+        except BaseException as error:
+            self._fail(running, error.__cause__ or error if isinstance(error, UnstorableValue) else error)
+            raise
+        self._succeed(running, value)
+
+    def _running(self, task: Task[..., Any], call: TaskCall) -> TaskResult[Any]:
+        message, now = self._delivery.message, time_of(self._run["began"])
+        assert message is not None
+        return replace(
+            ready(task, message.id, call.args, call.kwargs),
+            status=TaskResultStatus.RUNNING,
+            enqueued_at=time_of(message.time),
+            started_at=now,
+            last_attempted_at=now,
+            worker_ids=[""] * self._delivery.attempts + [self._run["worker"]],  # Django counts attempts by this list
+        )
+
+    def _call(self, running: TaskResult[Any]) -> object:
+        task, ignored = running.task, self._options.ignored()
+        context = [TaskContext(task_result=running)] if task.takes_context else []
+        function = async_to_sync(self._in_time(task.func)) if iscoroutinefunction(task.func) else task.call
+        try:
+            with transaction.atomic(self._alias) if ignored and self._scope.begun else nullcontext():
+                value = function(*context, *running.args, **running.kwargs)
+                if self._scope.begun:
+                    refuse_broken(connections[self._alias])  # leaving the block would roll back without a word
+        except ignored as error:
+            _log.info("task_error_ignored", task=task.module_path, error=error)
+            return None
+        _refuse_unfinished(value)
+        return value
+
+    def _in_time(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """A thread cannot be ended, but its coroutine can."""
+
+        async def call(*args: Any, **kwargs: Any) -> Any:
+            async with asyncio.timeout(self._options.timeout_s + _CANCEL_AFTER_S):
+                return await function(*args, **kwargs)
+
+        return call
+
+    def _fail(self, running: TaskResult[Any], error: BaseException) -> None:
+        """The end is signalled after the rollback, so that what a receiver writes is kept."""
+        path = self._run["class"] = class_path(error)
+        failure = TaskError(exception_class_path=path, traceback="".join(format_exception(error)))
+        failed = replace(running, status=TaskResultStatus.FAILED, finished_at=timezone.now(), errors=[failure])
+        after_transaction(partial(_while_handling, error, partial(self._finished, failed)))
+
+    def _succeed(self, running: TaskResult[Any], value: object) -> None:
+        """A success is signalled only if it is committed."""
+        finished_at, delivery = now_text(), self._delivery
+        if self._extras.has_result:
+            self._store(
+                tasks.Progress("succeeded", delivery.attempts, json.loads(delivery.history), self._run, finished_at, value)
+            )
+        done = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=time_of(finished_at))
+        object.__setattr__(done, "_return_value", value)  # as Django's backends do: the class has no other way
+        transaction.on_commit(lambda: self._finished(done), using=self._alias)
+
+    def _finished(self, result: TaskResult[Any]) -> None:
+        signals.task_finished.send_robust(self._sender, task_result=result)
+
+    def _store(self, progress: tasks.Progress | None) -> None:
+        """The result commits with the inbox row."""
+        if not self._scope.begun:
+            self._scope.begin()
+        self._orm.own(self._scope, lambda admin: tasks.end(admin, *self._delivery.name, progress))
+
+
+def _storable(value: object) -> object:
+    """Returns a return value as it will be read."""
+    if value is None:
+        return None
+    try:
+        text = json.dumps(normalize_json(value))
+        if len(text) > _VALUE_MAX:
+            raise ValueError(f"it has {len(text):,} characters as JSON, and the limit is {_VALUE_MAX:,}")
+        return json.loads(text)
+    except (TypeError, ValueError, RecursionError) as error:
+        raise UnstorableValue(
+            f"the task's return value cannot be stored ({error}); return plain JSON, such as the id of a row", reason="result"
+        ) from error
+
+
+def _while_handling(error: BaseException, call: Callable[[], object]) -> None:
+    """Calls ``call`` within an ``except``, since receivers such as Django's own take the error from ``sys.exc_info()``."""
+    traceback, context = error.__traceback__, error.__context__
+    try:
+        raise error
+    except BaseException:
+        error.__traceback__, error.__context__ = traceback, context
+        call()
+
+
+def _refuse_unfinished(value: object) -> None:
+    """Raises Permanent if a task has returned its work undone. A decorator can hide an ``async def`` until the call."""
+    if inspect.isawaitable(value) or inspect.isgenerator(value) or inspect.isasyncgen(value):
+        if inspect.iscoroutine(value):
+            value.close()
+        raise Permanent(
+            f"the task has returned a {type(value).__name__}, whose code has not run; "
+            "remove the yield, or declare the task with async def and await it"
+        )

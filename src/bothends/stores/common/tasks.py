@@ -1,0 +1,266 @@
+"""Keeps the calls of Django's tasks whose results are wanted.
+
+A row is written when its call is enqueued, and when it has succeeded. Everything between is read from the worker's own rows:
+start markers, the inbox, parked messages and dead letters. So a crash, an operator's command, or a worker that knows nothing
+of this table cannot leave a wrong status behind.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any, Literal, NamedTuple
+
+from bothends.stores import Store
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.inbox_types import OpenRun
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "OVERDUE_S",
+    "Call",
+    "Progress",
+    "add",
+    "begin",
+    "cancel",
+    "check_due",
+    "copy_progress",
+    "end",
+    "progress_of",
+    "read",
+    "row",
+    "unsettled",
+    "waiting_equal",
+]
+
+OVERDUE_S = 3_600.0
+"""Seconds after its time from which no equal call joins a waiting one. It may be lost, and must not swallow them for ever."""
+_CHECK_AGAIN_S = 6 * 3_600.0
+"""Seconds between a purge's looks at a call that has not ended. An inbox keeps its rows much longer."""
+_ONE = "id = :id and source = :source"
+_COLUMNS = "id, source, consumer, topic, call, state, outcome"
+_DUE = "case when :after > {unix} then :after else {unix} end"
+_CONSUMER = """select max(c.id + 0) from {s}.consumers c
+    where substr(NAME, 1, length(c.service) + 1) = c.service || '.'
+    and substr(c.name, length(c.name) - length(NAME) + 1) = NAME"""
+"""The number of the consumer ``NAME``. Its row may have a group prefix, which a web process need not know."""
+_DUE_FOR_A_CHECK = f"""
+    select id, source, due < {{unix}} - keep_s - :lost_s, (
+        select cast(i.state as text) from {{s}}.inbox i
+        where i.consumer = ({_CONSUMER.replace("NAME", "t.consumer")}) and i.id = t.id and i.source = t.source)
+    from {{s}}.tasks t where check_at < {{unix}} and coalesce(state <> 'ended', true) order by check_at limit :limit"""
+_PROGRESS = f"""
+    select cast(i.state as text), {{at:i.changed_at}}, coalesce(p.attempts, d.attempts, 0),
+        coalesce(p.history, d.history, '[]'), coalesce(d.error, '')
+    from {{s}}.inbox i
+    left join {{s}}.parked p on p.consumer = i.consumer and p.topic = :topic and p.key = :key and p.source = i.source
+    left join {{s}}.dead_letters d on d.id = (
+        select max(l.id + 0) from {{s}}.dead_letters l
+        where l.consumer = i.consumer and l.message_id = i.id and l.source = i.source and l.reason <> 'conflict')
+    where i.consumer = ({_CONSUMER.replace("NAME", "cast(:name as text)")}) and i.id = :id and i.source = :source"""
+
+
+class Call(NamedTuple):
+    """A row of ``tasks``."""
+
+    id: str
+    source: str
+    consumer: str
+    topic: str
+    call: str
+    state: str = "open"
+    outcome: str | None = None
+
+
+class Progress(NamedTuple):
+    """How far a call has come. Times are RFC 3339."""
+
+    status: Literal["waiting", "succeeded", "failed", "cancelled"] = "waiting"
+    failures: int = 0
+    history: Sequence[dict[str, Any]] = ()
+    """The failed runs, as ``core.consuming.history_with`` keeps them."""
+    run: dict[str, str] | None = None
+    """The ``worker`` and the time ``began`` of the run that has succeeded."""
+    finished_at: str | None = None
+    value: Any = None
+
+    def text(self) -> str:
+        return json.dumps(self._asdict())
+
+
+def _stored(call: Call) -> Progress:
+    found = json.loads(call.outcome or "{}")
+    return Progress(**{name: found[name] for name in found.keys() & Progress._fields})
+
+
+def add(admin: AdminSteps, call: Call, *, unique_key: bytes | None, after_s: float, keep_s: float) -> Steps[None]:
+    """Inside. Records a call that is due at ``after_s`` (Unix seconds). A handler that runs again gives the same id again."""
+    yield admin.change(
+        "insert into {s}.tasks (id, source, consumer, topic, call, unique_key, due, keep_s, check_at) values (:id, :source, "
+        f":consumer, :topic, :call, :unique_key, {_DUE}, :keep_s, {_DUE} + :check_s) on conflict do nothing",
+        id=call.id,
+        source=call.source,
+        consumer=call.consumer,
+        topic=call.topic,
+        call=call.call,
+        unique_key=unique_key,
+        after=after_s,
+        keep_s=keep_s,
+        check_s=min(keep_s, _CHECK_AGAIN_S),
+    )
+
+
+def waiting_equal(store: Store, unique_key: bytes, *, after_s: float) -> Steps[Call | None]:
+    """Inside. Returns a call with this key that has never begun, and is due no later than ``after_s`` or now.
+
+    That call cannot begin until this transaction ends, so it sees what the transaction writes. Other transactions that ask for
+    the key wait as long."""
+    admin = store.admin
+    yield from admin.lock(f"task {unique_key.hex()}")
+    found = yield admin.sql(
+        f"select {_COLUMNS} from {{s}}.tasks where unique_key = :unique_key and due <= {_DUE} and due > {{unix}} - :overdue_s "
+        "order by due desc limit 1 {skip}",
+        unique_key=unique_key,
+        after=after_s,
+        overdue_s=OVERDUE_S,
+    )
+    if not found.rows:
+        return None
+    call = Call(*found.rows[0])
+    markers, progress = yield from _look(store, call)
+    return None if markers or progress is not None else call
+
+
+def cancel(store: Store, source: str, id: str, *, at: str) -> Steps[bool]:
+    """Inside. Cancels a call that waits for a run, and returns whether it did. It waits for no lock."""
+    admin = store.admin
+    found = yield admin.sql(
+        f"select {_COLUMNS} from {{s}}.tasks where {_ONE} and state = 'open' {{skip}}", id=id, source=source
+    )
+    if not found.rows:
+        return False
+    call = Call(*found.rows[0])
+    markers, seen = yield from _look(store, call)  # a run that has passed ``begin`` has written its marker before
+    progress = seen or _stored(call)
+    if progress.status != "waiting" or any(marker.alive for marker in markers):
+        return False
+    yield admin.change(
+        f"update {{s}}.tasks set state = 'cancelled', unique_key = null, outcome = :outcome where {_ONE}",
+        id=id,
+        source=source,
+        outcome=progress._replace(status="cancelled", finished_at=at).text(),
+    )
+    return True
+
+
+def begin(admin: AdminSteps, source: str, id: str) -> Steps[bool]:
+    """Alone or inside, before a run. Waits for transactions that cancel or join the call. Returns False if it must not run."""
+    found = yield admin.sql(f"update {{s}}.tasks set unique_key = null where {_ONE} returning state", id=id, source=source)
+    return not found.rows or found.rows[0][0] == "open"
+
+
+def end(admin: AdminSteps, source: str, id: str, progress: Progress | None) -> Steps[None]:
+    """Inside, with the call's inbox row. Stores the result. None keeps that of a call that has not run."""
+    yield admin.change(
+        "update {s}.tasks set state = 'ended', outcome = coalesce(:outcome, outcome), check_at = {unix} + keep_s "
+        f"where {_ONE} and state <> 'ended'",
+        id=id,
+        source=source,
+        outcome=None if progress is None else progress.text(),
+    )
+
+
+def read(store: Store, source: str, id: str) -> Steps[tuple[Call, Progress, OpenRun | None] | None]:
+    """Alone or inside. Returns a call, its progress, and the start marker of a living worker that runs it."""
+    if (call := (yield from row(store.admin, source, id))) is None:
+        return None
+    if call.state == "ended":
+        return call, _stored(call), None
+    markers, seen = yield from _look(store, call)
+    if seen is not None and seen.status == "succeeded":  # its result may have been committed since the first statement
+        call = (yield from row(store.admin, source, id)) or call
+    progress = _truth(call, seen)
+    running = [marker for marker in markers if marker.is_working and progress.status == "waiting"]
+    return call, progress, running[-1] if running else None
+
+
+def _truth(call: Call, seen: Progress | None) -> Progress:
+    """A worker of an earlier release runs a call although it is cancelled."""
+    if seen is None or call.state == "ended" or (call.state == "cancelled" and seen.status != "succeeded"):
+        return _stored(call)
+    return seen
+
+
+def row(admin: AdminSteps, source: str, id: str) -> Steps[Call | None]:
+    found = yield admin.sql(f"select {_COLUMNS} from {{s}}.tasks where {_ONE}", id=id, source=source)
+    return Call(*found.rows[0]) if found.rows else None
+
+
+def _look(store: Store, call: Call) -> Steps[tuple[list[OpenRun], Progress | None]]:
+    """Returns the call's start markers, and ``progress_of`` it. A marker goes only when the inbox has the outcome, so reading
+    in this order misses no run."""
+    markers: list[OpenRun] = []
+    for (number,) in (yield store.admin.sql(_CONSUMER.replace("NAME", "cast(:name as text)"), name=call.consumer)).rows:
+        every = [] if number is None else (yield from store.inbox.markers(number, ""))
+        markers += [one for one in every if [call.source, call.id] in json.loads(one.messages)]
+    return markers, (yield from progress_of(store.admin, call))
+
+
+def progress_of(admin: AdminSteps, call: Call) -> Steps[Progress | None]:
+    """Returns what the inbox says about a call, or None if it does not know it."""
+    found = yield admin.sql(
+        _PROGRESS, name=call.consumer, id=call.id, source=call.source, topic=call.topic, key=call.id.encode()
+    )
+    return _progress(*found.rows[0]) if found.rows else None
+
+
+def _progress(state: str, changed_at: str, failures: int, history: str, error: str) -> Progress:
+    runs = json.loads(history)
+    if state == "k":
+        return Progress("waiting", failures, runs)
+    if state == "p":
+        return Progress("succeeded", failures, runs, finished_at=changed_at)
+    runs = runs or [{"at": changed_at, "error": error or "an operator has discarded the call"}]
+    return Progress("failed", failures, runs, finished_at=runs[-1].get("at") or changed_at)
+
+
+def check_due(admin: AdminSteps, limit: int, *, lost_s: float) -> Steps[int]:
+    """Alone or inside. Looks at up to ``limit`` calls that have not ended, and returns how many. It ends those that an operator
+    has discarded or an earlier release has run, before the inbox forgets them. It deletes those of which no inbox has heard
+    for ``lost_s`` longer than their results are kept."""
+    found = yield admin.sql(_DUE_FOR_A_CHECK.replace(":limit", f"{limit:d}"), lost_s=lost_s)
+    count = 0
+    waiting: dict[tuple[str, bool], list[str]] = {}
+    for id, source, is_old, state in found.rows:
+        if state not in ("p", "x"):
+            waiting.setdefault((source, state is None and bool(is_old)), []).append(id)
+        elif (call := (yield from row(admin, source, id))) is not None:
+            yield from end(admin, source, id, _truth(call, (yield from progress_of(admin, call))))
+            count += 1
+    for (source, is_lost), ids in waiting.items():
+        change = "delete from {s}.tasks" if is_lost else "update {s}.tasks set check_at = {unix} + :again_s"
+        changed = yield admin.sql(
+            f"{change} where source = :source and id in ("
+            "select id from {s}.tasks where id {text:ids} and source = :source and state <> 'ended' {skip})",
+            ids=admin.values(ids),
+            source=source,
+            again_s=_CHECK_AGAIN_S,
+        )
+        count += changed.count
+    return count
+
+
+def unsettled(admin: AdminSteps) -> Steps[list[tuple[str, str]]]:
+    """Returns (source, id) of the messages that have failed, in a harness's small database."""
+    found = yield admin.sql("select source, id from {s}.inbox where state <> 'p'")
+    return [(source, id) for source, id in found.rows]
+
+
+def copy_progress(admin: AdminSteps, source: str, id: str, progress: Progress) -> Steps[None]:
+    """Stores what another database's inbox says about a call that has not ended."""
+    yield admin.change(
+        f"update {{s}}.tasks set outcome = :outcome, unique_key = null where {_ONE} and state = 'open'",
+        id=id,
+        source=source,
+        outcome=progress.text(),
+    )
