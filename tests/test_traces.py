@@ -214,6 +214,28 @@ def test_the_plain_header_of_another_library_is_continued_if_it_is_valid(header:
     assert (run.parent and run.parent.trace_id) == (int(TRACE, 16) if header == PARENT.encode() else None)
 
 
+@pytest.mark.parametrize(("type_", "task"), [("django.task", "shop.tasks.mail"), ("traced.noted", None)])
+def test_spans_and_log_lines_name_a_task_and_no_other_subject(
+    spans: Exporter, lines: pytest.LogCaptureFixture, type_: str, task: str | None
+) -> None:
+    @event(type_, topic="calls")
+    @dataclass
+    class Call:
+        pass
+
+    shop = Service("shop")
+    shop.consumer("tasks").handle(Call)(lambda call: logging.getLogger("shop").warning("ran"))
+    with Harness(shop) as h:
+        with h.session() as session, session.begin():
+            shop.outbox.add(session, Call(), subject="shop.tasks.mail")
+        h.settle()
+    assert [span.name for span in spans.named()] == [f"{did} {task or 'calls'}" for did in ("create", "send", "process")]
+    for span in spans.named():
+        assert (span.attributes.get("bothends.task"), span.attributes["cloudevents.event_type"]) == (task, type_)
+        assert span.attributes["messaging.destination.name"] == "calls"
+    assert [vars(line).get("task") for line in lines.records if line.name == "shop"] == [task]
+
+
 def test_a_send_ends_as_confirmed_refused_or_unanswered(spans: Exporter) -> None:
     inner, active = Mock(), traces.active()
     assert active is not None

@@ -29,6 +29,7 @@ def letter(id: int, error: str, **more: Any) -> dict[str, Any]:
         "fingerprint": error[:4],
         "error": error,
         "type": "order.placed",
+        "name": more.get("type", "order.placed"),
         "key": str(uuid.UUID(int=id)),
         "age_s": 7.3,
         **more,
@@ -56,6 +57,14 @@ def test_letters_stand_below_their_cause_with_whole_keys(
     assert str(uuid.UUID(int=2)) in lines[2]
     assert "(no key)" in lines[5]
     assert lines[6].startswith("  1 × ValueError: not enough")
+
+
+def test_a_task_has_room_for_its_name(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    print_letters([letter(1, "KeyError", type="django.task", name="shop.tasks." + "x" * 50, key=None)])
+    line = capsys.readouterr().out.splitlines()[2]
+    assert len(line) <= 80
+    assert line.endswith("shop.tasks." + "x" * 37 + "…  (no key)")
 
 
 def test_causes_name_what_to_type_next(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:

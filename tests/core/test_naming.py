@@ -2,7 +2,7 @@
 
 import pytest
 
-from bothends.core.naming import NAME_MAX, message_name, name_from
+from bothends.core.naming import NAME_MAX, cause_of_task, is_cause_of, message_name, name_from
 from bothends.message import Message
 
 
@@ -22,3 +22,11 @@ def test_the_subject_of_an_event_is_no_name():
 )
 def test_only_a_dotted_path_names_a_task(subject):
     assert name_from("django.task", subject) == "django.task"
+
+
+def test_a_fingerprint_tells_whether_it_is_of_one_task():
+    shared = "0123456789abcdef"
+    own = cause_of_task(shared, "a.b")
+    assert len(own) == len(shared)
+    assert (is_cause_of(own, "a.b"), is_cause_of(own, "a.c"), is_cause_of(shared, "a.b")) == (True, False, False)
+    assert (cause_of_task(own, "a.b"), cause_of_task(shared, None), cause_of_task("", "a.b")) == (own, shared, "")

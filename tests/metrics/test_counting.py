@@ -7,11 +7,15 @@ import subprocess
 import sys
 import threading
 from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from bothends import Service
 from bothends.core.states import Outcome
+from bothends.events import event
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.message import Message, Record, RecordPosition
 from bothends.relay.events import DeadLettered, Published, Rejected
@@ -21,7 +25,7 @@ from bothends.runtime.probes import LOOKS, Probes
 from bothends.runtime.spawning import Link, Report, split
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from bothends.telemetry.metrics import TOPICS_MAX, text
+from bothends.telemetry.metrics import TASKS_MAX, TOPICS_MAX, text
 from bothends.worker.events import Delivered
 from tests.cli.test_processes import Project
 from tests.metrics.scraping import samples
@@ -65,6 +69,25 @@ def test_made_up_topics_share_a_label() -> None:
     found = samples(text(meter.read()))
     assert len(found) == 3 * (TOPICS_MAX + 1)
     assert sum(found.values()) == 8 * TOPICS_MAX
+
+
+def test_made_up_tasks_and_too_many_share_a_label(monkeypatch: pytest.MonkeyPatch) -> None:
+    @event("counted.call", topic="calls")
+    @dataclass
+    class Call:
+        pass
+
+    consumer, meter = Service("shop").consumer("tasks"), Meter()
+    consumer.handle(Call)(lambda call, ctx: None)
+    timed, names = meter.worker("c", consumer), [f"t{n}" for n in range(2 * TASKS_MAX)]
+    monkeypatch.setitem(sys.modules, "known", SimpleNamespace(**dict.fromkeys(names)))
+    for task in [None, *(f"{module}.{name}" for module in ("unknown", "known") for name in names)]:
+        timed("counted.call", 0.1, False, task)
+    found = {name: n for name, n in samples(text(meter.read())).items() if name.startswith("task_duration_seconds_count")}
+    assert len(found) == 2 * (TASKS_MAX + 1)
+    assert found["task_duration_seconds_count{consumer=c,outcome=ok,task=known.t0}"] == 1
+    assert found["task_duration_seconds_count{consumer=c,outcome=error,task=known.t0}"] == 0
+    assert found["task_duration_seconds_count{consumer=c,outcome=ok,task=(other)}"] == 3 * TASKS_MAX
 
 
 @pytest.mark.parametrize(("time", "count"), [(None, 0), ("noon", 0), ("0001-01-01T00:00:00", 0), ("9999-01-01T00:00:00Z", 1)])

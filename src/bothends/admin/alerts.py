@@ -159,7 +159,8 @@ def _of_consumer(one: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]
     name, whose = one["consumer"], (one["owner"], one["runbook"] or "")
     for cause in one["causes"]:
         if not cause["on_hold"]:
-            what = f"{amount(cause['count'], 'dead letter')} of a new cause: {cause['error'][:200] or cause['reason']}"
+            task = "" if cause["name"] == cause["type"] else f" in {cause['name']}"
+            what = f"{amount(cause['count'], 'dead letter')} of a new cause{task}: {cause['error'][:200] or cause['reason']}"
             fix = f"`bothends dead list --consumer {name} --fingerprint {cause['fingerprint']}`"
             yield _Alert(HealthFinding(name, what, fix, "new_cause", cause["oldest_age_s"], *whose), 0, cause["fingerprint"])
     if one["worker_alive"] and not one["paused"] and (what := _slow(one["lag"], one["drain_s"], settings)):

@@ -16,8 +16,10 @@ from bothends.admin.audit import Actor, NotThere, audit, consumer_row, listed
 from bothends.admin.dead import Filter, conditions, is_old_copy
 from bothends.admin.text import users_line
 from bothends.config.durations import EXAMPLES, seconds_of
+from bothends.core.naming import TASK_TYPE, is_cause_of
 from bothends.errors import ConfigError
 from bothends.stores.contract import AdminSteps
+from bothends.stores.naming import name_in, of_task
 from bothends.stores.steps import Steps
 
 __all__ = ["causes", "hold", "of_consumer", "release", "until_of"]
@@ -26,14 +28,16 @@ TREND_HOURS = 24
 _OPEN = Filter()
 _LISTED_MAX = 100
 _HOLD_DAYS_MAX = 366
+_COMPARED_MAX = 100
 _CAUSE = "consumer = :consumer and fingerprint = :fingerprint"
 
 
 def causes(admin: AdminSteps, wanted: Filter = _OPEN, limit: int = 100) -> Steps[list[dict[str, Any]]]:
     """Returns the causes of open dead letters, the largest first, each with its oldest dead letter as the example.
 
-    ``trend`` has the number that died in each of the last 24 hours. If ``wanted`` selects by more than consumer and
-    fingerprint, the dead letters themselves are counted, which takes longer.
+    ``trend`` has the number that died in each of the last 24 hours. ``name`` is a task's only if all are known to be of that
+    task. If ``wanted`` selects by more than consumer and fingerprint, the dead letters themselves are counted, which takes
+    longer.
     """
     within = replace(wanted, consumer=None, fingerprint=None, prefixes=())
     kept = within == _OPEN
@@ -73,21 +77,27 @@ def _example(admin: AdminSteps, cause: dict[str, Any], within: Filter) -> Steps[
     rows = f"from {{s}}.dead_letters d where {_CAUSE} and {where}"
     found = yield admin.sql(
         f"""select a.id, a.reason, a.type, a.error, a.history, {{at:a.at}}, {{age:a.at}}, {{at:z.at}}, {{age:z.at}},
-                h.note, h.by, h.until, a.attempts
-            from (select id, reason, type, error, history, at, attempts {rows} order by at limit 1) a,
+                h.note, h.by, h.until, a.attempts, {of_task("headers", "a")}
+            from (select id, reason, type, error, history, at, attempts, headers {rows} order by at limit 1) a,
                  (select at {rows} order by at desc limit 1) z
             left join {{s}}.dead_holds h on {_CAUSE} and h.until > {{unix}}""",
         **(params | cause),
     )
     if not found.rows:
         return {}
-    id_, reason, type_, error, history, oldest, oldest_age_s, newest, newest_age_s, note, by, until, attempts = found.rows[0]
-    runs = json.loads(history)
+    *example, headers = found.rows[0]
+    id_, reason, type_, error, history, oldest, oldest_age_s, newest, newest_age_s, note, by, until, attempts = example
+    runs, name = json.loads(history), name_in(type_, headers)
+    if name != type_ and not is_cause_of(cause["fingerprint"], name):  # stored by an earlier release, or skipped
+        some = yield admin.sql(f"select type, {of_task('headers')} {rows} limit {_COMPARED_MAX + 1}", **(params | cause))
+        if len(some.rows) > _COMPARED_MAX or any(name_in(*row) != name for row in some.rows):
+            name = TASK_TYPE
     return {
         "example": id_,
         "reason": reason,
         "old_copy": is_old_copy(reason, attempts),
         "type": type_,
+        "name": name,
         "error": error.strip().rpartition("\n")[2],
         "place": users_line(runs[-1].get("traceback", "")) if runs else None,
         "hold": None if until is None else {"note": note, "by": by, "until": _moment(until)},
@@ -122,7 +132,8 @@ def of_consumer(admin: AdminSteps, consumer: int) -> Steps[dict[str, Any]]:
     """Returns what ``status`` tells about a consumer's dead letters. The counts are of all causes, and ``oldest_dead_age_s``
     is of those that are not on hold. ``causes`` lists the 100 newest."""
     found = yield admin.sql(
-        """select n.fingerprint, letters, {age:d.at}, quiet, d.reason, d.error, sum(letters) over (),
+        f"select {of_task('headers', 'd')}, d.type, "
+        """n.fingerprint, letters, {age:d.at}, quiet, d.reason, d.error, sum(letters) over (),
                sum(letters * quiet) over (), count(*) over (), sum(quiet) over (),
                max(case when quiet = 0 then {age:d.at} end) over ()
            from (select k.fingerprint, sum(k.letters) as letters,
@@ -136,7 +147,7 @@ def of_consumer(admin: AdminSteps, consumer: int) -> Steps[dict[str, Any]]:
         consumer=consumer,
         limit=_LISTED_MAX,
     )
-    dead, on_hold, kinds, kinds_on_hold, oldest_age_s = found.rows[0][6:] if found.rows else (0, 0, 0, 0, None)
+    dead, on_hold, kinds, kinds_on_hold, oldest_age_s = found.rows[0][8:] if found.rows else (0, 0, 0, 0, None)
     return {
         "dead": int(dead),
         "dead_on_hold": int(on_hold),
@@ -151,8 +162,10 @@ def of_consumer(admin: AdminSteps, consumer: int) -> Steps[dict[str, Any]]:
                 "on_hold": bool(quiet),
                 "reason": reason,
                 "error": error,
+                "type": type_,
+                "name": name if is_cause_of(fingerprint, name := name_in(type_, headers)) else type_,
             }
-            for fingerprint, letters, age_s, quiet, reason, error, *_ in found.rows
+            for headers, type_, fingerprint, letters, age_s, quiet, reason, error, *_ in found.rows
         ],
     }
 

@@ -19,6 +19,7 @@ from bothends.errors import ConfigError
 from bothends.message import Record, RecordPosition
 from bothends.stores.common.parking import KEY
 from bothends.stores.contract import AdminSteps
+from bothends.stores.naming import is_named, name_in, of_task
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
@@ -54,7 +55,7 @@ TEXT_MAX = 100_000
 """Largest number of a body's bytes that are shown."""
 _COLUMNS = """d.id, c.name, d.owner, d.state, d.reason, d.fingerprint, d.error, d.source, d.message_id, d.type, d.topic,
     d.record_log, d.record_partition, d.record_offset, d.keyed, d.key, d.record_key, d.position, d.attempts, d.crashes,
-    d.redrives, {at:d.at}, {age:d.at}, d.consumer"""
+    d.redrives, {at:d.at}, {age:d.at}, d.consumer, """ + of_task("headers", "d")
 INBOX = "consumer = :consumer and id = :id and source = :source"
 """Selects the inbox row of one message."""
 
@@ -91,6 +92,7 @@ class DeadLetter(NamedTuple):
     at: str
     age_s: float
     consumer_id: int
+    name: str
 
     @property
     def queue(self) -> dict[str, Any]:
@@ -121,7 +123,7 @@ class DeadLetter(NamedTuple):
 def _letter(row: tuple[Any, ...]) -> DeadLetter:
     found = DeadLetter(*row)
     key, record_key = (None if key is None else bytes(key) for key in (found.key, found.record_key))
-    return found._replace(keyed=bool(found.keyed), key=key, record_key=record_key)
+    return found._replace(keyed=bool(found.keyed), key=key, record_key=record_key, name=name_in(found.type, row[-1]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,10 +142,12 @@ class Filter:
     consumers."""
     seen: str | None = None
     """An answer of ``seen_now``. Leaves out dead letters that have come, died again or been edited since."""
+    name: str | None = None
+    """The name of a task, or an event's type."""
 
     def narrow(self) -> bool:
         """Returns whether any condition is given. A command on all dead letters needs an option that says so."""
-        return bool(self.ids or self.consumer or self.fingerprint or self.reason or self.older_than_s)
+        return bool(self.ids or self.consumer or self.fingerprint or self.reason or self.older_than_s or self.name)
 
 
 def seen_now(admin: AdminSteps) -> Steps[str]:
@@ -167,6 +171,8 @@ def conditions(admin: AdminSteps, wanted: Filter) -> Steps[tuple[str, dict[str, 
     if wanted.seen is not None:
         params["seen_id"], params["seen_at"] = _parts(wanted.seen, "[0-9T:.-]{19,26}Z")
     params["ids"] = admin.values(wanted.ids)
+    has_name, of_name = is_named(admin, wanted.name or "", "headers", "d")
+    params |= of_name
     prefixes = zip(wanted.prefixes, listed(params, "prefix", wanted.prefixes).split(", "), strict=False)
     names = [_begins("c.name", name) if prefix.endswith(".") else f"c.name = {name}" for prefix, name in prefixes]
     # States are no parameters, and a whole fingerprint is compared as it is: only then are the indexes used.
@@ -177,6 +183,7 @@ def conditions(admin: AdminSteps, wanted: Filter) -> Steps[tuple[str, dict[str, 
         ("d.id {any:ids}", wanted.ids),
         ("d.consumer = :consumer", wanted.consumer),
         ("d.reason = :reason", wanted.reason),
+        (has_name, wanted.name is not None),
         ("d.at < {ago:older}", wanted.older_than_s),
         ("d.fingerprint = :fingerprint" if whole else _begins("d.fingerprint", ":fingerprint"), wanted.fingerprint),
         (f"({' or '.join(names)})", wanted.prefixes),

@@ -20,6 +20,7 @@ from bothends.service import Consumer
 from bothends.stores.common.parking import KEY
 from bothends.stores.common.sequences import Entity, SequenceSteps
 from bothends.stores.contract import AdminSteps, OutboxSteps
+from bothends.stores.naming import name_in, of_task
 from bothends.stores.rows import queue_key, unpack_headers
 from bothends.stores.steps import Steps
 
@@ -36,12 +37,15 @@ waits for a worker that knows a newer event version. In all three, the key's lat
 
 
 def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: int = 100) -> Steps[list[dict[str, Any]]]:
-    """Returns the keys that wait, the longest waiting first, each with its number of messages (counted to 10,000)."""
+    """Returns the keys that wait, the longest waiting first, each with its number of messages (counted to 10,000). A message
+    that waits alone, as tasks do, has a ``name``."""
     number = (yield from consumer_row(admin, consumer)).id
+    its = "from {s}.parked p where p.consumer = k.consumer and p.topic = k.topic and p.keyed = k.keyed and p.key = k.key"
     found = yield admin.sql(
         f"""select k.topic, k.keyed, k.key, k.state, {{age:k.since}}, {{at:k.next_at}},
-               (select count(*) from (select 1 from {{s}}.parked p where p.consumer = k.consumer and p.topic = k.topic
-                    and p.keyed = k.keyed and p.key = k.key limit :cap) counted)
+               (select count(*) from (select 1 {its} limit :cap) counted),
+               case when not k.keyed then (select p.type {its} order by p.position limit 1) end,
+               case when not k.keyed then (select {of_task("headers", "p")} {its} order by p.position limit 1) end
             from {{s}}.blocked_keys k where k.consumer = :consumer {"" if state is None else "and k.state = :state"}
             order by k.since limit :limit""",
         consumer=number,
@@ -55,12 +59,13 @@ def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: i
             "topic": topic,
             "key": shown(key) if keyed else None,
             "message_id": None if keyed else shown(key),
+            "name": type_ and name_in(type_, headers),
             "state": _STATES.get(state_, state_),
             "age_s": round(age_s, 1),
             "next_at": None if state_ == "held" else next_at,
             "waiting": at_least(waiting, waiting >= COUNT_MAX),
         }
-        for topic, keyed, key, state_, age_s, next_at, waiting in found.rows
+        for topic, keyed, key, state_, age_s, next_at, waiting, type_, headers in found.rows
     ]
     return [with_capped(row) for row in rows]
 
@@ -128,18 +133,18 @@ def show(
     found = yield from _find(admin, consumer, key, topic, lock="{lock}" if lock else "")
     parked = yield admin.sql(
         f"""select position, id, source, type, record_partition, record_offset, attempts, crashes, redrives, reason,
-               error, {{at:parked_at}} from {{s}}.parked where {KEY} order by position limit :limit""",
+               error, {{at:parked_at}}, {of_task("headers")} from {{s}}.parked where {KEY} order by position limit :limit""",
         **found.queue,
         limit=limit,
     )
-    waiting = named(parked, "position id source type partition offset attempts crashes redrives reason error parked_at")
+    waiting = named(parked, "position id source type partition offset attempts crashes redrives reason error parked_at name")
     count = yield from counted(admin, f"{{s}}.parked where {KEY}", **found.queue)
     row = {
         "consumer": consumer,
         "topic": found.queue["topic"],
         "key": shown(key),
         "state": _STATES.get(found.state, found.state),
-        "waiting": waiting,
+        "waiting": [one | {"name": name_in(one["type"], one["name"])} for one in waiting],
         "parked": count,
         "dead_letters": found.held_by,
     }

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import groupby
+from operator import itemgetter
 from typing import Any
 
 from bothends.admin.audit import Actor, audit, consumer_row
@@ -11,12 +13,14 @@ from bothends.admin.console import Console
 from bothends.admin.text import amount
 from bothends.codecs import manifests
 from bothends.core.gaps import text_of
+from bothends.core.naming import TASK_TYPE
 from bothends.core.times import believable, rfc3339
 from bothends.service import Consumer
 from bothends.stores import answered, verifying
 from bothends.stores.consumers import recorded, seen
 from bothends.stores.contract import AdminSteps
-from bothends.stores.kept import KeptTopic
+from bothends.stores.kept import KeptTopic, attributes_of
+from bothends.stores.naming import name_in
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
 from bothends.stores.verifying import FORGOTTEN, Source
@@ -250,6 +254,7 @@ def events(admin: AdminSteps, name: str, limit: int) -> Steps[list[dict[str, Any
                 "source": sources[one.origin].source,
                 "id": id,
                 "type": type_,
+                "name": type_,
                 "published": rfc3339(at),
                 "manifest": one.number,
             }
@@ -257,7 +262,17 @@ def events(admin: AdminSteps, name: str, limit: int) -> Steps[list[dict[str, Any
             if one.origin in sources
             for at, type_, id in _events(one.pages)
         ]
+    yield from _name_tasks(admin, found[:limit])
     return found[:limit]
+
+
+def _name_tasks(admin: AdminSteps, missing: list[dict[str, Any]]) -> Steps[None]:
+    """Manifests list only types. But a service keeps the calls of its tasks in the database of their consumer."""
+    calls = (one for one in missing if one["type"] == TASK_TYPE)
+    for (source, topic, number), group in groupby(calls, itemgetter("source", "topic", "manifest")):
+        by_id = {one["id"]: one for one in group}
+        for id, attributes in (yield from attributes_of(admin, source, topic, number, set(by_id))).items():
+            by_id[id]["name"] = name_in(TASK_TYPE, attributes)
 
 
 def overview(console: Console, consumer: str | None, service: str | None, limit: int) -> dict[str, Any]:

@@ -15,6 +15,7 @@ from bothends.codecs.requests import failure
 from bothends.core.hashing import content_hash
 from bothends.stores.common.requests import record_reply
 from bothends.stores.contract import AdminSteps
+from bothends.stores.naming import is_named, name_in, of_task
 from bothends.stores.steps import Steps
 
 __all__ = ["dead", "keys", "replace", "request", "request_key"]
@@ -26,13 +27,13 @@ _DISCARDED = failure("discarded", "the broker has refused the request, and an op
 
 def _held(admin: AdminSteps, which: str, limit: int, **params: Any) -> Steps[list[dict[str, Any]]]:
     found = yield admin.sql(
-        "select seq, id, source, type, topic, key, state, attempts, reason, error, owner_request, {at:held_at}, {at:next_at} "
-        f"from {{s}}.held where {which} order by seq limit :limit",
+        "select seq, id, source, type, topic, key, state, attempts, reason, error, owner_request, {at:held_at}, {at:next_at}, "
+        f"{of_task('attributes')} from {{s}}.held where {which} order by seq limit :limit",
         limit=limit,
         **params,
     )
-    rows = named(found, "seq id source type topic key state attempts reason error request at next_at")
-    return [{**row, "key": shown(row["key"])} for row in rows]
+    rows = named(found, "seq id source type topic key state attempts reason error request at next_at name")
+    return [{**row, "key": shown(row["key"]), "name": name_in(row["type"], row["name"])} for row in rows]
 
 
 def dead(
@@ -42,6 +43,7 @@ def dead(
     limit: int = 100,
     reason: str | None = None,
     older_than_s: float | None = None,
+    name: str | None = None,
     discarded: bool = True,
 ) -> Steps[list[dict[str, Any]]]:
     """Returns events that the relay has given up, in order. ``older_than_s`` counts from their first refusal. ``discarded``
@@ -54,6 +56,9 @@ def dead(
     if seqs and (missing := sorted(set(seqs) - {row["seq"] for row in (yield from _held(admin, which, len(seqs), **params))})):
         raise NotThere(f"no event {missing[0]} is dead in the outbox; `bothends dead list --outbox` shows them")
     which += " and reason = :reason" * bool(reason) + " and held_at < {ago:older}" * bool(older_than_s)
+    if name is not None:
+        has_name, of_name = is_named(admin, name, "attributes")
+        which, params = f"{which} and {has_name}", params | of_name
     which += "" if discarded else " and coalesce(owner_request, '') <> 'discard'"
     return (yield from _held(admin, which, limit, **params, reason=reason, older=older_than_s))
 

@@ -19,6 +19,7 @@ from bothends.admin.records import newest as newest_records
 from bothends.admin.text import shown
 from bothends.admin.topics import readable
 from bothends.codecs.cloudevents import from_record
+from bothends.core.naming import TASK_TYPE
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.ids import derived_id
 from bothends.message import Message, Record
@@ -27,6 +28,7 @@ from bothends.stores.carried_over import carried, id_name
 from bothends.stores.common.parking import KEY
 from bothends.stores.consumers import Recorded, recorded
 from bothends.stores.contract import AdminSteps
+from bothends.stores.naming import name_in, of_task
 from bothends.stores.rows import queue_key, unpack_headers
 from bothends.stores.steps import Steps
 
@@ -43,14 +45,15 @@ _AT_CONSUMERS = (
     (
         "parked",
         "{s}.parked where id",
-        "source, topic, record_partition, record_offset, attempts, reason, error, {at:parked_at}",
-        "source topic partition offset attempts reason error at",
+        "source, topic, record_partition, record_offset, attempts, reason, error, {at:parked_at}, " + of_task("headers"),
+        "source topic partition offset attempts reason error at name",
     ),
     (
         "dead letter",
         "{s}.dead_letters where message_id",
-        "id, source, state, topic, record_partition, record_offset, attempts, redrives, reason, error, {at:at}",
-        "dead_letter source state topic partition offset attempts redrives reason error at",
+        "id, source, state, topic, record_partition, record_offset, attempts, redrives, reason, error, {at:at}, "
+        + of_task("headers"),
+        "dead_letter source state topic partition offset attempts redrives reason error at name",
     ),
     (
         "effect",
@@ -80,7 +83,7 @@ def trace(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
             there = yield admin.sql(
                 f"select {columns} from {rows} = :id and consumer = :consumer limit 100", consumer=number, id=event_id
             )
-            found += [{"where": place, "consumer": name, **row} for row in named(there, names)]
+            found += [{"where": place, "consumer": name, **_with_task(row)} for row in named(there, names)]
     for source in sorted({str(entry["source"]) for entry in found})[:10]:
         for consumer in consumers:
             ids = yield from _caused(admin, consumer, source, event_id)
@@ -89,6 +92,12 @@ def trace(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
         if entry["where"] == "inbox":
             entry["state"] = _INBOX.get(entry["state"], entry["state"])
     return in_order(found)
+
+
+def _with_task(row: dict[str, Any]) -> dict[str, Any]:
+    """Replaces what ``of_task`` has read by the task's ``name``. The entries of other messages have none."""
+    stored = row.pop("name", None)
+    return row | {"name": name_in(TASK_TYPE, stored)} if stored else row
 
 
 def _caused(admin: AdminSteps, consumer: Recorded, source: str, event_id: str) -> Steps[list[str]]:
@@ -100,10 +109,11 @@ def _caused(admin: AdminSteps, consumer: Recorded, source: str, event_id: str) -
 def _added(admin: AdminSteps, table: str, ids: list[str], about: dict[str, Any]) -> Steps[list[dict[str, Any]]]:
     params: dict[str, Any] = {}
     rows = yield admin.sql(
-        f"select id, source, type, topic, key, time from {{s}}.{table} where id in ({listed(params, 'id', ids)}) limit 1000",
+        f"select id, source, type, topic, key, time, {of_task('attributes')} from {{s}}.{table} "
+        f"where id in ({listed(params, 'id', ids)}) limit 1000",
         **params,
     )
-    return [{**about, **row, "key": shown(row["key"])} for row in named(rows, "id source type topic key at")]
+    return [{**about, **_with_task(row), "key": shown(row["key"])} for row in named(rows, "id source type topic key at name")]
 
 
 def caused_earlier(databases: list[Database], event_id: str, life: list[dict[str, Any]]) -> list[dict[str, Any]]:

@@ -54,6 +54,7 @@ OutboxOption = Annotated[bool, typer.Option("--outbox", help="Events that the br
 Ids = Annotated[list[int] | None, typer.Argument(metavar="[ID]...")]
 Fingerprint = Annotated[str | None, typer.Option("--fingerprint", help="Its beginning is enough.")]
 Why = Annotated[str | None, typer.Option("--dead-reason", help="The reason of the dead letter, as listed.")]
+Name = Annotated[str | None, typer.Option("--name", metavar="NAME", help="The dotted name of a task, or the type of an event.")]
 Older = Annotated[float | None, duration_option("--older-than", "Time since it died")]
 Limit = Annotated[int, typer.Option("--limit", min=1, max=LIST_MAX, help="At most this many.")]
 Cause = Annotated[str, typer.Argument(metavar="FINGERPRINT", help="Its beginning is enough.")]
@@ -77,6 +78,7 @@ def list_(
     fingerprint: Fingerprint = None,
     why: Why = None,
     older: Older = None,
+    called: Name = None,
     limit: Limit = 100,
     app_: AppOption = None,
     service: ServiceOption = None,
@@ -89,17 +91,11 @@ def list_(
     with console(app_) as found:
         for database, name in found.places_of_letters(consumer, service):
             admin = database.store.admin
+            wanted = Filter(fingerprint=fingerprint, reason=why, older_than_s=older, name=called)
             if outbox_:
-                events = _dead_events(database, Filter(fingerprint=fingerprint, reason=why, older_than_s=older), limit)
-                lists.append([{"service": database.name, **row} for row in events])
+                lists.append([{"service": database.name, **row} for row in _dead_events(database, wanted, limit)])
                 continue
-            wanted = Filter(
-                consumer=name,
-                fingerprint=fingerprint,
-                reason=why,
-                older_than_s=older,
-                prefixes=() if name else found.prefixes(database, service),
-            )
+            wanted = replace(wanted, consumer=name, prefixes=() if name else found.prefixes(database, service))
             if group:
                 lists.append(database.ask_list(causes.causes(admin, wanted, limit)))
             else:
@@ -111,7 +107,7 @@ def list_(
         as_json(rows)
     elif outbox_:
         table(
-            ("seq", "service", "topic", "key", "type", "reason", "attempts", "request"),
+            ("seq", "service", "topic", "key", "name", "reason", "attempts", "request"),
             rows,
             empty="no dead events in the outbox",
         )
@@ -119,7 +115,7 @@ def list_(
         (print_groups if group else print_letters)(rows, app_options(app_))
     elif group:
         table(
-            ("count", "consumer", "fingerprint", "reason", "owner", "oldest", "example", "error", "hold"),
+            ("count", "consumer", "fingerprint", "reason", "owner", "oldest", "example", "error", "hold", "name"),
             [
                 {**row, "error": row["error"][:200], "hold": row["hold"] and "until {until}: {note}".format(**row["hold"])}
                 for row in rows
@@ -128,7 +124,7 @@ def list_(
         )
     else:
         table(
-            ("id", "consumer", "reason", "fingerprint", "key", "type", "attempts", "age", "error"),
+            ("id", "consumer", "reason", "fingerprint", "key", "name", "attempts", "age", "error"),
             [{**row, "age": duration(row["age_s"]), "error": row["error"][:80]} for row in rows],
             empty="no dead letters",
         )
@@ -136,7 +132,7 @@ def list_(
 
 def _dead_events(database: Database, wanted: Filter, limit: int, *, discarded: bool = True) -> list[dict[str, Any]]:
     if wanted.fingerprint is not None:
-        raise WrongUse("events in the outbox have no fingerprint; give numbers, --dead-reason or --older-than")
+        raise WrongUse("events in the outbox have no fingerprint; give numbers, --name, --dead-reason or --older-than")
     return database.ask(
         outbox.dead(
             database.store.admin,
@@ -144,6 +140,7 @@ def _dead_events(database: Database, wanted: Filter, limit: int, *, discarded: b
             limit=limit,
             reason=wanted.reason,
             older_than_s=wanted.older_than_s,
+            name=wanted.name,
             discarded=discarded,
         )
     )
@@ -196,6 +193,7 @@ def redrive_(
     fingerprint: Fingerprint = None,
     why: Why = None,
     older: Older = None,
+    called: Name = None,
     outbox_: OutboxOption = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print how many are ready, overtaken or refused.")] = False,
     skip_overtaken: Annotated[
@@ -226,11 +224,13 @@ def redrive_(
         fingerprint=fingerprint,
         reason=why,
         older_than_s=older,
+        name=called,
         states=("open", "discarded") if ids else ("open",),
     )
     if consumer is None and not wanted.narrow() and not outbox_:
         raise WrongUse(
-            "no dead letters are selected; give numbers, --consumer, --fingerprint, --dead-reason, --older-than or --outbox"
+            "no dead letters are selected; give numbers, --consumer, --fingerprint, --name, --dead-reason, --older-than "
+            "or --outbox"
         )
     with console(app_) as found:
         if outbox_:

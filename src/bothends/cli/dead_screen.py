@@ -17,7 +17,8 @@ __all__ = ["print_groups", "print_letter", "print_letters"]
 _BODY_MAX = 4_000
 """Largest number of a body's characters that are shown; `--json` has more."""
 _KEY_MIN = 40
-"""Columns reserved for the key, so that a UUID is never cut. The event's type gets the rest."""
+"""Columns reserved for the key, so that a UUID is never cut. The message's name gets the rest."""
+_NO_KEY = "(no key)"
 _RESENT = {
     "late": (
         ("It was lost and resent, and has not run.", "Later events of its key may have been handled before it came."),
@@ -63,13 +64,13 @@ def print_letters(letters: Sequence[Mapping[str, Any]], options: str = "") -> No
             consumer = first["consumer"]
             paint(f"[bold]{{}}[/]{' (owner: {})' if first['owner'] else ''}", consumer, first["owner"])
         paint("  [bold red]{} ×[/] {}", len(group), _short(_error(first), columns - 10))
-        number, keys = (max(len(str(row[name])) for row in group) for name in ("id", "key"))
-        type_ = min(max(len(row["type"]) for row in group), max(8, columns - number - min(keys, _KEY_MIN) - 22))
+        number, keys = (max(len(str(row[name] or _NO_KEY)) for row in group) for name in ("id", "key"))
+        named = min(max(len(row["name"]) for row in group), max(8, columns - number - min(keys, _KEY_MIN) - 22))
         for row in group:
             age = f"{duration(row['age_s'])} ago"
-            key = _short(row["key"] or "(no key)", columns - number - type_ - 22)
-            line = f"  [cyan]{{:>{number + 4}}}[/]  {{:>9}}  {{:<{type_}}}  {{}}"
-            paint(line, row["id"], age, _short(row["type"], type_), key)
+            key = _short(row["key"] or _NO_KEY, columns - number - named - 22)
+            line = f"  [cyan]{{:>{number + 4}}}[/]  {{:>9}}  {{:<{named}}}  {{}}"
+            paint(line, row["id"], age, _short(row["name"], named), key)
     last = letters[-1]
     paint("\n`bothends dead show {}{}` shows the details; `--group fingerprint` only the causes", last["id"], options)
 
@@ -78,7 +79,8 @@ def print_groups(groups: Sequence[Mapping[str, Any]], options: str = "") -> None
     """Prints the causes of ``dead list --group fingerprint``, the most frequent first. ``options`` end each printed command."""
     for row in groups:
         paint("[bold red]{} ×[/] {}", row["count"], _short(_error(row), width() - 8))
-        paint("    {}{}", row["consumer"], f" (owner: {row['owner']})" if row["owner"] else "")
+        task = "" if row["name"] == row["type"] else f"{row['name']} in "
+        paint("    {}{}{}", task, row["consumer"], f" (owner: {row['owner']})" if row["owner"] else "")
         paint("    first {}, last {}", _moment(row["oldest"]), _moment(row["newest"]))
         if hold := row["hold"]:
             paint("    on hold until {}, by {}: {}", _moment(hold["until"]), hold["by"], hold["note"])
@@ -117,10 +119,10 @@ def print_letter(
     said = {"open": "is open", "done": "was handled", "redriven": "runs again", "discarded": "was discarded"}
     said |= {"done": "was closed"} if letter.get("closed_late") else {}
     paint(
-        f"Dead letter {{}} [bold]{said.get(letter['state'], letter['state'])}[/]: {{}} of key {{}}",
+        f"Dead letter {{}} [bold]{said.get(letter['state'], letter['state'])}[/]: {{}}{{}}",
         letter["id"],
-        letter["type"] or "(no type)",
-        letter["key"] or "(none)",
+        letter["name"] or "(no type)",
+        f" of key {letter['key'] or '(none)'}" if letter["name"] == letter["type"] else "",  # a task has no key
     )
     if letter["ended"]:
         paint("{}", letter["ended"])

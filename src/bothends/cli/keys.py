@@ -61,10 +61,16 @@ def list_(
     if json:
         as_json(rows)
     elif outbox_:
-        table(("key", "topic", "state", "attempts", "reason", "next_at", "request"), rows, empty="no keys wait in the outbox")
+        table(
+            ("key", "topic", "state", "attempts", "reason", "next_at", "request", "name"),
+            rows,
+            empty="no keys wait in the outbox",
+        )
     else:
         table(
-            ("key", "consumer", "topic", "state", "waiting", "age", "next"), [_line(row) for row in rows], empty="no keys wait"
+            ("key", "consumer", "topic", "state", "waiting", "age", "next", "name"),
+            [_line(row) for row in rows],
+            empty="no keys wait",
         )
 
 
@@ -72,7 +78,7 @@ def _line(row: dict[str, Any]) -> list[Any]:
     key, state = row["key"] or f"(no key) {row['message_id']}", _SHOWN.get(row["state"], row["state"])
     if row["state"] == "gap" and (early := re.fullmatch(r"(.*)#(\d+)#\w+", row["message_id"] or "")):  # see Entity.gap_key
         key, state = early[0], f"version {int(early[2])} of {early[1]} {state}"
-    return [key, row["consumer"], row["topic"], state, row["waiting"], duration(row["age_s"]), row["next_at"]]
+    return [key, row["consumer"], row["topic"], state, row["waiting"], duration(row["age_s"]), row["next_at"], row["name"]]
 
 
 @app.command("show")
@@ -96,7 +102,7 @@ def show_(
     state = _SHOWN.get(shown["state"], shown["state"])
     fields({**shown, "state": state, "waiting": shown["parked"], "parked": None, "capped": None})
     table(
-        ("position", "id", "type", "attempts", "reason", "parked at", "error"),
+        ("position", "id", "name", "attempts", "reason", "parked at", "error"),
         [{**row, "error": row["error"][:80]} for row in shown["waiting"]],
         empty="nothing is parked",
     )

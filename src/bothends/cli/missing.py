@@ -34,7 +34,7 @@ def list_(
         as_json(report)
         return
     nothing = "no event is known to be missing" + ("" if report["verified"] else "; but no manifest has come yet")
-    table(("consumer", "topic", "source", "id", "type", "published"), report["events"], empty=nothing)
+    table(("consumer", "topic", "source", "id", "name", "published"), report["events"], empty=nothing)
     if report["missing"] > len(report["events"]):
         say(f"{len(report['events'])} of {report['missing']}; --limit shows more")
     if report["manifests_missing"]:

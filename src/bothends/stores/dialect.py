@@ -112,6 +112,10 @@ class AdminSteps(SqlTexts):
     blob: ClassVar[str]
     """The type of bytes, for casts."""
 
+    def contains(self, column: str, param: str) -> str:
+        """Returns the condition that a column of text or bytes has the parameter, which is of the same type, in it."""
+        return f"position(:{param} in {column}) > 0"
+
     def prepare(self) -> Steps[None]:
         """Inside, before a migration. Keeps other migrations out until the end of the transaction, and makes the schema. Raises
         ConfigError if the database cannot keep our tables. Nothing to do if only one transaction can write."""

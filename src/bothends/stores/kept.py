@@ -27,6 +27,7 @@ __all__ = [
     "Keep",
     "KeptTopic",
     "NewPage",
+    "attributes_of",
     "events_of",
     "first_page",
     "heads",
@@ -50,6 +51,8 @@ _KEEP = "keep:"
 _SOURCES_MAX = _TOPICS_MAX = 10_000
 _HEADS_MAX, _READ_BYTES = 500, 8 * 1024 * 1024
 _NEVER, _FIRST_SEQ, _PUT_MAX = 1e12, -(10**12), 100
+_ID, _ATTRIBUTES = 3, 12
+"""Positions in a kept event."""
 _HEAD = "select id, source, topic, at, count, size, coalesce(manifest, 0), length(ids) from {s}.kept"
 
 
@@ -288,6 +291,22 @@ def events_of(texts: SqlTexts, pages: Sequence[int]) -> Steps[dict[int, list[lis
         return {}
     found = yield texts.sql("select id, events from {s}.kept where id {any:pages} order by id", pages=texts.values(pages))
     return {id: msgspec.msgpack.decode(events) for id, events in found.rows}
+
+
+def attributes_of(texts: SqlTexts, source: str, topic: str, manifest: int, ids: set[str]) -> Steps[dict[str, str | None]]:
+    """Returns the attributes of these events of one manifest, if they are kept here. Reads only the pages that have one."""
+    pages = yield texts.sql(
+        "select id, ids from {s}.kept where source = :source and topic = :topic and manifest = :manifest and manifest > 0",
+        source=source,
+        topic=topic,
+        manifest=manifest,
+    )
+    found: dict[str, str | None] = {}
+    for page, listed in pages.rows:
+        if not all(map(ids.isdisjoint, msgspec.json.decode(listed).values())):
+            rows = (yield from events_of(texts, [page])).get(page, [])
+            found |= {id: row[_ATTRIBUTES] for row in rows if (id := row[_ID].decode(errors="replace")) in ids}
+    return found
 
 
 def manifest_rows(

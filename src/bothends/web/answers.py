@@ -39,6 +39,7 @@ class Cause(TypedDict):
     consumer: str
     fingerprint: str
     owner: str
+    name: str
     error: str
     place: str | None
     count: int
@@ -105,6 +106,7 @@ class DeadLetter(TypedDict):
     error: str
     message_id: str
     type: str
+    name: str
     key: str | None
     at: str
 
@@ -173,6 +175,7 @@ class Outboxes(TypedDict):
 class MissingEvent(TypedDict):
     id: str
     type: str
+    name: str
     topic: str
     source: str
     published: str

@@ -32,7 +32,21 @@ _TYPES = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml", "t
 _FRAME = re.compile(r'^[ |]* File "(.*)", line (\d+), in (.*)(?:\n[ |]* {4}(?!File ")(\S.*))?', re.MULTILINE)
 _LIBRARY = re.compile(r"/(site-packages|dist-packages|lib/python3\.\d+)/|^<")
 _JSON = re.compile(r'(?P<name>"(?:[^"\\]|\\.)*"(?=:))|(?P<string>"(?:[^"\\]|\\.)*")|(?P<value>[-\w.+]+)|[^-"\w]+')
-_CSV = ("id", "at", "consumer", "owner", "type", "topic", "key", "message_id", "reason", "fingerprint", "attempts", "error")
+_CSV = (
+    "id",
+    "at",
+    "consumer",
+    "owner",
+    "type",
+    "topic",
+    "key",
+    "message_id",
+    "reason",
+    "fingerprint",
+    "attempts",
+    "error",
+    "name",
+)
 
 
 class File(NamedTuple):

@@ -61,6 +61,9 @@ class SqliteAdmin(AdminSteps):
         names = (column.split()[0] for column in columns.split(","))
         return f"(select {', '.join(f'value ->> {name!r} as {name}' for name in names)} from json_each(:{param})) as {param}"
 
+    def contains(self, column: str, param: str) -> str:
+        return f"instr({column}, :{param}) > 0"
+
     def exists(self) -> Sql:
         return Sql("select exists (select 1 from sqlite_master where name = 'bothends_meta')")
 

@@ -1,0 +1,50 @@
+"""Reads and compares the names of stored messages (``core/naming.py``).
+
+No column holds a name. A task's is among the ``headers`` of a parked call or a dead letter, and among the ``attributes`` of
+an event in the outbox, whichever release has written the row.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+import msgspec
+
+from bothends.codecs.cloudevents import unpack_attributes
+from bothends.core.naming import TASK_TYPE, name_from
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.rows import unpack_headers
+
+__all__ = ["is_named", "name_in", "of_task"]
+
+Column = Literal["headers", "attributes"]
+_HEADER = "ce_subject"
+
+
+def of_task(column: Column, table: str = "") -> str:
+    """Returns the SQL of the value for ``name_in``. The column is read only for tasks."""
+    at = table and f"{table}."
+    return f"case when {at}type = '{TASK_TYPE}' then {at}{column} end"
+
+
+def name_in(type: str, stored: str | bytes | memoryview | None) -> str:
+    """Returns the name of a message with these attributes (text) or headers (bytes). A damaged row is named by its type."""
+    if not stored:
+        return type
+    try:
+        if isinstance(stored, str):
+            return name_from(type, unpack_attributes(stored).get("subject"))
+        return name_from(type, dict(unpack_headers(bytes(stored))).get(_HEADER, b"").decode())
+    except (msgspec.DecodeError, UnicodeError):
+        return type
+
+
+def is_named(admin: AdminSteps, name: str, column: Column, table: str = "") -> tuple[str, dict[str, Any]]:
+    """Returns the condition for rows with this name or type, and its parameters."""
+    at = table and f"{table}."
+    if name_from(TASK_TYPE, name) != name:
+        return f"{at}type = :name", {"name": name}
+    # Both forms end with the name, or begin with its length, so no longer name matches.
+    packed = msgspec.msgpack.encode((_HEADER, name.encode())) if column == "headers" else f'"subject":"{name}"'
+    called = f"{at}type = '{TASK_TYPE}' and {admin.contains(f'{at}{column}', 'packed_name')}"
+    return f"({at}type = :name or {called})", {"name": name, "packed_name": packed}
