@@ -285,7 +285,7 @@ def test_the_names_of_arguments_fit_the_call_and_change_neither_its_limit_nor_it
 
 
 def test_the_page_is_true(on_sqlite):
-    first, tasks, queues = (block.text for block in blocks(PAGE))
+    first, tasks, progress, options, handlers = (block.text for block in blocks(PAGE))
     on_sqlite.write(
         "shop/models.py",
         """
@@ -294,20 +294,38 @@ def test_the_page_is_true(on_sqlite):
             points = models.IntegerField(default=0)""",
     )
     on_sqlite.write("shop/tasks.py", tasks.replace("from django.tasks import task", INTERFACE))
-    on_sqlite.settings(first)
+    on_sqlite.write("shop/progress.py", progress)
+    on_sqlite.settings(f"INSTALLED_APPS = ['shop']\n{first}")
     on_sqlite.migrate()
-    on_sqlite.python("from shop.tasks import sign_up; sign_up()")
-    on_sqlite.settings(queues)
+    id, said = on_sqlite.python("""
+        from shop.progress import progress
+        from shop.tasks import sign_up
+        print(id := sign_up(), progress(id))""").split()
+    assert said == "Ready"
+    on_sqlite.settings(options)
+    on_sqlite.write("shop/handlers.py", handlers)
     on_sqlite.start("bothends", "run")
-    assert on_sqlite.python("""
-        for one in service.consumers.values():
-            print(one.short_name, *one.topics, one.timeout_s, one.retry.attempts, one.concurrency, one.batch_max)
-    """).splitlines() == [
-        "tasks.default shop.tasks.default 300.0 5 None 1",
-        "tasks.mail shop.tasks.mail 300.0 5 None 1",
-        "tasks.reports shop.tasks.reports 3600.0 2 1 1",
-    ]
     on_sqlite.until(lambda: on_sqlite.sql("select points from shop_account") == [(100,)])
+    assert on_sqlite.python(f"from shop.progress import progress; print(progress({id!r}))") == "100 points\n"
+
+    on_sqlite.write(
+        "shop/tests.py",
+        """
+        from datetime import timedelta
+        from django.test import TestCase
+        from bothends.django.testing import Harness
+        from shop.models import Account
+
+        class Points(TestCase):
+            def test_they_expire(self):
+                Account.objects.create(points=100)
+                with Harness() as harness:
+                    harness.advance(timedelta(days=32)).settle()
+                self.assertEqual(Account.objects.get().points, 50)""",
+    )
+    said = on_sqlite.manage("test")
+    assert "Ran 1 test" in said
+    assert "no issues" in said
 
 
 def test_a_test_case_runs_tasks_in_its_transaction(on_sqlite):

@@ -15,12 +15,14 @@ from django.conf import settings
 from django.db import connections, transaction
 from django.utils import timezone
 
+from bothends.core.running import goes_on
 from bothends.django import task_modules
 from bothends.django.conf import configured, project_service
 from bothends.django.task_calls import SentCall
 from bothends.django.task_interface import Task, TaskError, TaskResult, TaskResultDoesNotExist, TaskResultStatus
 from bothends.stores import Store, open_store
 from bothends.stores.common import tasks
+from bothends.stores.common.running import Begun
 from bothends.stores.django_connections import in_transaction
 from bothends.stores.joining import join
 from bothends.stores.steps import Steps
@@ -49,7 +51,7 @@ _STATUS = {
 _CANCELLED = TaskError(exception_class_path="concurrent.futures.CancelledError", traceback="The task was cancelled.\n")
 _ID_MAX = 64
 _LATE_S = 60.0
-"""Seconds after its timeout from which a start marker is that of a dead worker, which nobody has noticed."""
+"""Seconds after its timeout from which a run is taken as ended, if nothing tells whether its worker lives."""
 
 
 def ready(task: Task[..., Any], id: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult[Any]:
@@ -107,14 +109,21 @@ def read(alias: str, queues: set[str], id: object, timeout_of: Callable[[str], f
     found = _run(lambda store: tasks.read(store, project_service().source, _checked(id)))
     if found is None or (queue := _queue_of(found[0])) not in queues:
         raise TaskResultDoesNotExist(id)
-    row, progress, marker = found
+    row, progress, markers = found
     name = json.loads(row.call)["task"]
     task = task_modules.declared(name, Task).using(backend=alias, queue_name=queue)
-    if marker is None or marker.age_s > timeout_of(name) + _LATE_S:
+    marker = next((one for one in markers if _goes_on(one, timeout_of(name) + _LATE_S)), None)
+    if marker is None:
         return _result(task, row, progress)
     began = _text(timezone.now() - timedelta(seconds=marker.age_s))
     running = progress._replace(run={"worker": worker_id(marker.worker), "began": began or ""})
     return replace(_result(task, row, running), status=TaskResultStatus.RUNNING)
+
+
+def _goes_on(marker: Begun, longest_s: float) -> bool:
+    return goes_on(
+        worker_lives=marker.worker_lives, names_call=True, handled=marker.handled, age_s=marker.age_s, longest_s=longest_s
+    )
 
 
 def cancel(queues: set[str], id: object) -> bool:

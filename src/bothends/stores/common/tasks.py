@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple
 
 from bothends.stores import Store
+from bothends.stores.common.running import Begun
 from bothends.stores.dialect import AdminSteps
-from bothends.stores.inbox_types import OpenRun
 from bothends.stores.steps import Steps
 
 __all__ = [
@@ -142,7 +142,7 @@ def cancel(store: Store, source: str, id: str, *, at: str) -> Steps[bool]:
     call = Call(*found.rows[0])
     markers, seen = yield from _look(store, call)  # a run that has passed ``begin`` has written its marker before
     progress = seen or _stored(call)
-    if progress.status != "waiting" or any(marker.alive for marker in markers):
+    if progress.status != "waiting" or any(marker.worker_lives is not False for marker in markers):
         return False
     yield admin.change(
         f"update {{s}}.tasks set state = 'cancelled', unique_key = null, outcome = :outcome where {_ONE}",
@@ -170,18 +170,17 @@ def end(admin: AdminSteps, source: str, id: str, progress: Progress | None) -> S
     )
 
 
-def read(store: Store, source: str, id: str) -> Steps[tuple[Call, Progress, OpenRun | None] | None]:
-    """Alone or inside. Returns a call, its progress, and the start marker of a living worker that runs it."""
+def read(store: Store, source: str, id: str) -> Steps[tuple[Call, Progress, list[Begun]] | None]:
+    """Alone or inside. Returns a call, its progress, and its start markers if it waits, the newest first."""
     if (call := (yield from row(store.admin, source, id))) is None:
         return None
     if call.state == "ended":
-        return call, _stored(call), None
+        return call, _stored(call), []
     markers, seen = yield from _look(store, call)
     if seen is not None and seen.status == "succeeded":  # its result may have been committed since the first statement
         call = (yield from row(store.admin, source, id)) or call
     progress = _truth(call, seen)
-    running = [marker for marker in markers if marker.is_working and progress.status == "waiting"]
-    return call, progress, running[-1] if running else None
+    return call, progress, markers if progress.status == "waiting" else []
 
 
 def _truth(call: Call, seen: Progress | None) -> Progress:
@@ -196,13 +195,12 @@ def row(admin: AdminSteps, source: str, id: str) -> Steps[Call | None]:
     return Call(*found.rows[0]) if found.rows else None
 
 
-def _look(store: Store, call: Call) -> Steps[tuple[list[OpenRun], Progress | None]]:
+def _look(store: Store, call: Call) -> Steps[tuple[list[Begun], Progress | None]]:
     """Returns the call's start markers, and ``progress_of`` it. A marker goes only when the inbox has the outcome, so reading
     in this order misses no run."""
-    markers: list[OpenRun] = []
-    for (number,) in (yield store.admin.sql(_CONSUMER.replace("NAME", "cast(:name as text)"), name=call.consumer)).rows:
-        every = [] if number is None else (yield from store.inbox.markers(number, ""))
-        markers += [one for one in every if [call.source, call.id] in json.loads(one.messages)]
+    [(number,)] = (yield store.admin.sql(_CONSUMER.replace("NAME", "cast(:name as text)"), name=call.consumer)).rows
+    every = [] if number is None else (yield from store.running.begun([number]))
+    markers = [one for one in every if (call.source, call.id) in one.names]
     return markers, (yield from progress_of(store.admin, call))
 
 
