@@ -15,12 +15,14 @@ from bothends.handling.transactions.suspects import Name
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
+from bothends.worker.bands import PASSES
 from bothends.worker.in_flight import InFlight, Phase
 from bothends.worker.work import Item, Stall, TimedOut, Work
 
 __all__ = ["Threads"]
 
-PARTITIONS = (Partition("t", 0), Partition("t", 1))
+TOPICS = ("t", "u")
+PARTITIONS = (Partition("t", 0), Partition("t", 1), Partition("u", 0))
 TIMEOUT_S = 1.0
 CULPRITS: Any = ("a delivery",)
 
@@ -63,9 +65,14 @@ def name_of(item: Item) -> Name:
 class Threads(RuleBasedStateMachine):
     """Hypothesis leaves whole rules out of an example, so handler threads go on after each rule."""
 
-    @initialize(threads=st.integers(1, 3), acknowledged_first=st.sampled_from([False, False, True]), poll=polls)
-    def begin(self, threads: int, acknowledged_first: bool, poll: Any) -> None:
-        self.flight = InFlight(threads, 3, acknowledged_first=acknowledged_first)
+    @initialize(
+        threads=st.integers(1, 3), acknowledged_first=st.sampled_from([False, False, True]), banded=st.booleans(), poll=polls
+    )
+    def begin(self, threads: int, acknowledged_first: bool, banded: bool, poll: Any) -> None:
+        self.flight = InFlight(threads, 3, acknowledged_first=acknowledged_first, bands=TOPICS if banded else ())
+        self.dispatchers = self.flight._bands._bands if self.flight._bands is not None else [self.flight._dispatcher]
+        self.passes = 0
+        """Batches of the higher band since the latest of the lower one."""
         self.size, self.acknowledged_first, self.now_s = threads, acknowledged_first, 0.0
         self.fates: list[Fate] = []
         """By offset. A record that is delivered again counts as another one."""
@@ -125,7 +132,7 @@ class Threads(RuleBasedStateMachine):
                 records.append(Record(RecordPosition(*partition, len(self.fates)), key, b"", (), 0))
                 state = "open" if partition in self.owned else "given up"
                 self.fates.append(Fate(partition, self.owned.get(partition, -1), key, state))
-        self.flight.take_in(records, [one.key and ("t", one.key) for one in records])
+        self.flight.take_in(records, [one.key and (one.origin.topic, one.key) for one in records])
         self.go_on(then)
 
     @rule(partition=partitions, lost=st.booleans(), then=moves)
@@ -152,7 +159,7 @@ class Threads(RuleBasedStateMachine):
     def the_topic_is_made_anew(self, then: list[int]) -> None:
         for partition in PARTITIONS:
             self.revoke(partition, True, [])
-        self.flight.made_anew({"t"})
+        self.flight.made_anew(TOPICS)
         for job in self.jobs.values():
             job.void |= not self.owns(job.work)
         for partition in PARTITIONS:
@@ -229,9 +236,9 @@ class Threads(RuleBasedStateMachine):
         self.flight.claimed(self.claimed)
         self.go_on(then)
 
-    @rule(key=st.sampled_from([b"a", b"b", b"d"]), then=moves)
-    def lease(self, key: bytes, then: list[int]) -> None:
-        self.flight.take_in_key(Lease(OrderingKey("t", True, key), "retrying", 1))
+    @rule(topic=st.sampled_from(TOPICS), key=st.sampled_from([b"a", b"b", b"d"]), then=moves)
+    def lease(self, topic: str, key: bytes, then: list[int]) -> None:
+        self.flight.take_in_key(Lease(OrderingKey(topic, True, key), "retrying", 1))
         self.go_on(then)
 
     # Handler threads
@@ -261,6 +268,10 @@ class Threads(RuleBasedStateMachine):
             assert (self.is_running, self.jammed, self.last_checked) == (True, False, self.assignment)
             assert len(work.items) <= most
             assert all(self.may_run(self.fate(item)) for item in work.items)
+            if len(self.dispatchers) > 1 and work.items:
+                [topic] = {item.partition.topic for item in work.items}
+                assert topic == "t" or self.passes >= PASSES or not self.dispatchers[0].has_ready(), "a lower band goes first"
+                self.passes = self.passes + 1 if topic == "t" else 0
             self.jobs[index] = Job(work, "shorten" if work.lease is None else "call")
         elif self.is_running:
             self.waiting.add(index)
@@ -340,17 +351,17 @@ class Threads(RuleBasedStateMachine):
             work = self.jobs[index].work if index in self.jobs else Work(index)
             assert thread.work is (work if index in self.jobs else None)
             running.update(item.record.origin.offset for item in work.items)
-            for key in [item.record.key for item in work.items] + ([work.lease.key.key] if work.lease else []):
+            for key in [item.key for item in work.items] + ([(work.lease.key.topic, work.lease.key.key)] if work.lease else []):
                 keys[key].add(index)
         keys.pop(None, None)
         assert all(len(threads) == 1 for threads in keys.values()), f"a key is on two threads: {keys}"
         assert set(running.values()) <= {1}, "a record is on two threads"
-        held_back = flight._dispatcher._held_back
+        held_back = {item: name for one in self.dispatchers for item, name in one._held_back.items()}
         assert set(held_back.values()) <= self.all_claimed(), "a record waits for no run"
         assert flight.waits_for_others() is bool(self.claimed & set(held_back.values()))
-        assert not {item.record.key for item in held_back} & keys.keys(), "a key runs past its claimed message"
+        assert not {item.key for item in held_back} & keys.keys(), "a key runs past its claimed message"
         waiting = {item.key for item in held_back if item.key}
-        assert {key for key in flight._dispatcher._held if isinstance(key, tuple)} == {("t", key) for key in keys} | waiting
+        assert {key for one in self.dispatchers for key in one._held if isinstance(key, tuple)} == keys.keys() | waiting
         assert not (self.jammed and flight._dispatcher.leases), "a jammed worker keeps a key from the others"
         for partition in PARTITIONS:
             offsets = [item.record.origin.offset for item in flight._dispatcher if item.partition == partition]
@@ -375,5 +386,5 @@ class Threads(RuleBasedStateMachine):
             self.go_on([9, 10, 11])
         self.acknowledge([])
         assert not [fate for fate in self.fates if fate.state == "open" and self.may_run(fate)]
-        assert (self.flight._dispatcher._held, self.flight.duties().leases) == (set(), ())
+        assert ([key for one in self.dispatchers for key in one._held], self.flight.duties().leases) == ([], ())
         assert not self.flight.busy()

@@ -13,7 +13,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
-from bothends.admin import causes, failovers, missing, queues, troubles, warnings
+from bothends.admin import bands, causes, failovers, missing, queues, troubles, warnings
 from bothends.admin.audit import COUNT_MAX, SCAN_MAX, counted, named
 from bothends.admin.console import Console, Database, WrongTables
 from bothends.admin.consumers import last_pause
@@ -109,6 +109,8 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
                 add(consumer, broker, unknown, STALLED_S + (declared.timeout_s if declared is not None else 0))
                 if declared is None:
                     _advise_forgetting(consumer)
+                elif declared.bands:
+                    _add_unread_bands(consumer, declared, database, broker, unknown)
         consumers += mine
         databases |= {consumer["consumer"]: database for consumer in mine}
     _add_unheard(console, consumers, databases, read_from, unknown)
@@ -186,6 +188,16 @@ def _advise_forgetting(consumer: dict[str, Any]) -> None:
                 f"this application does not declare it. If it was removed, `bothends consumers forget {consumer['consumer']}`; "
                 "else check its topics in the application that does"
             )
+
+
+def _add_unread_bands(
+    consumer: dict[str, Any], declared: Consumer, database: Database, broker: Broker, unknown: list[HealthFinding]
+) -> None:
+    try:
+        topics = database.ask(bands.unread(database.store.admin, consumer, declared))
+        consumer["troubles"] += [one._asdict() for one in bands.left_in(broker, consumer["group"], topics)]
+    except BothendsError as error:
+        unknown.append(unreachable(consumer["consumer"], f"what waits in its bands of priority is unknown: {error}"))
 
 
 def _add_verification(consumer: dict[str, Any], database: Database, declared: Consumer | None, *, has_positions: bool) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Literal, NamedTuple, Protocol, runtime_checkable
+from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 from bothends.core.retention import Window
 from bothends.core.risks import Risk
@@ -33,6 +33,7 @@ __all__ = [
     "Queues",
     "Resource",
     "StartAt",
+    "SubscribesByTopic",
     "Subscription",
     "TopicState",
     "expire",
@@ -342,6 +343,15 @@ class Broker(Protocol):
         ...
 
     def close(self) -> None: ...
+
+
+@runtime_checkable
+class SubscribesByTopic(Protocol):
+    """A broker whose groups share the partitions of each topic evenly only if they are asked to."""
+
+    def subscribe_by_topic(self, group: str, topics: Sequence[str], usual: str, **options: Any) -> Subscription:
+        """As ``Broker.subscribe``. ``usual`` is the topic that has most records."""
+        ...
 
 
 @runtime_checkable

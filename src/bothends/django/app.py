@@ -9,7 +9,7 @@ from django.apps import apps
 from django.db.backends.signals import connection_created
 
 from bothends.config.resolving import resolve
-from bothends.django.conf import configured, project_service
+from bothends.django.conf import keeps_own_topics, project_service
 from bothends.django.threads import watch_thread
 
 __all__ = ["service"]
@@ -18,7 +18,5 @@ if not apps.ready:
     django.setup()
 connection_created.connect(watch_thread)
 service = project_service()
-_settings = resolve(service)
-_own_broker = configured().broker is None and _settings.origins["broker_url"].startswith("Service(")
-if _own_broker and _settings.origins["create_topics"] == "default":
-    os.environ["BOTHENDS_CREATE_TOPICS"] = "true"  # there is no operator of a broker who would make them
+if resolve(service).origins["create_topics"] == "default" and keeps_own_topics():
+    os.environ["BOTHENDS_CREATE_TOPICS"] = "true"

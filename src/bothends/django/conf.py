@@ -12,12 +12,13 @@ from django.apps import apps
 from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections
 
+from bothends.config.resolving import resolve
 from bothends.django.orm import orm_for
 from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.stores.django_connections import own_broker, url_of
 
-__all__ = ["Configured", "configured", "database_url", "project_service"]
+__all__ = ["Configured", "configured", "database_url", "keeps_own_topics", "project_service"]
 
 _KEYS = {"SERVICE": str, "DATABASE": str, "BROKER": str, "OPTIONS": Mapping}
 _OPTIONS = inspect.signature(Service).parameters.keys() - {"name", "database", "broker", "session_factory"}
@@ -98,3 +99,13 @@ def project_service() -> Service:
     service = _ProjectService(found.service, broker=found.broker, **found.options)
     service.orm = lambda consumer: orm_for(consumer, found.alias)
     return service
+
+
+def keeps_own_topics() -> bool:
+    """Returns whether the database is the broker, and bothends makes the topics: there is no operator of a broker who would.
+    Raises ConfigError."""
+    if configured().broker is not None:
+        return False
+    found = resolve(project_service())
+    is_own = found.origins["broker_url"].startswith("Service(")
+    return is_own and (found.create_topics or found.origins["create_topics"] == "default")

@@ -97,8 +97,15 @@ class Consumer:
     """True for the consumer that stores replies. It gets neither the service's middleware nor its sessions."""
     fed_by_service: bool = False
     """True for a queue of Django's tasks: its own service publishes to its topic, which no event class names."""
+    bands: tuple[str, ...] = ()
+    """For such a queue, the topics of its priorities, the highest first. It reads all of them, or only the middle one."""
     ordered: bool = True
     late: Literal["dead", "run"] = "dead"
+
+    @property
+    def reads_bands(self) -> bool:
+        """Whether its topics are its ``bands``."""
+        return self.declared_topics == self.bands != ()
 
     @property
     def name(self) -> str:

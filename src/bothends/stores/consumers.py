@@ -22,12 +22,14 @@ __all__ = [
     "Recorded",
     "Seen",
     "applications",
+    "band_readers_are_gone",
     "by_name",
     "functions_of",
     "is_paused",
     "recorded",
     "seen",
     "seen_row",
+    "topics_of",
 ]
 
 CONSUMERS_MAX = 10_000
@@ -37,9 +39,10 @@ WORKER_GONE_S = 30.0
 """Seconds without a report after which a worker counts as gone. Workers report every ten seconds."""
 STALLED_S = 60.0
 """Seconds, beyond the time limit of a handler, for which live workers may finish nothing while a message waits."""
-Seen = Literal["application", "worker", "handler", "received", "ignored", "stall", "start", "address"]
+Seen = Literal["application", "worker", "handler", "received", "ignored", "stall", "start", "address", "bands"]
 """What workers report of a consumer: their application, their name, their handlers, the types of events with and without a
-handler, errors that keep them from going on, their starts, and the address at which they reach the database."""
+handler, errors that keep them from going on, their starts, the address at which they reach the database, and their name again
+if they read bands of priority."""
 SEEN_MAX = 200
 """Names that are kept of each kind for one consumer, the latest."""
 _log = logs.get("store")
@@ -148,3 +151,20 @@ def applications(texts: SqlTexts, consumer: int) -> Steps[list[str]]:
     """Returns the applications that have a live worker of this consumer."""
     found = yield from seen(texts, "application", consumer)
     return sorted(name for name, age_s in found.items() if age_s <= WORKER_GONE_S)
+
+
+def band_readers_are_gone(texts: SqlTexts, consumer: int) -> Steps[bool]:
+    """Returns whether the consumer has live workers, and none of them reads bands of priority."""
+    live = {name for name, age_s in (yield from seen(texts, "worker", consumer)).items() if age_s <= WORKER_GONE_S}
+    return bool(live) and live.isdisjoint((yield from seen(texts, "bands", consumer)))
+
+
+def topics_of(texts: SqlTexts, service: str, name: str) -> Steps[set[str]]:
+    """Returns the topics of the consumer's worker that has started last, under any group prefix. Empty if none has."""
+    found = yield texts.sql(
+        "select topics from {s}.consumers where service = :service and substr(name, length(name) - :more) = :name",
+        service=service,
+        more=len(name) - 1,
+        name=name,
+    )
+    return {topic for (topics,) in found.rows for topic in json.loads(topics)}

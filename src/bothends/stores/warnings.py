@@ -10,8 +10,10 @@ from bothends.stores.meta_names import BEGINS, beginning
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
 
-__all__ = ["clear", "lasting", "note"]
+__all__ = ["FOR_EARLIER_RELEASES", "clear", "lasting", "note"]
 
+FOR_EARLIER_RELEASES = "bands_not_read"
+"""The kind of a warning that only releases without bands of priority show: after a rollback, nothing else would tell."""
 _ROWS_MAX = 2_000
 
 
@@ -41,7 +43,7 @@ def lasting(texts: SqlTexts) -> Steps[list[tuple[str, Trouble]]]:
     for name, value, now_s in found.rows:
         if (row := dated_rows.parsed(name, value, now_s)) is not None and row.at_s > now_s:
             place, kind, what, fix, *_ = row.fields
-            warnings.append((place, Trouble(kind, what, fix)))
+            warnings += [(place, Trouble(kind, what, fix))] if kind != FOR_EARLIER_RELEASES else []
     return warnings
 
 

@@ -87,7 +87,10 @@ class Intake:
 
     def take(self, most: int = TAKE_MAX) -> list[Record]:
         """Returns the next records, at most ``most``. Call ``settle`` for each afterwards."""
-        return self._subscription.poll(most, 0.0)
+        records = self._subscription.poll(most, 0.0)
+        if self.consumer.reads_bands:
+            records.sort(key=lambda record: self.consumer.bands.index(record.origin.topic))
+        return records
 
     def read(self, records: Sequence[Record]) -> list[Batch]:
         """Makes batches as a worker would, to be run one after another."""

@@ -12,13 +12,13 @@ from bothends.handling.transactions.suspects import Name
 from bothends.stores.inbox_types import Lease
 from bothends.worker.work import DispatchKey, Item, Work
 
-__all__ = ["Dispatcher"]
+__all__ = ["RETRIES_S", "Dispatcher"]
 
 _TURN_S = 0.1
 """Seconds for which one partition's records run while those of other partitions wait."""
 _SHARES_MAX = 16
 """Most threads for whose batches records are looked at, when one gets its share."""
-_RETRIES_S = 1.0
+RETRIES_S = 1.0
 """Seconds for which retries begin while records wait. Keys that fail for ever may always be due."""
 
 
@@ -63,6 +63,15 @@ class Dispatcher:
         """The number of records that no thread has."""
         return len(self._queue) - len(self._running)
 
+    @property
+    def running(self) -> int:
+        """The number of records that threads have."""
+        return len(self._running)
+
+    def is_free(self, lease: Lease) -> bool:
+        """Returns whether nothing of the lease's key runs or is held back."""
+        return _key_of(lease) not in self._held
+
     def add(self, items: Sequence[Item]) -> None:
         if not self.waiting:
             self._turn = None
@@ -87,7 +96,7 @@ class Dispatcher:
             self._passed_over_s = None
         elif self._passed_over_s is None:
             self._passed_over_s = now_s
-        elif now_s - self._passed_over_s > _RETRIES_S:
+        elif now_s - self._passed_over_s > RETRIES_S:
             return None
         self.leases.remove(lease)
         return lease

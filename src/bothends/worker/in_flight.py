@@ -31,6 +31,7 @@ from bothends.message import Record, RecordPosition
 from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import EffectKey, OrderingKey
+from bothends.worker.bands import BandedDispatcher
 from bothends.worker.counts import OutcomeCounts
 from bothends.worker.demand import Demand
 from bothends.worker.dispatcher import Dispatcher
@@ -86,7 +87,8 @@ class InFlight:
     """With ``acknowledged_first`` (``at_most_once``) records are acknowledged before they run. No other member gets them
     then, so they stay with this worker even if their partition is taken away. With ``goes_back`` the positions are in the
     handlers' database, and go back with it. With ``soon_s`` the records come from queues, and only those are fetched that will
-    run in about that time. Times are seconds of one monotonic clock."""
+    run in about that time. With ``bands`` these are all topics, and the records of an earlier one go first. Times are seconds
+    of one monotonic clock."""
 
     def __init__(
         self,
@@ -97,6 +99,7 @@ class InFlight:
         coroutines: bool = False,
         goes_back: bool = False,
         soon_s: float | None = None,
+        bands: Sequence[str] = (),
     ) -> None:
         self.phase = Phase.RUNNING
         self.news = False
@@ -107,12 +110,15 @@ class InFlight:
         self._acknowledged_first, self._goes_back = acknowledged_first, goes_back
         self._server: str | None = None
         self._must_go_back = False
-        self._dispatcher = Dispatcher()
+        self._bands = BandedDispatcher(bands, threads) if bands else None
+        self._dispatcher = Dispatcher() if self._bands is None else self._bands
         self._width = Width(coroutines=coroutines)
         self._demand = None if soon_s is None else Demand(soon_s)
         self._behind = False
         """Whether records waited at the last ``stays_behind``, and no new ones have found the queue empty since."""
-        self._fetched = FetchedRecords(4 * max(batch_max * min(threads, _AHEAD_PLACES), threads), 2 * batch_max)
+        records_max = 4 * max(batch_max * min(threads, _AHEAD_PLACES), threads)
+        # A thread that finds no urgent record takes another. So each partition must be able to keep all threads busy.
+        self._fetched = FetchedRecords(records_max, records_max if bands else 2 * batch_max)
         self._threads = [_Thread() for _ in range(threads)]
         self._vacant = list(range(threads))
         """A heap of the places without work."""
@@ -236,6 +242,8 @@ class InFlight:
         most = self._fetched.poll_max()
         if self._demand is None:
             return most
+        if self._bands is not None:
+            return min(most, sum(self.room_by_band(now_s, for_one_thread=for_one_thread).values()))
         ahead, waiting, idle = self._demand.ahead(now_s), self._dispatcher.waiting, self._idle()
         if self._dispatcher.leases:  # threads go from retry to retry, and give a turn only to records that wait here
             idle += sum(work.lease is not None for work in self.unsettled())
@@ -243,6 +251,19 @@ class InFlight:
             most = min(most, max(1, ahead // len(self._threads)))
         wanted = idle + ahead - waiting if waiting <= ahead // 2 else 0  # fewer and fuller requests, which are billed
         return min(most, wanted if wanted >= idle else idle - self._dispatcher.ready_keys(idle))
+
+    def room_by_band(self, now_s: float, *, for_one_thread: bool = False) -> dict[str, int]:
+        """Divides ``room`` among the queues of bands; is empty for other topics. Lower bands take no room from higher ones.
+        One record of each is taken ahead: a queue answers too late for a thread that has just become free."""
+        if self._bands is None or self._demand is None:
+            return {}
+        ahead, idle, waiting, rooms = self._demand.ahead(now_s), self._idle(), 0, {}
+        most = max(1, ahead // len(self._threads)) if for_one_thread else idle + ahead
+        for band, (topic, own) in enumerate(zip(self._bands.topics, self._bands.waiting_by_band(), strict=True)):
+            waiting += own
+            wanted = idle + ahead - waiting if waiting <= ahead // 2 else 0
+            rooms[topic] = max(min(most, max(wanted, idle - self._bands.ready_keys(idle, band + 1))), 0 if own else 1)
+        return rooms
 
     def took_from_queue(self, age_s: float) -> None:
         if self._demand is not None:
@@ -455,6 +476,8 @@ class InFlight:
         if self._demand is not None and work.lease is None:
             self._demand.ran(len(done), thread.began_s, now_s)
         self._width.ran(len(work.items), thread.began_s, now_s, cpu_s)
+        if self._bands is not None:
+            self._bands.ran(work, thread.began_s, now_s)
         self._dispatcher.release(work, done)
         self.news = self.news or (self._demand is not None and not self._dispatcher.waiting)  # there is room again
         self._settled += done

@@ -153,7 +153,9 @@ class ManifestReader:
             self.close()
 
     def _keeps_up(self, level: bool) -> bool:
-        """Another worker's slow handler keeps back messages that this one never sees."""
+        """Another worker's slow handler keeps back messages that this one never sees. With bands of priority, new events
+        that are there say nothing of older ones."""
+        level = level and not self._consumer.reads_bands
         before, self._idle_turns = self._idle_turns, self._worker.idle_turns
         if (before == self._idle_turns and not level) or outages.lasting([self.name, self.group], 0.0):
             return False

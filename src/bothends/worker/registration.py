@@ -34,6 +34,7 @@ from bothends.stores.verifying import has_open
 from bothends.telemetry import logs
 from bothends.worker.beginnings import Beginnings, former_types
 from bothends.worker.carrying_over import CarryOver
+from bothends.worker.maintenance import process_name
 from bothends.worker.moved_handlers import check_moves, handler_names
 from bothends.worker.renaming import row_of
 from bothends.worker.troubles import note_start
@@ -140,6 +141,8 @@ def register(
         if consumer.topics:
             run(beginnings.note(row.id), connection)
             run(inbox.saw(row.id, "handler", handler_names(consumer)), connection)
+        if consumer.reads_bands:
+            run(inbox.saw(row.id, "bands", [process_name()]), connection)
         # A release that knew no manifests may have run it without an inbox.
         if cannot_verify(consumer) or (row.processed and not run(_has_inbox_rows(store, row.id), connection)):
             run(note_no_inbox(store.admin, row.id, consumer.topics), connection)

@@ -29,6 +29,8 @@ _STEADY_S = 5.0
 record does not get that far."""
 _MOVED_S = 86_400.0
 """Seconds for which a new address of the database is a warning."""
+_BANDS_S, _BANDS_RENEW_S = 14 * 86_400.0, 3600.0
+"""Seconds for which earlier releases warn of bands that were in use, and between two such notes."""
 
 
 def note_start(store: Store, consumer: int, name: str, database: DatabaseId, *, succeeds: bool = False) -> Steps[None]:
@@ -69,6 +71,7 @@ class TroubleReport:
         """Set by the poll thread, before it reports any progress."""
         self._old: Trouble | None = None
         """Set and cleared by the poll thread."""
+        self._has_used_bands, self._bands_at = False, -math.inf
         self._failing: tuple[float, float, Exception] | None = None
         """When a duty has failed first and last, and why."""
 
@@ -82,6 +85,10 @@ class TroubleReport:
         poll thread calls it."""
         age_s = time.time() - record.timestamp_ms / 1000 if record.timestamp_ms > 0 else None
         self._old = troubles.backlog_old(queue.name, age_s, queue.keep_s)
+
+    def took_by_priority(self) -> None:
+        """Notes that a record has come from the high or the low band. The poll thread calls it."""
+        self._has_used_bands = True
 
     def idle(self) -> None:
         """Notes that there was nothing to do. The poll thread calls it."""
@@ -115,9 +122,22 @@ class TroubleReport:
             self._written = trouble  # first, since a write without an answer may have landed
             yield from troubles.note(self._texts, self._shared.group, self._reporter, trouble)
             self._renew_at = now + _RENEW_S
+        yield from self._note_bands()
 
     def end(self) -> Steps[None]:
         yield from self._clear(stops=self._first_moved_at < math.inf)
+        yield from self._note_bands()
+
+    def _note_bands(self) -> Steps[None]:
+        if self._has_used_bands and time.monotonic() >= self._bands_at + _BANDS_RENEW_S:
+            high, _, low = self._shared.config.consumer.bands
+            warning = Trouble(
+                warnings.FOR_EARLIER_RELEASES,
+                f"calls with a priority may wait in {high} and {low}, which only workers of a later release read",
+                "after a rollback, run a worker of that release until its `bothends status` shows no lag",
+            )
+            yield from warnings.note(self._texts, self._shared.group, warning, _BANDS_S)
+            self._has_used_bands, self._bands_at = False, time.monotonic()
 
     def _clear(self, *, stops: bool) -> Steps[None]:
         if self._written is not None:

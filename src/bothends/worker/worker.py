@@ -21,7 +21,7 @@ from functools import partial
 from typing import TypeVar
 
 from bothends.admin.consumers import as_carried
-from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, queues_for
+from bothends.brokers.contract import Broker, Partition, StartAt, SubscribesByTopic, Subscription, queues_for
 from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.queue.subscription import QueueSubscription
@@ -152,6 +152,7 @@ class Worker:
                 coroutines=consumer.is_async,
                 goes_back=keeps_positions and not consumer.at_most_once,
                 soon_s=max(SOON_S, transaction_s) if reads_queues else None,
+                bands=consumer.bands if consumer.reads_bands else (),
             )
         )
         self._registration: Registration  # set in ``_start``, like the next three
@@ -330,7 +331,10 @@ class Worker:
                 revoked=self._revoked,
             )
         else:
-            self._subscription = self.broker.subscribe(
+            subscribe: Callable[..., Subscription] = self.broker.subscribe
+            if consumer.reads_bands and isinstance(self.broker, SubscribesByTopic):
+                subscribe = partial(self.broker.subscribe_by_topic, usual=consumer.bands[1])
+            self._subscription = subscribe(
                 group,
                 consumer.topics,
                 start=self._start_at,
@@ -363,6 +367,7 @@ class Worker:
         for_one_thread = isinstance(subscription, QueueSubscription) and subscription.must_spare_keys()
         with self.monitor as in_flight:
             room = in_flight.room(now_s := time.monotonic(), for_one_thread=for_one_thread)
+            limits = in_flight.room_by_band(now_s, for_one_thread=for_one_thread)
             quiet_s = now_s - max(self._moved_at, in_flight.handed_out_s) if len(in_flight) else math.inf
             wait_s = min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s), _IDLE_POLL_S)
             if in_flight.computes_for_s() > _BACKLOG_S:
@@ -374,6 +379,8 @@ class Worker:
             return
         if not room and self.monitor.wait_for(lambda one: one.room(time.monotonic(), for_one_thread=for_one_thread), wait_s):
             return  # to acknowledge first: a queue keeps a key's next message back until then
+        if limits and isinstance(subscription, QueueSubscription):
+            subscription.limit(limits)
         try:
             records = subscription.poll(room, wait_s if waits else 0.0)
         except PublishError as error:
@@ -419,6 +426,8 @@ class Worker:
     def _take_in(self, records: list[Record]) -> None:
         if (carried := self._registration.carried) is not None:
             records = list(map(carried.as_then, records))
+        if self.consumer.reads_bands and any(one.origin.topic != self.consumer.bands[1] for one in records):
+            self._maintenance.troubles.took_by_priority()
         keys = list(map(self._key_of, records))  # not under the lock, since a format's key is user code
         with self.monitor as in_flight:
             in_flight.take_in(records, keys)

@@ -24,6 +24,7 @@ from confluent_kafka.cimpl import NewTopic
 from bothends.brokers.contract import DatabaseId, Features, Lag, Partition, StartAt, TopicState
 from bothends.brokers.kafka import event_hubs
 from bothends.brokers.kafka.batch_size import BatchSize
+from bothends.brokers.kafka.by_topic import SubscriptionByTopic
 from bothends.brokers.kafka.client import (
     CONSUMER,
     LOG,
@@ -144,6 +145,9 @@ class KafkaBroker:
         return KafkaSubscription(
             self.url, logged_in(self._settings), group, topics, topics_now=TopicIds(self._ask_topic_ids), **options
         )
+
+    def subscribe_by_topic(self, group: str, topics: Sequence[str], usual: str, **options: Any) -> SubscriptionByTopic:
+        return SubscriptionByTopic(lambda one: self.subscribe(group, one, **options), topics, usual)
 
     def ping(self, timeout_s: float) -> None:
         self._cluster_id(timeout_s)

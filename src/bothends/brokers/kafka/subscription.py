@@ -579,21 +579,27 @@ class KafkaSubscription(OffsetSubscription):
             if topic in self._topics.known
         }
 
-    def close(self) -> None:
+    def close(self, *others: KafkaSubscription) -> None:
+        """Also closes ``others`` of the same group. All commit before any leaves: a group that rebalances refuses that."""
         if self._closed:
             return
         deadline = time.monotonic() + _CLOSE_S
-        partitions = list(self._offsets)
+        held = {member: list(member._offsets) for member in (self, *others)}
         try:
-            if partitions:
-                self._revoked(partitions, False)
+            for member, partitions in held.items():
+                if partitions:
+                    member._revoked(partitions, False)
         finally:
-            self._closed = True
+            for member in held:
+                member._closed = True
             # In a thread, since the broker may be away. Then the group drops the member when its session times out.
-            leaving = threading.Thread(target=self._leave, args=(partitions,), name="bothends-kafka-leave", daemon=True)
+            leaving = threading.Thread(target=self._leave, args=(held,), name="bothends-kafka-leave", daemon=True)
             leaving.start()
             leaving.join(max(0.1, deadline - time.monotonic()))
 
-    def _leave(self, partitions: list[Partition]) -> None:
-        self._commit_last(partitions)
-        self._client.close()
+    @staticmethod
+    def _leave(held: dict[KafkaSubscription, list[Partition]]) -> None:
+        for member, partitions in held.items():
+            member._commit_last(partitions)
+        for member in held:
+            member._client.close()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import groupby
 from operator import itemgetter
 from typing import Protocol
@@ -67,6 +67,7 @@ class QueueSubscription:
         """In the order in which they are read next."""
         self._states: dict[str, QueueState] = {}
         self._paused: set[Partition] = set()
+        self._limits: Mapping[str, int] = {}
         self._tries: dict[Partition, tuple[float, float]] = {}
         """For queues that could not be opened: when to try again, and the pause before that."""
         self._refusals: dict[Partition, PublishError] = {}
@@ -147,15 +148,18 @@ class QueueSubscription:
 
     def _take(self, max_records: int) -> list[Record]:
         records: list[Record] = []
-        again = False
+        again, left = False, dict(self._limits)
         for partition, reader in list(self._readers.items()):
             paused = partition in self._paused or (self._stopping and not isinstance(reader, Stoppable))
+            most = min(max_records - len(records), left.get(partition.topic, max_records))
             try:
-                found = reader.take(0 if paused else max_records - len(records))
+                found = reader.take(0 if paused else most)
             except QueueLost as lost:
                 self._lose(partition, lost)
                 continue
             if found:
+                if partition.topic in left:
+                    left[partition.topic] -= len(found)
                 self._readers[partition] = self._readers.pop(partition)
                 again = again or any(one.again for one in found)
                 if self._states[partition.topic].ordered:
@@ -202,6 +206,10 @@ class QueueSubscription:
         """Returns whether to ask for no more at a time than one thread will soon run: a queue may answer with messages of one
         key, and allows few deliveries."""
         return any(state.ordered and has_low_limit(state) for state in self._states.values())
+
+    def limit(self, limits: Mapping[str, int]) -> None:
+        """Later polls return at most so many messages of each of these topics."""
+        self._limits = limits
 
     def stop_taking(self) -> None:
         """Later polls return only messages that were asked for before."""

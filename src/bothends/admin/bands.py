@@ -1,0 +1,65 @@
+"""Finds calls in a band of priority that no worker reads: after the bands were switched off, or workers were rolled back."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from bothends.admin.audit import consumer_row
+from bothends.admin.records import has_unread
+from bothends.admin.text import amount
+from bothends.brokers.contract import Broker, queues_for
+from bothends.errors import PublishError
+from bothends.service import Consumer
+from bothends.stores.consumers import band_readers_are_gone
+from bothends.stores.contract import AdminSteps
+from bothends.stores.steps import Steps
+from bothends.stores.troubles import Trouble
+
+__all__ = ["left_in", "unread"]
+
+
+def unread(admin: AdminSteps, consumer: Mapping[str, Any], declared: Consumer) -> Steps[list[str]]:
+    """Returns the consumer's bands that its workers do not read. ``consumer`` has its numbers."""
+    high, _, low = declared.bands
+    if consumer["worker_seen_age_s"] is None:
+        return [] if declared.reads_bands else [high, low]
+    row = yield from consumer_row(admin, consumer["consumer"])
+    return [high, low] if high not in row.topics or (yield from band_readers_are_gone(admin, row.id)) else []
+
+
+def left_in(broker: Broker, group: str, topics: list[str]) -> list[Trouble]:
+    """Raises PublishError if the broker does not answer."""
+    found = [what for topic in topics if _exists(broker, topic) and (what := _left(broker, group, topic))]
+    if not found:
+        return []
+    return [
+        Trouble(
+            "band_unread",
+            f"its workers read no bands of priority, but {', and '.join(found)}",
+            "set 'priorities': True in the OPTIONS of TASKS, run `bothends topics create`, and restart the workers, with a "
+            "release that has that option. To do without, remove the priorities first, and the topics once they are empty",
+        )
+    ]
+
+
+def _exists(broker: Broker, topic: str) -> bool:
+    """False without the right to ask, which applications without priorities do not need."""
+    try:
+        return broker.topic(topic).state in ("ok", "no_leader")
+    except PublishError as error:
+        if error.reason != "denied":
+            raise
+        return False
+
+
+def _left(broker: Broker, group: str, topic: str) -> str | None:
+    if (queues := queues_for(broker, topic)) is None:
+        waiting: int | None = sum(lag.unread for lag in broker.lag(group, [topic]) if has_unread(broker, lag, lag.high))
+    elif (state := queues.state(group, topic)) is None:
+        return f"topic {topic} exists without a queue, so calls that were sent there are lost"
+    else:
+        waiting = state.waiting
+    if waiting is None:
+        return f"calls may wait in topic {topic}"
+    return f"{amount(waiting, 'call waits', 'calls wait')} in topic {topic}" if waiting else None
