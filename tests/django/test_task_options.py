@@ -134,7 +134,7 @@ def test_a_transaction_that_is_left_open_fails_the_run_and_async_tasks_need_none
         options,
         "free_open.enqueue(), free_begins.enqueue(), awaits.enqueue('async'), audit.enqueue(), exits.enqueue()",
     )
-    project.until(lambda: len(dead(project)) == 5 and len(finished(project)) == 6)
+    project.until(lambda: len(finished(project)) == 6)
     assert effects(project) == ["async", "child of async"]
     assert sorted(finished(project)) == [
         "audit FAILED EffectNotAllowed",
@@ -144,6 +144,7 @@ def test_a_transaction_that_is_left_open_fails_the_run_and_async_tasks_need_none
         "free_open FAILED TransactionManagementError",
         "note SUCCESSFUL None",
     ]
+    project.until(lambda: len(dead(project)) == 5)
     assert sum('give the task "atomic": False' in error for _, error in dead(project)) == 1
 
 

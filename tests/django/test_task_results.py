@@ -214,7 +214,8 @@ def test_a_call_that_was_joined_waits_for_the_transaction_that_joined_it(on_post
     project.start("joins")
     project.until((project.folder / "began").exists)
     project.start("bothends", "run")
-    blocked = "select 1 from pg_stat_activity where datname = current_database() and wait_event = 'transactionid'"
+    blocked = """select 1 from pg_stat_activity
+        where datname = current_database() and wait_event = 'transactionid' and application_name = 'bothends handlers'"""
     project.until(lambda: project.sql(blocked) or effects(project))
     (project.folder / "go on").touch()
     settled(project, 1)
