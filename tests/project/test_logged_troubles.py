@@ -74,6 +74,7 @@ PASSING = {
     "redrive_interrupted",
     "redrive_refused",
     "relay_fenced",
+    "replacement_waits",
     "reply_undeliverable",
     "request_expired",
     "retry_topic_missing",
@@ -84,6 +85,7 @@ PASSING = {
 }
 """Warnings about one moment, after which the work goes on."""
 WARNINGS = {
+    "deadlocks",
     "group_used_from_another_address",
     "handlers_wait_for_connections",
     "manifest_unreadable",
@@ -92,8 +94,9 @@ WARNINGS = {
     "workers_not_watched",
 }
 """Lasting warnings that keep no message waiting. ``health`` shows each under its own name, and stays green."""
-ONLY_LOGGED = {"order_not_promised", "protobuf_unchecked"}
-"""Tell once of a check that was left out for a type of message, or of a setting that ``doctor`` reports."""
+ONLY_LOGGED = {"memory_limit_too_low", "never_replaced", "order_not_promised", "protobuf_unchecked"}
+"""Tell once of a check that was left out for a type of message, or of a setting that ``doctor`` reports or that is
+not applied as given."""
 
 
 def _nodes(places: tuple[str, ...]) -> list[ast.AST]:

@@ -34,8 +34,8 @@ _BASE64 = re.compile(r"base64:((?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}[A-Za-z0-
 """The form in which commands and pages show a header that is no printable text."""
 _MARK = "[redacted"
 _TASK_FIELDS = {"task", "args", "kwargs"}
-"""The fields of a call of one of Django's tasks. It may also have ``arg_names``, the parameters that take ``args``;
-the last takes all further ones."""
+"""Each call of one of Django's tasks has these fields. Among others it may have ``arg_names``, the parameters that take
+``args``; the last takes all further ones."""
 
 
 class _Value(NamedTuple):
@@ -244,7 +244,7 @@ def _values(body: bytes, *, any_size: bool = False) -> list[_Value] | None:
 
 def _arg_names(parsed: object) -> list[str] | None:
     """Returns the names of a task's positional arguments, as far as its call has them. None for any other body."""
-    if not isinstance(parsed, dict) or parsed.keys() - {"arg_names"} != _TASK_FIELDS or not isinstance(parsed["args"], list):
+    if not isinstance(parsed, dict) or not parsed.keys() >= _TASK_FIELDS or not isinstance(parsed["args"], list):
         return None
     names = parsed.get("arg_names")
     return names if isinstance(names, list) and all(isinstance(one, str) for one in names) else []

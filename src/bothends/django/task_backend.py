@@ -12,7 +12,7 @@ from django.conf import settings
 from django.utils import timezone
 
 from bothends.contexts import Context
-from bothends.django import task_modules, task_results
+from bothends.django import task_logging, task_modules, task_results
 from bothends.django.boxes import outbox
 from bothends.django.conf import configured, project_service
 from bothends.django.task_calls import SentCall, TaskCall, arg_names, extras_of, plain
@@ -143,7 +143,8 @@ class Backend(BaseTaskBackend):
 
     def _refine(self, consumer: Consumer) -> None:
         """Gives each call a handler with the options of its task."""
-        [(type_, common)] = consumer.handlers.items()
+        [(type_, declared)] = consumer.handlers.items()
+        common = replace(declared, on_dead=task_logging.given_up)
 
         @cache
         def handler(options: TaskOptions, is_async: bool) -> Handler:

@@ -18,7 +18,7 @@ from django.utils import timezone
 
 from bothends.contexts import RUNNING
 from bothends.core.consuming import class_path
-from bothends.django import task_modules
+from bothends.django import task_logging, task_modules
 from bothends.django.conf import configured
 from bothends.django.orm import ORM, after_transaction, refuse_broken
 from bothends.django.task_calls import Extras, TaskCall
@@ -133,7 +133,8 @@ class TaskRun:
         transaction.on_commit(lambda: self._finished(done), using=self._alias)
 
     def _finished(self, result: TaskResult[Any]) -> None:
-        signals.task_finished.send_robust(self._sender, task_result=result)
+        with task_logging.signalling():
+            signals.task_finished.send_robust(self._sender, task_result=result)
 
     def _store(self, progress: tasks.Progress | None) -> None:
         """The result commits with the inbox row."""

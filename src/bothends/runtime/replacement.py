@@ -123,7 +123,7 @@ class Replacement:
         self._limits = self._given.drawn(fresh_mb, random.SystemRandom().random())  # an application may seed ``random``
         self._look_at = 0.0 if self._limits.memory_mb < math.inf else math.inf
         if self._given.is_too_low(fresh_mb):
-            _log.error(
+            _log.warning(
                 "memory_limit_too_low",
                 replace_at_mb=self._given.memory_mb,
                 fresh_mb=round(fresh_mb + _START_MB),

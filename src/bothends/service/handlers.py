@@ -16,6 +16,8 @@ from bothends.message import Message
 
 if TYPE_CHECKING:
     from bothends.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context
+    from bothends.core.consuming import Failure
+    from bothends.stores import Store
 
     B = TypeVar("B", bound="BatchContext[Any] | AsyncBatchContext[Any]")
     C = TypeVar("C", bound="Context[Any] | AsyncContext[Any]")
@@ -44,6 +46,8 @@ class Handler:
     retry: Retry | None = None
     timeout_s: float | None = None
     """These two replace the consumer's, whose ``timeout_s`` must be the longest."""
+    on_dead: Callable[[Store, Message, Failure], None] | None = None
+    """A worker calls it when it has committed a dead letter of this handler. It must neither wait nor raise."""
 
     @property
     def name(self) -> str:

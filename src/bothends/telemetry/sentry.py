@@ -117,7 +117,7 @@ class _Hook(NamedTuple):
 
     def __call__(self, item: Any, hint: Any) -> Any:
         record = hint.get("log_record")
-        if record is not None and _is_ours(record.name) and getattr(record, "event", "") == "message_dead":
+        if record is not None and _tells_of_dead_letter(record):
             return None  # the dead letter has an event of its own
         if (item := item if self.own is None else self.own(item, hint)) is None:
             return None
@@ -140,6 +140,10 @@ def _keeping(own: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
         return span
 
     return keeping
+
+
+def _tells_of_dead_letter(record: Any) -> bool:
+    return hasattr(record, "_dead_letter") or (_is_ours(record.name) and getattr(record, "event", "") == "message_dead")
 
 
 def _is_ours(module: str | None) -> bool:

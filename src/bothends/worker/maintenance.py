@@ -308,6 +308,7 @@ class Maintenance:
 
     def _report_waits(self) -> None:
         self._change(self._waits.report())
+        self._change(self._shared.deadlocks.report(self._config.store.admin, self._shared.group))
 
     def _report_trouble(self) -> None:
         self._change(self.troubles.report())

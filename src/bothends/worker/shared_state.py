@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.worker.database_clock import DatabaseClock
+from bothends.worker.deadlocks import Deadlocks
 from bothends.worker.host_state import HostState
 from bothends.worker.isolation import Isolation
 from bothends.worker.monitor import Monitor
@@ -35,3 +36,4 @@ class SharedState:
     host: HostState
     wake: threading.Event
     """Set by any thread when messages were parked or partitions assigned. The chores thread waits for it."""
+    deadlocks: Deadlocks = field(default_factory=Deadlocks)

@@ -6,10 +6,12 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 
+from bothends.core.naming import task_of
 from bothends.core.states import Outcome
 from bothends.handling.running.run_context import report_dead
 from bothends.handling.running.tracing import trace_outcomes
 from bothends.handling.transactions.delivery import Delivery, log_fields
+from bothends.handling.transactions.discards import DEADLOCK
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.service import name_of
 from bothends.telemetry import logs, sentry, traces
@@ -47,6 +49,8 @@ def tell(
         if delivery.outcome in _FAILED and (failed := failed_of(group, delivery)) is not None:
             with logs.about(partial(log_fields, group, [delivery], failed.attempts)):
                 shared.observe(failed)
+            if delivery.outcome is Outcome.DEAD:
+                _tell_dead(shared, delivery)
     tell_discards(shared, transaction)
     slowest = transaction.slowest
     if slowest is not None and slowest[0] > _HOLDS_S and not shared.config.store.dialect.many_writers:
@@ -57,10 +61,18 @@ def tell_discards(shared: SharedState, transaction: HandlerTransaction) -> None:
     """Logs the runs that were thrown away since the last call, in one line for each transaction."""
     for deliveries, reason, is_routine in transaction.discards.take():
         fields = log_fields(shared.group, deliveries) | {"reason": reason, "effect": _DISCARDED}
+        if reason == DEADLOCK:
+            shared.deadlocks.lost(task_of(deliveries[0].message))
         if is_routine:
             _log.info("run_discarded", **fields)
         else:
             _log.warning("run_discarded", **fields)
+
+
+def _tell_dead(shared: SharedState, delivery: Delivery) -> None:
+    handler, message, failure = delivery.handler, delivery.message, delivery.failure
+    if handler is not None and handler.on_dead is not None and message is not None and failure is not None:
+        handler.on_dead(shared.config.store, message, failure)
 
 
 def _tell_slow(shared: SharedState, seconds: float, delivery: Delivery) -> None:

@@ -8,7 +8,9 @@ from typing import NamedTuple
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.delivery import Delivery
 
-__all__ = ["Discard", "Discards"]
+__all__ = ["DEADLOCK", "Discard", "Discards"]
+
+DEADLOCK = "its transaction has lost a deadlock"
 
 
 class Discard(NamedTuple):

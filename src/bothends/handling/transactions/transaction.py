@@ -36,7 +36,7 @@ from bothends.handling.transactions.commands import (
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.handling.transactions.discards import Discards
+from bothends.handling.transactions.discards import DEADLOCK, Discards
 from bothends.handling.transactions.replies import expire, expire_unless_begun
 from bothends.handling.transactions.sequences import out_of_turn
 from bothends.handling.transactions.suspects import CrashSuspect
@@ -56,7 +56,7 @@ from bothends.handling.transactions.verdict import (
 )
 from bothends.handling.transactions.writes import PendingWrites
 from bothends.stores.connection import CommitRefused, PipelineGivenUp
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import StoreFault, fault_of, sqlstate_of, within
 from bothends.stores.inbox_types import LAPSES_MAX, StartMarkerGone
 from bothends.telemetry import logs, sentry
 
@@ -449,7 +449,8 @@ class HandlerTransaction(ABC):
             self.discards.rolled_back("its pipeline has failed")
         except Contended as contended:
             yield Control.ROLLBACK
-            self.discards.rolled_back("its transaction has lost against another one")
+            is_deadlock = any(sqlstate_of(one) == "40P01" for one in within(contended.error))
+            self.discards.rolled_back(DEADLOCK if is_deadlock else "its transaction has lost against another one")
             yield from self._contention(part, contended)
         except Unattributed as unattributed:
             yield Control.ROLLBACK

@@ -1,0 +1,161 @@
+"""Decides which failures of tasks are errors on Django's logger of tasks, from which they reach ``ADMINS`` as mails.
+
+Django logs an error for each failed attempt. Here that line is a warning, and the error follows when a dead letter is
+committed. So a timeout and a crash make one too. All workers together log one for each cause in an hour.
+"""
+
+from __future__ import annotations
+
+import atexit
+import json
+import logging
+import queue
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from contextvars import ContextVar
+from typing import NamedTuple
+
+from django.db import connections
+
+from bothends.core.consuming import Failure
+from bothends.core.naming import message_name
+from bothends.django.task_interface import signals
+from bothends.errors import hint
+from bothends.message import Message
+from bothends.stores import Store, notices
+from bothends.stores.steps import run
+from bothends.telemetry import logs
+
+__all__ = ["signalling", "given_up"]
+
+_WITHIN_S, _CAUSES_MAX = 3600.0, 20
+_ASK_AGAIN_S = 60.0
+"""Seconds for which a process does not ask the database about a cause again."""
+_WAITING_MAX = 100
+_EXIT_S = 2.0
+_ADVICE = "`bothends dead list` shows all. For an hour, further dead letters of this cause are only in the workers' logs."
+_OF_AN_ATTEMPT = ContextVar("bothends_failed_attempt", default=False)
+_log = logs.get("django")
+
+
+@contextmanager
+def signalling() -> Iterator[None]:
+    """Surrounds the signal ``task_finished`` of this backend. The lines of other backends stay as they are."""
+    token = _OF_AN_ATTEMPT.set(True)
+    try:
+        yield
+    finally:
+        _OF_AN_ATTEMPT.reset(token)
+
+
+def _as_warning(record: logging.LogRecord) -> bool:
+    if record.levelno == logging.ERROR and _OF_AN_ATTEMPT.get() and record.funcName == "log_task_finished":
+        record.levelno, record.levelname = logging.WARNING, "WARNING"
+    return True
+
+
+signals.logger.addFilter(_as_warning)
+
+
+class _Death(NamedTuple):
+    store: Store
+    message: Message
+    failure: Failure
+
+
+class _Reporter:
+    """Logs on a thread of its own, since a mail server can keep its caller waiting for ever. Any thread may use it."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._asked_at: dict[str, float] = {}
+        self._waiting: queue.SimpleQueue[_Death] = queue.SimpleQueue()
+        self._thread: threading.Thread | None = None
+        """Runs while something waits."""
+
+    def add(self, death: _Death) -> None:
+        now, cause = time.monotonic(), death.failure.fingerprint
+        with self._lock:
+            self._asked_at = {one: at for one, at in self._asked_at.items() if now - at < _ASK_AGAIN_S}
+            if cause in self._asked_at or len(self._asked_at) >= _WAITING_MAX:
+                return
+            self._asked_at[cause] = now
+            if self._waiting.qsize() >= _WAITING_MAX:
+                _log.warning("admins_not_told", effect="a handler of Django's logger of tasks hangs", do="set EMAIL_TIMEOUT")
+                return
+            self._waiting.put(death)
+            if self._thread is None:
+                thread = threading.Thread(target=self._serve, name="bothends-dead-tasks", daemon=True)
+                try:
+                    thread.start()
+                except RuntimeError as error:  # the next dead letter tries again
+                    _log.warning("admins_not_told", error=error)
+                else:
+                    self._thread = thread
+
+    def finish(self) -> None:
+        if (thread := self._thread) is not None:
+            thread.join(_EXIT_S)
+
+    def _serve(self) -> None:
+        while True:
+            with self._lock:
+                if self._waiting.empty():
+                    self._thread = None
+                    return
+                death = self._waiting.get()
+            try:
+                with _closing_connections():
+                    if _is_first(death):
+                        _report(death)
+            except Exception as error:
+                _log.warning("admins_not_told", error=error)
+
+
+@contextmanager
+def _closing_connections() -> Iterator[None]:
+    """A mail backend may store its mails through the ORM."""
+    try:
+        yield
+    finally:
+        connections.close_all()
+
+
+def _is_first(death: _Death) -> bool:
+    store = death.store
+    try:
+        with closing(store.connect(name="bothends notices")) as connection:
+            return run(notices.claim(store.admin, death.failure.fingerprint, within_s=_WITHIN_S, most=_CAUSES_MAX), connection)
+    except Exception as error:  # better one mail a minute than none
+        _log.debug("notice_not_claimed", error=error)
+        return True
+
+
+def _report(death: _Death) -> None:
+    """Takes the texts of the dead letter, which are redacted. A mail's subject is the line, and its body adds the stack."""
+    failure, logger = death.failure, signals.logger
+    trace = next((one["traceback"] for one in json.loads(failure.history)[-1:] if "traceback" in one), failure.error)
+    record = logger.makeRecord(
+        logger.name,
+        logging.ERROR,
+        __file__,
+        0,
+        "Task id=%s path=%s is given up: %s",
+        (logs.one_line(death.message.id[:200]), logs.one_line(message_name(death.message)), logs.one_line(failure.reason)),
+        None,
+        extra={"_dead_letter": True},
+        sinfo=f"{trace}\n\n{hint(_ADVICE)}",
+    )
+    logger.handle(record)
+
+
+_reporter = _Reporter()
+atexit.register(_reporter.finish)
+
+
+def given_up(store: Store, message: Message, failure: Failure) -> None:
+    """Is the ``on_dead`` of a queue."""
+    if signals.logger.isEnabledFor(logging.ERROR):
+        _reporter.add(_Death(store, message, failure))
