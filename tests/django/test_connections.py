@@ -99,6 +99,8 @@ def test_three_queues_leave_room_for_another_client(tmp_path, limited_url, has_c
         ({}, {"BOTHENDS_CONNECTIONS": "9"}, ["may need 28 connections", "can be refused", "at most 4"]),
         ({}, {"BOTHENDS_CONNECTIONS": "4"}, []),
         ({"concurrency": 2}, {}, ["may need 22 connections", "can be refused"]),
+        ({"atomic": False}, {"BOTHENDS_CONNECTIONS": "4"}, ["12 for tasks without a transaction", "can be refused"]),
+        ({"atomic": False, "timeout_s": 600}, {}, ["(stop-timeout)", "without a transaction may take 600 s"]),
     ],
 )
 def test_doctor_counts_the_connections_of_callbacks(tmp_path, limited_url, options, setting, said):

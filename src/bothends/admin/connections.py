@@ -33,14 +33,17 @@ def risks(database: Database, consumers: Sequence[Consumer], setting: int | None
     processes = max(1, database.ask(_processes(database.store.admin)))
     each = 1 if all(consumer.service.orm is None for consumer in consumers) else WITH_DJANGO
     wanted = _at_once(consumers, budget(setting, math.inf))
-    need = processes * (wanted * each + OTHER_CONNECTIONS)
+    of_tasks = _of_tasks(consumers)
+    others = OTHER_CONNECTIONS + of_tasks
+    need = processes * (wanted * each + others)
     if need < limit.least:
         return
     whose = limit._fields[limit.index(limit.least)]
     gets = _at_once(consumers, budget(setting, limit.least, each))
-    leaves_room = processes == 1 and gets < wanted and gets * each + OTHER_CONNECTIONS <= limit.least
-    room = (math.ceil(limit.least / processes) - 1 - OTHER_CONNECTIONS) // each
+    leaves_room = processes == 1 and gets < wanted and gets * each + others <= limit.least
+    room = (math.ceil(limit.least / processes) - 1 - others) // each
     callbacks, lost = ("", "") if each == 1 else (", as many for on_commit callbacks,", ", and a refused callback is lost")
+    callbacks += f" {of_tasks} for tasks without a transaction," if of_tasks else ""
     yield Risk(
         "warning",
         "connections",
@@ -58,6 +61,15 @@ def _processes(admin: AdminSteps) -> Steps[int]:
         workers = yield from seen(admin, "worker", consumer.id)
         found.update(name for name, age_s in workers.items() if age_s <= WORKER_GONE_S)
     return len(found)
+
+
+def _of_tasks(consumers: Sequence[Consumer]) -> int:
+    """Returns the most connections that tasks without a transaction open at once. No budget limits those."""
+    return sum(
+        consumer.concurrency or THREADS
+        for consumer in consumers
+        if any(variant.effects for handler in consumer.handlers.values() for variant in handler.variants)
+    )
 
 
 def _at_once(consumers: Sequence[Consumer], limits: Budget) -> int:

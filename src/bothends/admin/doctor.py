@@ -24,6 +24,7 @@ from bothends.events import queue_of
 from bothends.jobs import JobRun
 from bothends.registry import Registry
 from bothends.service import Consumer, Service
+from bothends.service.handlers import TASK_TIMEOUT_S
 from bothends.stores import drift, schema
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import fault_of, sqlstate_of
@@ -302,6 +303,16 @@ def _of_stops(consumer: Consumer, stop_timeout_s: float) -> Iterator[Risk]:
     """A default says nothing about how long a handler takes."""
     default_s = signature(Service.consumer if consumer.schedule is None else Service.job).parameters["timeout_s"].default
     has_effects = any(handler.effects for handler in consumer.handlers.values())
+    tasks = [variant for handler in consumer.handlers.values() for variant in handler.variants]
+    longest_s = max((one.timeout_s or 0.0 for one in tasks if one.effects and one.timeout_s != TASK_TIMEOUT_S), default=0.0)
+    if longest_s > stop_timeout_s:
+        yield Risk(
+            "warning",
+            "stop-timeout",
+            f"a task without a transaction may take {longest_s:g} s, but gets {stop_timeout_s:g} s at a stop, so each "
+            "deployment can cut it off and begin it again",
+            f"set stop_timeout_s to {longest_s:g} and let your process manager wait 10 s longer, or lower timeout_s",
+        )
     if has_effects and consumer.timeout_s != default_s and consumer.timeout_s > stop_timeout_s:
         yield Risk(
             "warning",

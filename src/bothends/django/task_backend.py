@@ -153,7 +153,9 @@ class Backend(BaseTaskBackend):
         def refine(call: TaskCall, message: Message) -> Handler:
             return handler(self._options.of(call.task), extras_of(message).is_async)
 
-        consumer.handlers[type_] = replace(common, refine=refine)
+        consumer.handlers[type_] = replace(
+            common, refine=refine, variants=tuple(handler(one, False) for one in self._options.every())
+        )
 
 
 def _topic(queue: str) -> str:

@@ -11,6 +11,7 @@ from typing import Any
 from bothends.core.retry import Retry
 from bothends.django.task_interface import Task
 from bothends.errors import ConfigError
+from bothends.service.handlers import TASK_TIMEOUT_S
 
 __all__ = ["BackendOptions", "TaskOptions"]
 
@@ -39,7 +40,7 @@ class TaskOptions:
     """The options of one task."""
 
     atomic: bool = True
-    timeout_s: float = 300.0
+    timeout_s: float = TASK_TIMEOUT_S
     retry: Retry = Retry()
     ignore: tuple[type[Exception] | str, ...] = ()
     """Errors that are no failure. Settings cannot import a model, so a class may be given by its path."""

@@ -22,10 +22,12 @@ if TYPE_CHECKING:
     B = TypeVar("B", bound="BatchContext[Any] | AsyncBatchContext[Any]")
     C = TypeVar("C", bound="Context[Any] | AsyncContext[Any]")
 
-__all__ = ["BatchHandlerDecorator", "Handler", "HandlerDecorator", "gives_coroutines", "name_of"]
+__all__ = ["TASK_TIMEOUT_S", "BatchHandlerDecorator", "Handler", "HandlerDecorator", "gives_coroutines", "name_of"]
 
 E = TypeVar("E")
 R = TypeVar("R")
+TASK_TIMEOUT_S = 300.0
+"""The default ``timeout_s`` of Django's tasks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +44,9 @@ class Handler:
     pipeline: bool = False
     """Whether its writes may be sent after it has returned."""
     refine: Callable[[Any, Message], Handler] | None = None
-    """Returns the handler for one decoded event, which may differ in ``effects`` and in the next two. Raises Undecodable."""
+    """Returns the handler for one decoded event, which may differ in ``effects``, ``retry`` and ``timeout_s``. Raises Undecodable."""
+    variants: tuple[Handler, ...] = ()
+    """The results of ``refine`` that are known beforehand."""
     retry: Retry | None = None
     timeout_s: float | None = None
     """These two replace the consumer's, whose ``timeout_s`` must be the longest."""
