@@ -22,8 +22,10 @@ from bothends.admin import dead, redrive_jobs
 from bothends.admin.audit import Actor
 from bothends.app import of
 from bothends.brokers import open_broker
+from bothends.core.running import Call
 from bothends.stores import Store, kept
 from bothends.stores.rows import pack_headers
+from bothends.system.processes import this_process
 from bothends.web.access import Access, User
 from bothends.web.backend import Backend
 from bothends.web.dashboard import Dashboard
@@ -190,6 +192,17 @@ class Shop:
         )
         return number
 
+    def run(self, ids: str, call: Call | None = None, *, worker: str = this_process(), age_s: float = 30.0) -> None:
+        """Leaves the start marker of the messages in ``ids``, which commas separate. For SQLite: it opens no session."""
+        self.shelf.sql(
+            "insert into {s}.runs (consumer, worker, backend_pid, messages, call, opened) "
+            "select min(id), :worker, 0, :names, :call, {ago:age_s} from {s}.consumers",
+            worker=worker,
+            names=json.dumps([["orders", one] for one in ids.split(",")]),
+            call=call.encoded() if call else "",
+            age_s=age_s,
+        )
+
     def poison(self) -> None:
         """Writes an attack into each text that a page shows."""
         history = json.dumps([{"at": EVIL, "attempt": 1, "error": EVIL, "traceback": TRACEBACK.replace("reserve", EVIL)}])
@@ -215,6 +228,7 @@ class Shop:
                 history=history,
                 pages=json.dumps([[0, {EVIL: [EVIL]}]]).encode(),
             )
+        self.run(EVIL, Call(EVIL, EVIL, EVIL, EVIL.encode(), 2), worker=EVIL)
         self.values |= {"consumer": STOCK + EVIL, "key": EVIL, "q": EVIL, "event_ids": ["lost1", EVIL]}
 
     def client(self, token: str | None = OPERATOR) -> TestClient:

@@ -19,6 +19,7 @@ from bothends.admin.outlook import History
 from bothends.admin.text import parse
 from bothends.app import of
 from bothends.core.retention import Window
+from bothends.core.running import Call
 from bothends.errors import Blame, PublishError
 from bothends.ids import derived_id
 from bothends.stores.rows import pack_headers
@@ -68,6 +69,20 @@ def test_every_act_names_its_operator_and_a_second_press_changes_nothing(shop: S
     after = shop.tables()
     assert as_documented(route, shop.send(client, route))["job"] == first["job"]
     assert shop.tables() == after
+
+
+@one_store
+def test_what_runs_is_on_its_page_and_a_long_run_on_the_first(shop: Shop) -> None:
+    client, pages = shop.client(), ("/", f"/consumer?consumer={STOCK}")
+    assert "Nothing runs" in client.get("/running").text
+    assert not any("Running now" in client.get(page).text for page in pages)
+    shop.run("r1", Call("orders", "r1", "order.created", b"k7", 2), age_s=3_600.0)
+    shop.run("r2,r3", age_s=2.0)
+    for page in (*pages, "/running"):
+        assert re.search(r"(?s)order\.created.*k7.*name not known.*one of 2 messages", client.get(page).text)
+    route = next(one for one in VIEWS if one.path == "/api/running")
+    answer = as_documented(route, client.get(f"/api/running?consumer={STOCK}&limit=1"))
+    assert ([one["key"] for one in answer["runs"]], answer["count"]) == (["k7"], 2)
 
 
 def test_a_page_from_before_a_discard_does_not_redrive(shop: Shop) -> None:
@@ -219,7 +234,7 @@ def test_pages_of_an_application_that_has_never_run(new_shop: Shop) -> None:
 def test_a_database_that_is_away_never_looks_like_all_is_well(shop: Shop, monkeypatch: pytest.MonkeyPatch, nobody: str) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://me:hunter2@{nobody}/shop")
     client = shop.client()
-    for path in ("/", "/causes", "/keys", "/consumers", "/outbox", "/missing", "/audit", "/settings"):
+    for path in ("/", "/running", "/causes", "/keys", "/consumers", "/outbox", "/missing", "/audit", "/settings"):
         text = client.get(path).text
         assert "cannot be read" in text
         assert not re.search('All is well|class="empty"|hunter2', text)

@@ -11,6 +11,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 from starlette.responses import HTMLResponse
 from starlette.routing import compile_path
 
+from bothends.core.running import Call
 from bothends.web.access import SESSION_S
 from bothends.web.routes import ROUTES
 from tests.waiting import HANG_S
@@ -88,6 +89,8 @@ def look(page: Page) -> None:
 
 
 def test_every_page_is_readable(shop: Shop) -> None:
+    shop.run("r1", Call("orders", "r1", "order.created", b"k7", 2))
+    shop.run("r2,r3", worker="elsewhere/1:7:7")
     with browsing(shop, "/nowhere") as page:
         card = page.locator("section", has=page.get_by_role("heading", name=STOCK))
         for answer in ("ValueError: no", "First 2 h ago", "Owner team-stock", "Redrive 2…"):

@@ -8,12 +8,13 @@ import threading
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from bothends import Retry
+from bothends import Retry, event
 from bothends.admin.console import Console
 from bothends.admin.running import runs
 from bothends.app import observed
@@ -189,6 +190,17 @@ def test_the_call_of_a_batch_handler_is_one_run(desk: Desk, broker: Broker) -> N
     publish(broker, desk, ONE_KEY)
     with held(desk, broker, gate, **BATCHES):
         until(lambda: brief(desk) == [("second", "o", "order.placed", 1, 3)], said=lambda: seen(desk))
+
+
+def test_a_task_is_called_by_its_name(desk: Desk) -> None:
+    @event("django.task", topic=TOPIC)
+    @dataclass(frozen=True)
+    class Task: ...
+
+    found = []
+    desk.declare(lambda task, ctx: found.extend(desk.run(desk.store.running.begun([desk.config.number]))), event=Task)
+    desk.deliver(desk.record("t1", None, type="django.task", version=1, headers=[("ce_subject", b"shop.tasks.mail")]))
+    assert [one.call for one in found] == [Call("orders", "t1", "shop.tasks.mail", None, 1)]
 
 
 def test_a_retry_has_its_attempt(desk: Desk, broker: Broker) -> None:

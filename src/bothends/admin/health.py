@@ -400,16 +400,15 @@ def _stalled(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
         ]
     if since_s:
         waits = "messages wait" if status["lag"] is None else amount(status["lag"], "message waits", "messages wait")
-        return [
-            HealthFinding(
-                name,
-                f"a worker is alive and {waits}, but none was handled for {since_s:.0f} s",
-                "see in its log whether it reaches the broker, in the database whether it waits for a lock, and "
-                "in `bothends status` whether a crash suspect runs exclusively",
-                "stalled",
-                since_s,
-            )
-        ]
+        what = f"a worker is alive and {waits}, but none was handled for {since_s:.0f} s"
+        fix = (
+            "see in its log whether it reaches the broker, in the database whether it waits for a lock, and "
+            "in `bothends status` whether a crash suspect runs exclusively"
+        )
+        for run in status.get("long_runs", ())[:1]:
+            what += f"; a handler has been running for {run['age_s']:.0f} s"
+            fix = f"`bothends running --consumer {name}` shows its message; {fix}"
+        return [HealthFinding(name, what, fix, "stalled", since_s)]
     return []
 
 

@@ -50,7 +50,7 @@ def which(run: Run) -> str:
     """Says for people which message runs."""
     if run["message_id"] is None:
         return f"one of {amount(run['messages'], 'message')}"
-    return run["message_id"] + (f" and {run['messages'] - 1} more" if run["messages"] > 1 else "")
+    return str(run["message_id"]) + (f" and {run['messages'] - 1} more" if run["messages"] > 1 else "")
 
 
 def _read(console: Console, database: Database, own: dict[Recorded, Consumer | None]) -> tuple[list[Run], bool]:

@@ -13,7 +13,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
-from bothends.admin import bands, causes, failovers, missing, queues, troubles, warnings
+from bothends.admin import bands, causes, failovers, missing, queues, running, troubles, warnings
 from bothends.admin.audit import COUNT_MAX, SCAN_MAX, counted, named
 from bothends.admin.console import Console, Database, WrongTables
 from bothends.admin.consumers import last_pause
@@ -159,6 +159,7 @@ def _consumers_of(console: Console, service: Service, database: Database) -> lis
             read = database.ask(_ever_read(admin, row["group"])) if row["topics"] else others
             row["topics"] += [topic for topic in others if topic in read]
         _add_verification(row, database, declared, has_positions=console.has_positions(service))
+    running.add_to_status(console, database, dict(own), [row for row, _ in found])
     return [row for row, _ in found]
 
 

@@ -16,6 +16,7 @@ from bothends.admin.text import amount, size
 from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
+from bothends.cli.running import print_long_runs
 from bothends.config.resolving import app_name, shown, unknown_variables
 from bothends.deprecated import json_fields
 
@@ -30,8 +31,8 @@ def status(
     service: ServiceOption = None,
     json: Json = False,
 ) -> None:
-    """Show how many events wait and how old they are, how far consumers are behind, what is parked and dead, and when the
-    backlog will be done."""
+    """Show how many events wait and how old they are, how far consumers are behind, what runs for long, what is parked and
+    dead, and when the backlog will be done."""
     with console(app or app_option) as found:
         numbers, keeps = read(found, service), any(one.outbox_keep is not None for one in found.app.services)
     if json:
@@ -110,6 +111,7 @@ def status(
                 "  to handle them once they have a handler: "
                 f"bothends consumers reset {consumer['consumer']} --to earliest{app_options(app or app_option)}"
             )
+    print_long_runs(numbers["consumers"], app or app_option)
     _say_verified(numbers["consumers"], keeps=keeps)
     for group, records in numbers["abandoned"].items():
         say(

@@ -69,6 +69,26 @@ class Causes(TypedDict):
     away: list[str]
 
 
+class Run(TypedDict):
+    consumer: str
+    name: str | None
+    key: str | None
+    source: str | None
+    message_id: str | None
+    messages: int
+    one_of: list[str]
+    attempt: int | None
+    age_s: float
+    worker: str
+    worker_alive: bool | None
+
+
+class Running(TypedDict):
+    runs: list[Run]
+    count: int
+    away: list[str]
+
+
 class Consumer(TypedDict):
     consumer: str
     owner: str
@@ -76,6 +96,8 @@ class Consumer(TypedDict):
     worker_alive: bool
     lag: int | None
     processed_per_s: float
+    running: int
+    long_runs: list[Run]
     parked_keys: int
     held_keys: int
     dead: int

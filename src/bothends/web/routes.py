@@ -70,6 +70,7 @@ ROUTES = [
     *_view("/jobs/{service}/{id}", views.job, "job", answers.Job),
     *_act("/jobs/{service}/{id}/cancel", acts.cancel_job),
     *_view("/message", views.message, "message", answers.Message),
+    *_view("/running", views.running, "running", answers.Running),
     *_view("/keys", views.keys, "keys", answers.Keys),
     *_view("/key", views.key, "key", answers.Key),
     *_act("/key/retry", acts.retry_key),

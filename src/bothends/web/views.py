@@ -17,6 +17,7 @@ from bothends.admin.console import Database
 from bothends.admin.consumers import workers
 from bothends.admin.redrive import sorting
 from bothends.admin.redrive_preview import expired_requests, preview
+from bothends.admin.running import longest_first, runs
 from bothends.admin.text import parse
 from bothends.config.resolving import shown, unknown_variables
 from bothends.errors import ConfigError, hint
@@ -213,6 +214,13 @@ def message(visit: Visit, asked: inputs.Search) -> Data:
 def _stored(visit: Visit, row: Data, event_id: str) -> Data | None:
     database = visit.database(row["service"])
     return database.ask(trace.content(database.store.admin, event_id, row))
+
+
+def running(visit: Visit, asked: inputs.Listing) -> Data:
+    """The handlers, tasks and jobs that run now, the longest running first. `count` is their number without `limit`."""
+    places = [visit.consumer(asked.consumer)] if asked.consumer else [(one, None) for one in visit.databases()]
+    found = longest_first([run for database, name in places for run in runs(visit.console, database, name)])
+    return {"runs": found[: asked.limit], "count": len(found), "away": visit.away()}
 
 
 def keys(visit: Visit, asked: inputs.Listing) -> Data:

@@ -43,6 +43,12 @@ _MISSING = """
     select id, 'shop.events', 'shop', 'o', 'e', 1, 1, 1, 2, 2, 2 from bothends.consumers where name = 'shop.stock';
     insert into bothends.manifests (consumer, origin, number, since, count, missing, pages)
     select consumer, id, 1, 1, 1, true, '[[1, {"order.placed": ["lost"]}]]' from bothends.sources"""
+_RUNS = """
+    insert into bothends.sessions (name, beat, lease_s, worker, renewed) values ('story', 1, 3600, 'w', now());
+    insert into bothends.runs (consumer, worker, backend_pid, by_sessions, messages, call, opened)
+    select id, 'w', 0, true, messages, call, now() - interval '2 s' from bothends.consumers, (values
+        ('[["shop", "a"]]', '["shop", "a", "order.placed", "a", 1, 1, 0]'), ('[["shop", "b"], ["shop", "c"]]', '')
+    ) given (messages, call) where name = 'shop.stock'"""
 
 
 def told() -> Surface:
@@ -59,6 +65,8 @@ def told() -> Surface:
     if found.has("metrics --port"):
         found.note("alert", _alert())
     _reading(found, letters)
+    if found.has("running"):
+        _running(found)
     if found.has("missing list"):
         _losing(found)
     _repairing(found, letters)
@@ -289,6 +297,17 @@ def _browsing(found: Documents, cause: str, letter: int, job: int) -> None:
         ask("/api/consumer/pause", post={"consumer": "shop.stock"})  # every act answers with the same fields
     with _started("web", "--port", "0") as output:
         found.note("bothends web", _line(output))
+
+
+def _running(found: Documents) -> None:
+    """Leaves for a while the start markers of a message that runs alone, and of a batch."""
+    with psycopg.connect(os.environ["SHOP_DATABASE"], autocommit=True) as connection:
+        connection.execute(_RUNS)
+        found.command("running")
+        found.command("status", "with long runs")
+        with _dashboard(found) as ask:
+            ask("/api/running")
+        connection.execute("delete from bothends.runs; delete from bothends.sessions where name = 'story'")
 
 
 def _losing(found: Documents) -> None:

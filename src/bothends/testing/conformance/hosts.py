@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from bothends.core.running import Call
 from bothends.stores.common.hosts import News
 from bothends.stores.rows import EffectKey
 from bothends.testing.conformance.bench import LEASE_S, OTHER, Bench, Work, message
@@ -19,7 +20,7 @@ def _news(work: Work, consumer: int) -> News:
 
 
 class HostConformance(Bench):
-    """Tests of ``Store.hosts`` and ``Store.connection_limit``, whose defaults fit most databases."""
+    """Tests of ``Store.hosts``, ``Store.running`` and ``Store.connection_limit``, whose defaults fit most databases."""
 
     def test_a_look_tells_of_the_next_retry_that_is_not_held(self, work: Work, consumer: int) -> None:
         """Fails: an idle worker sleeps through a retry, or never rests while a key is held."""
@@ -30,6 +31,14 @@ class HostConformance(Bench):
         assert (held.has_parked, held.due_s) == (True, None)
         self.park(work, consumer, message("m2", queue=OTHER), delay_s=2 * LEASE_S)
         assert LEASE_S < (_news(work, consumer).due_s or 0.0) < 3 * LEASE_S
+
+    def test_a_start_marker_tells_of_its_call_while_it_is_open(self, work: Work, consumer: int) -> None:
+        """Fails: ``bothends running`` lacks names and keys, or shows what has ended."""
+        call = Call("orders", "m1", "order.placed", b"\x00\xff", 2)
+        marker = work.do(work.store.inbox.mark_start(consumer, "w1", '[["orders", "m1"]]', call=call.encoded()))
+        assert [(one.id, one.call) for one in work.do(work.store.running.begun([consumer]))] == [(marker, call)]
+        work.do(work.store.inbox.unmark_start([marker]))
+        assert work.do(work.store.running.begun([consumer])) == []
 
     def test_only_leases_that_are_still_the_same_are_renewed(
         self, work: Work, workers: Callable[[], Work], consumer: int
