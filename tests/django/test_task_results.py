@@ -251,3 +251,24 @@ def test_a_purge_keeps_results_for_their_time_and_calls_as_long_as_they_may_run(
     ]
     assert purged_after(380) == [None, None, "open", None, "open"]
     assert purged_after(20) == [None, None, "open", None, None]
+
+
+def test_a_discarded_call_runs_after_a_redrive_although_a_purge_has_ended_it(project):
+    prepare(project, "'retry': Retry(attempts=1)")
+    ids = enqueued(project, "flaky.enqueue(2), flaky.enqueue(3)")
+    worker = project.start("bothends", "run")
+    settled(project, 2)
+    worker.terminate()
+    worker.wait()
+    project.manage("bothends", "dead", "discard", "1", "2", "--reason", "no use", "--yes")
+    project.sql(f"update {project.table('tasks')} set check_at = due")
+    project.manage("bothends", "purge", "--yes")
+    project.manage("bothends", "dead", "redrive", "1", "2", "--reason", "of use after all", "--yes")
+    assert value(project, f"[backend.get_result({ids[0]!r}).status, backend.cancel({ids[1]!r})]") == ["READY", True]
+    (project.folder / "mended").touch()
+    project.start("bothends", "run")
+    settled(project, 2)
+    assert [one[:4] for one in shown(project, ids)] == [
+        ["SUCCESSFUL", 2, ["KeyError"], 1],
+        ["FAILED", 1, ["KeyError", "CancelledError"], None],
+    ]

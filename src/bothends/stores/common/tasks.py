@@ -134,14 +134,12 @@ def waiting_equal(store: Store, unique_key: bytes, *, after_s: float) -> Steps[C
 def cancel(store: Store, source: str, id: str, *, at: str) -> Steps[bool]:
     """Inside. Cancels a call that waits for a run, and returns whether it did. It waits for no lock."""
     admin = store.admin
-    found = yield admin.sql(
-        f"select {_COLUMNS} from {{s}}.tasks where {_ONE} and state = 'open' {{skip}}", id=id, source=source
-    )
+    found = yield admin.sql(f"select {_COLUMNS} from {{s}}.tasks where {_ONE} {{skip}}", id=id, source=source)
     if not found.rows:
         return False
     call = Call(*found.rows[0])
     markers, seen = yield from _look(store, call)  # a run that has passed ``begin`` has written its marker before
-    progress = seen or _stored(call)
+    progress = _truth(call, seen)
     if progress.status != "waiting" or any(marker.worker_lives is not False for marker in markers):
         return False
     yield admin.change(
@@ -155,8 +153,19 @@ def cancel(store: Store, source: str, id: str, *, at: str) -> Steps[bool]:
 
 def begin(admin: AdminSteps, source: str, id: str) -> Steps[bool]:
     """Alone or inside, before a run. Waits for transactions that cancel or join the call. Returns False if it must not run."""
-    found = yield admin.sql(f"update {{s}}.tasks set unique_key = null where {_ONE} returning state", id=id, source=source)
-    return not found.rows or found.rows[0][0] == "open"
+    found = yield admin.sql(
+        f"update {{s}}.tasks set unique_key = null where {_ONE} returning state, outcome", id=id, source=source
+    )
+    state, outcome = found.rows[0] if found.rows else ("open", None)
+    if _was_discarded(state, outcome):
+        yield admin.change(f"update {{s}}.tasks set state = 'open', outcome = null where {_ONE}", id=id, source=source)
+        return True
+    return state == "open"
+
+
+def _was_discarded(state: str, outcome: str | None) -> bool:
+    """Only a purge ends a call as failed. That is not final, since an operator can redrive a discarded dead letter."""
+    return state == "ended" and json.loads(outcome or "{}").get("status") == "failed"
 
 
 def end(admin: AdminSteps, source: str, id: str, progress: Progress | None) -> Steps[None]:
@@ -174,7 +183,7 @@ def read(store: Store, source: str, id: str) -> Steps[tuple[Call, Progress, list
     """Alone or inside. Returns a call, its progress, and its start markers if it waits, the newest first."""
     if (call := (yield from row(store.admin, source, id))) is None:
         return None
-    if call.state == "ended":
+    if call.state == "ended" and not _was_discarded(call.state, call.outcome):
         return call, _stored(call), []
     markers, seen = yield from _look(store, call)
     if seen is not None and seen.status == "succeeded":  # its result may have been committed since the first statement
@@ -185,6 +194,8 @@ def read(store: Store, source: str, id: str) -> Steps[tuple[Call, Progress, list
 
 def _truth(call: Call, seen: Progress | None) -> Progress:
     """A worker of an earlier release runs a call although it is cancelled."""
+    if seen is not None and _was_discarded(call.state, call.outcome) and (seen.status != "failed" or seen.failures):
+        return seen  # else its dead letter is purged
     if seen is None or call.state == "ended" or (call.state == "cancelled" and seen.status != "succeeded"):
         return _stored(call)
     return seen
