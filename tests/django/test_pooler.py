@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 
 from tests.django.project import Project, database_of
+from tests.django.task_projects import backend_with, effects, write_tasks
 from tests.suite.pgbouncer import SESSION_STATE, on_each_session
 
 pytestmark = pytest.mark.needs("postgresql", "pgbouncer")
@@ -94,3 +95,16 @@ def test_a_callback_that_relies_on_its_session_is_warned_of(tmp_path, pg_databas
         project.start("bothends", "run", BOTHENDS_PARTITIONS="1")
         project.until(lambda: project.sql("select name from shop_effect") == [("last",), ("last",)])
     assert project.log().count("changes a setting outside of atomic()") == is_pooled
+
+
+def test_so_is_a_task_without_a_transaction(tmp_path, pg_database, pooled):
+    with closing(Project(tmp_path, pg_database)) as project:
+        project.settings(f"DATABASES['default'] = {database_of(pooled(pg_database, size=SESSIONS))!r}")
+        project.settings(backend_with("{'atomic': False, 'results': True, 'unique': True}"))
+        project.write("shop/handlers.py", CALLBACKS)
+        write_tasks(project, "from shop import handlers\n@task\ndef both(): handlers.within_atomic(), handlers.bare()")
+        project.migrate()
+        project.python("from shop.tasks import both; both.enqueue()")
+        project.start("bothends", "run", BOTHENDS_PARTITIONS="1")
+        project.until(lambda: effects(project) == ["atomic", "bare"])
+    assert project.log().count("changes a setting outside of atomic()") == 1

@@ -8,6 +8,7 @@ from tests.django.task_projects import backend_with, dead, effects, write_tasks
 
 TASKS = """
 import asyncio, sys, time
+from contextlib import closing
 from pathlib import Path
 from django.db import connection, connections
 
@@ -28,6 +29,8 @@ def free_report(context):
     with connection.cursor() as cursor:
         cursor.execute("vacuum")
     Effect.objects.using("audit").create(name="audit")
+    with closing(connection.copy("not in the settings")) as another:
+        another.cursor().execute("select 1")
     wait_for("go on")
     if context.attempt == 1:
         raise ValueError("bad input")

@@ -18,9 +18,9 @@ __all__ = ["new_connections"]
 
 
 @contextmanager
-def new_connections(is_current: Callable[[], bool]) -> Iterator[None]:
+def new_connections(is_current: Callable[[], bool], watch: Callable[[str, object], None]) -> Iterator[None]:
     """Gives this thread new connections, which open at their first statement and are closed after the block. So the block
-    leaves nothing for the next run.
+    leaves nothing for the next run. ``watch`` gets the alias and the text of each statement.
 
     Once ``is_current`` returns False, statements and commits are refused, since another run may have begun. Raises
     TransactionManagementError if the block leaves a transaction open."""
@@ -34,9 +34,12 @@ def new_connections(is_current: Callable[[], bool]) -> Iterator[None]:
         admit()
         plain()
 
-    def judge(alias: str, _sql: object) -> None:
+    def judge(alias: str, sql: object) -> None:
         admit()
-        if not is_over and threading.get_ident() == thread and "commit" not in vars(own := connections[alias]):
+        if is_over or threading.get_ident() != thread or alias not in connections.settings:  # a copy may have any alias
+            return
+        watch(alias, sql)
+        if "commit" not in vars(own := connections[alias]):
             vars(own)["commit"] = partial(commit, own.commit)
 
     aside = _take_all()

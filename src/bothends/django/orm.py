@@ -73,8 +73,8 @@ def call_after_commit(consumer: str, callbacks: list[Callable[[], object]]) -> N
 def _warn_of_setting(pooled: str | None, alias: str, sql: object) -> None:
     if alias == pooled and not connections[alias].in_atomic_block and is_setting(sql):
         warn(
-            "an on_commit callback changes a setting outside of atomic(), behind a pooler: its next statement may run in "
-            "another session, with another tenant's settings; put the callback's queries into one atomic()"
+            "an on_commit callback or a task changes a setting outside of atomic(), behind a pooler: its next statement may "
+            "run in another session, with another tenant's settings; put its queries into one atomic()"
         )
 
 
@@ -214,7 +214,7 @@ class DjangoOrm(Orm):
             HANDLER.reset(handling)
 
     def _own_connections(self, scope: HandlerScope) -> AbstractContextManager[None]:
-        return new_connections(scope.runner.permit.may_commit)
+        return new_connections(scope.runner.permit.may_commit, partial(_warn_of_setting, self._alias if self._pooled else None))
 
     def _sparing_others(self) -> AbstractContextManager[None]:
         """Surrounds users' code, so that it leaves nothing on the connections that Django opens itself."""
