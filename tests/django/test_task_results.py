@@ -272,3 +272,31 @@ def test_a_discarded_call_runs_after_a_redrive_although_a_purge_has_ended_it(pro
         ["SUCCESSFUL", 2, ["KeyError"], 1],
         ["FAILED", 1, ["KeyError", "CancelledError"], None],
     ]
+
+
+def test_a_handler_with_effects_enqueues_also_before_it_has_a_transaction(project):
+    prepare(project, "'unique': True")
+    project.write(
+        "shop/handlers.py",
+        """
+        from bothends import Retry
+        from bothends.django import service
+        from shop.events import OrderPlaced
+        from shop.tasks import note
+
+        @service.consumer("calls", retry=Retry(attempts=1)).handle(OrderPlaced, effects=True)
+        def calls(placed, ctx):
+            note.enqueue(f"{placed.order} before")
+            if placed.order != "plain":
+                ctx.begin()
+                note.enqueue(f"{placed.order} after")
+            if placed.order == "failing":
+                raise KeyError""",
+    )
+    project.migrate()
+    project.python("with transaction.atomic(): outbox.add_many(map(OrderPlaced, ['plain', 'begun', 'failing']))")
+    project.start("bothends", "run")
+    project.until(lambda: len(effects(project)) + len(dead(project)) == 4 or len(dead(project)) > 1)
+    assert dead(project) == [("handler_error", "KeyError")]
+    ids = [id for (id,) in project.sql(f"select id from {project.table('tasks')}")]
+    assert sorted(one[3]["name"] for one in shown(project, ids)) == ["begun after", "begun before", "plain before"]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar, cast
 
 from django.conf import settings
 from django.db import connections, transaction
@@ -28,7 +28,17 @@ from bothends.stores.guard import Guard
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = ["HANDLER", "ORM", "DjangoOrm", "after_transaction", "call_after_commit", "orm_for", "refuse_broken"]
+__all__ = [
+    "HANDLER",
+    "ORM",
+    "DjangoOrm",
+    "after_transaction",
+    "call_after_commit",
+    "is_before_begin",
+    "orm_for",
+    "refuse_broken",
+    "within_transaction",
+]
 
 T = TypeVar("T")
 ORM: ContextVar[DjangoOrm] = ContextVar("bothends_django_orm")
@@ -36,6 +46,7 @@ ORM: ContextVar[DjangoOrm] = ContextVar("bothends_django_orm")
 HANDLER: ContextVar[object | None] = ContextVar("bothends_django_handler", default=None)
 """The ``ctx`` of the handler that has called this code."""
 _ALWAYS: ContextVar[list[Callable[[], object]]] = ContextVar("bothends_django_always")
+_POSTPONED: ContextVar[list[Callable[[], object]]] = ContextVar("bothends_django_postponed")
 _KEEPING = threading.Lock()
 """Is held by the one runner whose thread keeps a connection of Django's to the service's database between transactions."""
 _log = logs.get("django")
@@ -48,6 +59,27 @@ def orm_for(consumer: Consumer, alias: str) -> Orm:
 def after_transaction(callback: Callable[[], object]) -> None:
     """Is like ``on_commit`` in a handler, but also calls ``callback`` after a rollback."""
     _ALWAYS.get().append(callback)
+
+
+def is_before_begin() -> bool:
+    """Returns whether the caller is a handler with ``effects=True`` that has no transaction yet."""
+    return HANDLER.get() is not None and (run := RUNNING.get()) is not None and not run.begun
+
+
+def within_transaction(write: Callable[[], object]) -> None:
+    """Calls ``write`` now, or if ``is_before_begin``, when the handler has returned. It commits with the run."""
+    if is_before_begin():
+        _POSTPONED.get().append(write)
+    else:
+        write()
+
+
+def _write_postponed() -> None:
+    if writes := _POSTPONED.get():
+        if not (scope := cast("HandlerScope", RUNNING.get())).begun:
+            scope.begin()
+        for write in writes:
+            write()
 
 
 def refuse_broken(connection: Any) -> None:
@@ -176,6 +208,7 @@ class DjangoOrm(Orm):
             ORM.set(self)
             JUDGE.set(self._judge)
             _ALWAYS.set([])
+            _POSTPONED.set([])
             _set_script_prefix()
             if self._aging:
                 self._close_old()
@@ -189,6 +222,7 @@ class DjangoOrm(Orm):
                 try:
                     call()
                     refuse_broken(connection)
+                    _write_postponed()
                     on_commit = [callback for _, callback, _ in connection.run_on_commit]
                 finally:
                     forget_session(connection)

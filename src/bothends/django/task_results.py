@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from datetime import datetime, timedelta
-from functools import cache
+from functools import cache, partial
 from typing import Any, TypeVar
 
 from django.conf import settings
@@ -18,6 +18,7 @@ from django.utils import timezone
 from bothends.core.running import goes_on
 from bothends.django import task_modules
 from bothends.django.conf import configured, project_service
+from bothends.django.orm import is_before_begin, within_transaction
 from bothends.django.task_calls import SentCall
 from bothends.django.task_interface import Task, TaskError, TaskResult, TaskResultDoesNotExist, TaskResultStatus
 from bothends.stores import Store, open_store
@@ -85,6 +86,8 @@ def unique_key(topic: str, call: SentCall) -> bytes:
 
 def joined(task: Task[..., Any], key: bytes) -> TaskResult[Any] | None:
     """Returns the result of an equal call that waits, and now does so until the caller's transaction ends."""
+    if is_before_begin():  # nothing could keep that call waiting
+        return None
     found = _run(lambda store: tasks.waiting_equal(store, key, after_s=_after_s(task)))
     return None if found is None else _result(task, found, tasks.Progress())
 
@@ -101,7 +104,8 @@ def store(result: TaskResult[Any], call: SentCall, topic: str, *, key: bytes | N
         "enqueued_at": _text(result.enqueued_at),
     }
     row = tasks.Call(result.id, service.source, f"{service.name}.tasks.{task.queue_name}", topic, json.dumps(text))
-    _run(lambda store: tasks.add(store.admin, row, unique_key=key, after_s=_after_s(task), keep_s=keep.total_seconds()))
+    add = partial(tasks.add, call=row, unique_key=key, after_s=_after_s(task), keep_s=keep.total_seconds())
+    within_transaction(lambda: _run(lambda store: add(store.admin)))
 
 
 def read(alias: str, queues: set[str], id: object, timeout_of: Callable[[str], float]) -> TaskResult[Any]:
