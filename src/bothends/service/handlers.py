@@ -44,7 +44,7 @@ class Handler:
     pipeline: bool = False
     """Whether its writes may be sent after it has returned."""
     refine: Callable[[Any, Message], Handler] | None = None
-    """Returns the handler for one decoded event, which may differ in ``effects``, ``retry`` and ``timeout_s``. Raises Undecodable."""
+    """Returns the handler for one decoded event, with its own ``effects``, ``retry`` and ``timeout_s``. Raises Undecodable."""
     variants: tuple[Handler, ...] = ()
     """The results of ``refine`` that are known beforehand."""
     retry: Retry | None = None
