@@ -156,6 +156,7 @@ def begin(admin: AdminSteps, source: str, id: str) -> Steps[bool]:
     found = yield admin.sql(
         f"update {{s}}.tasks set unique_key = null where {_ONE} returning state, outcome", id=id, source=source
     )
+    state: str
     state, outcome = found.rows[0] if found.rows else ("open", None)
     if _was_discarded(state, outcome):
         yield admin.change(f"update {{s}}.tasks set state = 'open', outcome = null where {_ONE}", id=id, source=source)
