@@ -181,6 +181,25 @@ def test_threads_that_wait_only_for_each_other_give_way_to_one():
     assert share_alone(0.7, 0.6) > 0.99
 
 
+@pytest.mark.parametrize(("batch_max", "share", "threads"), [(1, 0.55, 4), (1, 0.9, 1), (100, 0.55, 1)])
+def test_a_transaction_for_each_message_gets_help_sooner(batch_max, share, threads):
+    flight = InFlight(4, batch_max)
+    for step in range(100):
+        flight._width.ran(3, step / 100, (step + 1) / 100, share / 100)
+    assert flight._width.alone == (threads == 1)
+
+
+def test_polls_may_wait_while_neither_records_nor_threads_are_lacking():
+    flight = flight_with("abcdefghijkl", threads=2)
+    first = flight.hand_out(0, 1, 0.0)
+    assert flight.occupied_for_s() == 0
+    flight.wait_for_connection(first, 0.0)
+    assert flight.occupied_for_s() > 1000
+    flight.got_connection(first, 0.0)
+    assert flight.hand_out(1, 1, 0.0)
+    assert flight.occupied_for_s() == pytest.approx(10 * SOON_S / 2)
+
+
 def test_handlers_that_wait_for_a_server_keep_all_threads_but_for_short_tries():
     assert 0 < share_alone(0.25, 0.6) < 0.06
 

@@ -112,7 +112,7 @@ class InFlight:
         self._must_go_back = False
         self._bands = BandedDispatcher(bands, threads) if bands else None
         self._dispatcher = Dispatcher() if self._bands is None else self._bands
-        self._width = Width(coroutines=coroutines)
+        self._width = Width(coroutines=coroutines, singly=batch_max == 1)
         self._demand = None if soon_s is None else Demand(soon_s)
         self._behind = False
         """Whether records waited at the last ``stays_behind``, and no new ones have found the queue empty since."""
@@ -285,6 +285,16 @@ class InFlight:
         if not self._width.alone or len(self._quick) < len(self._working):
             return 0.0
         return self._width.seconds_for(self._dispatcher.waiting)
+
+    def occupied_for_s(self) -> float:
+        """Returns for how long neither more records nor another thread will be of use: for ever while a thread waits for a
+        connection, and else until the most urgent records have run, if every place works. Queues need answers sooner."""
+        if self._demand is not None:
+            return 0.0
+        if any(work.waits_since_s is not None for work in self.unsettled()):
+            return math.inf
+        waiting = self._dispatcher.waiting if self._bands is None else next(filter(None, self._bands.waiting_by_band()), 0)
+        return 0.0 if self._vacant else self._width.seconds_for(waiting) / len(self._threads)
 
     def take_in(self, records: Sequence[Record], keys: Iterable[DispatchKey | None]) -> None:
         """Queues records. Those that have the same of ``keys`` run in order. Drops records of partitions that belong to other

@@ -14,6 +14,9 @@ SOON_S = 0.02
 _COMPUTING, _COMPUTING_ON_A_LOOP = 0.4, 0.6
 """Share of one core. A thread that uses less gets help. All threads that use more are tried against one. Coroutines get help
 sooner, since a change between them costs less."""
+_COMPUTING_SINGLY = 0.75
+"""The same where each message has a transaction of its own. Its thread waits for three more answers, one of them from the disk,
+and those are long enough for others to use."""
 _WINDOW_S, _WINDOW_MAX_S = 0.2, 6.4
 """Seconds between decisions. The time with all threads doubles whenever one alone has waited again."""
 _DIPS, _DIPS_IN_VAIN = 5, 32
@@ -28,10 +31,10 @@ _WEIGHT = 0.2
 class Width:
     """Learns from finished batches. Before the first, handlers are taken to be slow and to wait."""
 
-    def __init__(self, *, coroutines: bool = False) -> None:
+    def __init__(self, *, coroutines: bool = False, singly: bool = False) -> None:
         self.alone = False
         """Whether one thread should do all the work."""
-        self._computing = _COMPUTING_ON_A_LOOP if coroutines else _COMPUTING
+        self._computing = _COMPUTING_SINGLY if singly else _COMPUTING_ON_A_LOOP if coroutines else _COMPUTING
         self._message_s = SOON_S
         self._together_s = _WINDOW_S
         self._alone_per_s = 0.0

@@ -369,7 +369,7 @@ class Worker:
             room = in_flight.room(now_s := time.monotonic(), for_one_thread=for_one_thread)
             limits = in_flight.room_by_band(now_s, for_one_thread=for_one_thread)
             quiet_s = now_s - max(self._moved_at, in_flight.handed_out_s) if len(in_flight) else math.inf
-            wait_s = min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s), _IDLE_POLL_S)
+            wait_s = min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s, in_flight.occupied_for_s() / 2), _IDLE_POLL_S)
             if in_flight.computes_for_s() > _BACKLOG_S:
                 wait_s = max(wait_s, _BACKLOG_POLL_S)
             must_go_back = in_flight.must_go_back()
