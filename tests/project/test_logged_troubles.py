@@ -66,6 +66,7 @@ PASSING = {
     "handler_still_running",
     "job_runs_missed",
     "leases_not_renewed",
+    "long_run_not_noted",
     "member_name_taken",
     "not_drained",
     "pipeline_failed",

@@ -80,6 +80,7 @@ def test_what_runs_is_on_its_page_and_a_long_run_on_the_first(shop: Shop) -> Non
     shop.run("r2,r3", age_s=2.0)
     for page in (*pages, "/running"):
         assert re.search(r"(?s)order\.created.*k7.*name not known.*one of 2 messages", client.get(page).text)
+    assert "Runs now" in client.get("/message?q=r1").text
     route = next(one for one in VIEWS if one.path == "/api/running")
     answer = as_documented(route, client.get(f"/api/running?consumer={STOCK}&limit=1"))
     assert ([one["key"] for one in answer["runs"]], answer["count"]) == (["k7"], 2)

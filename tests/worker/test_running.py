@@ -124,7 +124,7 @@ def test_a_message_that_runs_alone_is_seen_without_a_statement_more(
     publish(broker, desk, [("slow", "o1"), ("behind", "o1")])
     with held(desk, broker, gate):
         [run] = seen(desk)
-        assert run | {"age_s": 0} == {
+        assert run | {"age_s": 0, "began_at": ""} == {
             "consumer": desk.consumer.name,
             "name": "order.placed",
             "key": "o1",
@@ -133,6 +133,7 @@ def test_a_message_that_runs_alone_is_seen_without_a_statement_more(
             "messages": 1,
             "one_of": [],
             "attempt": 1,
+            "began_at": "",
             "age_s": 0,
             "worker": this_process(),
             "worker_alive": True,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import datetime, timedelta
 from typing import Any
 
 from bothends.admin.console import Console, Database
@@ -13,7 +14,7 @@ from bothends.service import Consumer
 from bothends.stores.common.running import MARKERS_MAX, Begun
 from bothends.stores.consumers import Recorded, by_name
 
-__all__ = ["add_to_status", "longest_first", "runs", "which"]
+__all__ = ["add_to_status", "longest_first", "runs", "traced", "which"]
 
 Run = dict[str, Any]
 _LONGEST_SHOWN, _AMONG_MAX = 5, 100
@@ -40,6 +41,15 @@ def add_to_status(
         row["running"] = at_least(len(mine), is_cut)
         row["long_runs"] = [one for one in mine[:_LONGEST_SHOWN] if one["age_s"] >= LONG_S]
         row["capped"] = with_capped(row)["capped"]
+
+
+def traced(console: Console, database: Database, event_id: str) -> list[dict[str, Any]]:
+    """Returns the long runs of one event, as entries of its trace."""
+    return [
+        {"where": "running", "at": one["began_at"], **{name: one[name] for name in ("consumer", "source", "attempt", "worker")}}
+        for one in runs(console, database)
+        if one["message_id"] == event_id and one["age_s"] >= LONG_S and one["worker_alive"]
+    ]
 
 
 def longest_first(found: Sequence[Run]) -> list[Run]:
@@ -80,6 +90,7 @@ def _run(consumer: str, marker: Begun) -> Run:
     """A marker without a call tells only the ids of its messages."""
     call, names = marker.call, marker.names
     source, id = (call.source, call.id) if call else names[0] if len(names) == 1 else (None, None)
+    after_s = call.after_s if call else 0.0
     return {
         "consumer": consumer,
         "name": call and call.name,
@@ -89,7 +100,8 @@ def _run(consumer: str, marker: Begun) -> Run:
         "messages": call.messages if call else len(names),
         "one_of": [one for _, one in names[:_AMONG_MAX]] if id is None else [],
         "attempt": call and call.attempt,
-        "age_s": round(max(0.0, marker.age_s - (call.after_s if call else 0.0)), 1),
+        "began_at": f"{datetime.fromisoformat(marker.opened_at) + timedelta(seconds=after_s):%Y-%m-%dT%H:%M:%S.%fZ}",
+        "age_s": round(max(0.0, marker.age_s - after_s), 1),
         "worker": marker.worker,
         "worker_alive": marker.worker_lives,
     }

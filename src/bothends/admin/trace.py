@@ -16,6 +16,7 @@ from bothends.admin.audit import SCAN_MAX, consumer_row, listed, named
 from bothends.admin.console import Console, Database
 from bothends.admin.consumers import as_carried
 from bothends.admin.records import newest as newest_records
+from bothends.admin.running import traced
 from bothends.admin.text import shown
 from bothends.admin.topics import readable
 from bothends.codecs.cloudevents import from_record
@@ -176,11 +177,11 @@ def content(admin: AdminSteps, event_id: str, entry: dict[str, Any]) -> Steps[di
 
 
 def of_event(console: Console, service: str | None, event_id: str) -> list[dict[str, Any]]:
-    """Returns the history of ``event_id`` in all databases, as ``trace`` does."""
+    """Returns the history of ``event_id`` in all databases, as ``trace`` does, and its long runs."""
     return in_order(
         {"service": database.name, **row}
         for database in console.databases(service)
-        for row in database.ask(trace(database.store.admin, event_id))
+        for row in database.ask(trace(database.store.admin, event_id)) + traced(console, database, event_id)
     )
 
 

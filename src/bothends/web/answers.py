@@ -78,6 +78,7 @@ class Run(TypedDict):
     messages: int
     one_of: list[str]
     attempt: int | None
+    began_at: str
     age_s: float
     worker: str
     worker_alive: bool | None

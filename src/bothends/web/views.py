@@ -17,7 +17,7 @@ from bothends.admin.console import Database
 from bothends.admin.consumers import workers
 from bothends.admin.redrive import sorting
 from bothends.admin.redrive_preview import expired_requests, preview
-from bothends.admin.running import longest_first, runs
+from bothends.admin.running import longest_first, runs, traced
 from bothends.admin.text import parse
 from bothends.config.resolving import shown, unknown_variables
 from bothends.errors import ConfigError, hint
@@ -169,7 +169,7 @@ def _life(visit: Visit, event_id: str, notes: list[str]) -> list[Data]:
     found: list[Data] = []
     for database in visit.databases():
         try:
-            rows = database.ask(trace.trace(database.store.admin, event_id))
+            rows = database.ask(trace.trace(database.store.admin, event_id)) + traced(visit.console, database, event_id)
         except TooSlow:
             notes.append(f"the database of {database.name} was too slow; `bothends trace` waits longer")
             continue

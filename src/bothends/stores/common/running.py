@@ -16,7 +16,7 @@ __all__ = ["MARKERS_MAX", "Begun", "Note", "RunningSteps"]
 
 MARKERS_MAX = 10_000
 _BEGUN = """
-    select r.id, r.consumer, r.worker, r.messages, r.call, {age:r.opened},
+    select r.id, r.consumer, r.worker, r.messages, r.call, {age:r.opened}, {at:r.opened},
         (select min(coalesce((
             select case when i.changed_at > r.opened then 2 when i.state = 'p' then 1 end from {s}.inbox i
             where i.consumer = r.consumer and i.source = m.source and i.id = m.id), 0)) from {pairs:r.messages} m)
@@ -34,6 +34,7 @@ class Begun(NamedTuple):
     call: Call | None
     """None if it has several messages of which none has run for long, or is of an earlier release."""
     age_s: float
+    opened_at: str
     handled: Handled
     worker_lives: bool | None = None
     """None if that cannot be told from here."""
@@ -62,8 +63,8 @@ class RunningSteps:
         found = yield self._texts.sql(_BEGUN, consumers=self._texts.values(consumers), most=MARKERS_MAX)
         here = {name: lives(name) for name in {row[2] for row in found.rows}}
         markers = [
-            Begun(id, consumer, worker, _names(names), Call.decoded(call), age_s, Handled(handled or 0), here[worker])
-            for id, consumer, worker, names, call, age_s, handled in found.rows
+            Begun(id, consumer, worker, _names(names), Call.decoded(call), age_s, at, Handled(handled or 0), here[worker])
+            for id, consumer, worker, names, call, age_s, at, handled in found.rows
         ]
         return (yield from self._completed(markers)) if markers else []
 
