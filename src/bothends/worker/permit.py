@@ -136,7 +136,7 @@ class ThreadPermit(Permit):
         return self._monitor.begin(self.work)
 
     def enter(self, culprits: Sequence[Delivery]) -> bool:
-        due_s = time.monotonic() + self._config.timeout_of(culprits[0].handler)
+        due_s = time.monotonic() + self._config.timeout_of(culprits[0].handler if culprits else None)  # a coroutine has none
         self._is_entered = self._monitor.enter(self.work, culprits, due_s)
         if self._is_entered:
             deadline.enter(self.work, due_s)
