@@ -37,6 +37,7 @@ NAMES = (
     "kill",
     "rebalance",
     "failing_key",
+    "urgent",
     "backlog",
     "growth",
     "keeping",

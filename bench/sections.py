@@ -326,6 +326,13 @@ While one key of {keys} keeps failing, a worker handles the others at {throughpu
 {rounds} rounds. At {paced_per_s} events/s, their p99 is {p99_ratio:spread} times the usual. If many keys fail, the rate falls:
 each failure rolls back a batch.
 """,
+    "urgent": """\
+## An urgent task
+
+Behind {backlog} tasks of {task_ms} ms in its queue's topic, a Django task with a priority begins {wait_s:spread} s after
+`enqueue` is called, in {rounds} rounds. The project has the default settings, one relay and one worker. Behind long tasks it
+waits until one of them ends.
+""",
     "backlog": """\
 ## A large backlog
 

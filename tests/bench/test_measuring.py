@@ -63,6 +63,7 @@ FIGURES = {
         "bare+insert_us",
         "add_over_insert",
     },
+    "urgent": {"wait_s", "longest_s"},
     "failing_key": {"healthy_per_s", "failing_per_s", "healthy_p99_ms", "failing_p99_ms", "throughput_ratio", "p99_ratio"},
     "backlog": {"small_per_s", "large_per_s", "slowest_window_per_s", "rss_max_mb", "rss_growth_mb", "ratio"},
     "pinned": {
@@ -163,6 +164,7 @@ GOALS = {
     "latency": [6, 15, 3, 10, 3, 10],
     "worker": [4, 8, 8, 2.5, 2.2],
     "enqueue": [1.1, 1.1, 1.08, 1.05],
+    "urgent": [2],
     "failing_key": [0.95, 1.05],
     "backlog": [0.8, 200],
     "growth": [1.1] * 3,
@@ -186,6 +188,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "latency": {"RATE": 100},
     "worker": {"EVENTS_QUICK": 80, "MEMBERS": 2},
     "enqueue": {"ROUNDS_QUICK": 1, "ROUND": 2, "WARM_ROUNDS": 0},
+    "urgent": {"BACKLOG_QUICK": 100},
     "failing_key": {"EVENTS_QUICK": 60, "KEYS": 20, "PACE": 50},
     "backlog": {"WAITING_QUICK": 3_000, "SMALL": 300},
     "growth": {"SIZES_QUICK": (0, 200), "HANDLED_QUICK": 20, "ADDED_QUICK": 5, "SMALL": 300},

@@ -220,7 +220,7 @@ def test_the_code_of_bothends_is_not_searched_for_events(on_sqlite):
         from bothends.admin.topics import declared, modules_of
         print(*(name for name in modules_of(service) if "bothends" in name), *declared(service))
     """)
-        == "shop.tasks.default shop.events\n"
+        == "shop.tasks-high.default shop.tasks.default shop.tasks-low.default shop.events\n"
     )
 
 

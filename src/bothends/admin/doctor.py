@@ -109,7 +109,8 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
     for one, topic, use in in_use(console, service, lambda _: None):
         if use.needed and one.name in brokers:
             with _about(found, f"topic {topic}") as risks:
-                risks += _of_topic(brokers[one.name], topic, outage_s)
+                if not use.may_be_missing or brokers[one.name].topic(topic).state != "missing":
+                    risks += _of_topic(brokers[one.name], topic, outage_s)
             needed.setdefault(brokers[one.name], []).append(topic)
     for broker, topics in needed.items():
         if (risks_of_needing := getattr(broker, "risks_of_needing", None)) is not None:  # Event Hubs allows few topics

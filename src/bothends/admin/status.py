@@ -37,6 +37,7 @@ from bothends.stores.consumers import (
     STALLED_S,
     WORKER_GONE_S,
     applications,
+    one_of_each_name,
     recorded,
     seen,
 )
@@ -152,6 +153,8 @@ def _consumers_of(console: Console, service: Service, database: Database) -> lis
     ]
     for row, declared in found:
         row["declared"] = declared is not None
+        if declared is not None and declared.fed_by_service:
+            row["applications"] = one_of_each_name(row["applications"])
         if declared is not None and declared.schedule is not None:
             row["job"] = database.ask(job_status(admin, row["consumer"], declared.schedule))
         elif declared is not None and (others := [topic for topic in declared.topics if topic not in row["topics"]]):

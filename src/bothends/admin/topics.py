@@ -51,6 +51,8 @@ class Use(NamedTuple):
     by: str
     needed: bool
     """False for a default topic that no event class and no waiting event uses."""
+    may_be_missing: bool = False
+    """True for a band of priority that the next start makes. The checks before an upgrade must not fail for it."""
 
 
 class Flow(NamedTuple):
@@ -191,7 +193,9 @@ def uses(service: Service, waiting: Mapping[str, int], others: Iterable[Service]
 
     ``others`` are services that share the outbox; events for their topics are left out.
     """
-    found = {topic: Use(by, True) for topic, by in declared(service).items()}
+    bands = [topic for one in service.consumers.values() if one.makes_bands for topic in one.bands[::2]]
+    bands += map(manifests.topic_for, list(bands))
+    found = {topic: Use(by, True, topic in bands) for topic, by in declared(service).items()}
     default = _default_of(service)
     for type_, named in events_beside({}, getattr(service, "_apps", dict)()).items():  # too slow for each start of a worker
         found.setdefault(named or default, Use(type_, True))

@@ -43,7 +43,7 @@ def check_(
                     "state": state.state,
                     "partitions": state.partitions,
                     "detail": state.detail,
-                    "needed": use.needed,
+                    "needed": use.needed and not (use.may_be_missing and state.state == "missing"),
                 }
             )
         for own in (*consumer_queues(found, service), *manifest_queues(found, service)):

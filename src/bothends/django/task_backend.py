@@ -12,7 +12,7 @@ from django.conf import settings
 from django.utils import timezone
 
 from bothends.contexts import Context
-from bothends.django import task_logging, task_modules, task_results
+from bothends.django import task_bands, task_logging, task_modules, task_results
 from bothends.django.boxes import outbox
 from bothends.django.conf import configured, project_service
 from bothends.django.task_calls import SentCall, TaskCall, arg_names, extras_of, plain
@@ -56,13 +56,14 @@ class Backend(BaseTaskBackend):
                 raise ConfigError(f"{where}: another backend has the queue {queue!r} already; give each its own 'QUEUES'")
             consumer = service.consumer(
                 f"tasks.{queue}",
-                topic=_topic(queue),
+                topic=task_bands.topic_for(queue, 0),
                 batch_max=1,  # in a shared transaction, the failure of one task would repeat the outside calls of the others
                 retry=options.default.retry,
                 timeout_s=max(one.timeout_s for one in options.every()),
                 **options.of_consumers,
             )
             consumer.fed_by_service = True
+            task_bands.declare_bands(consumer, queue, options.priorities)
             consumer.handle(TaskCall)(self._handler(queue))
             self._refine(consumer)
 
@@ -75,7 +76,7 @@ class Backend(BaseTaskBackend):
         """
         self.validate_task(task)
         result, call = self._call(task, args, kwargs)
-        topic = _topic(task.queue_name)
+        topic = task_bands.topic_for(task.queue_name, call.priority, self._options.priorities)
         added = AddOptions(topic=topic, subject=task.module_path)
         if task.run_after is not None:
             added["deliver_at"] = task_results.aware(task.run_after)
@@ -156,7 +157,3 @@ class Backend(BaseTaskBackend):
         consumer.handlers[type_] = replace(
             common, refine=refine, variants=tuple(handler(one, False) for one in self._options.every())
         )
-
-
-def _topic(queue: str) -> str:
-    return f"{project_service().name}.tasks.{queue}"

@@ -25,12 +25,12 @@ def declare_bands(consumer: Consumer, queue: str, wanted: bool | None) -> None:
     consumer.bands = _bands(queue)
     try:
         if keeps_own_topics() if wanted is None else wanted:
-            consumer.declared_topics = consumer.bands
+            consumer.declared_topics, consumer.makes_bands = consumer.bands, wanted is None
     except ConfigError as error:  # as with the settings of a build; no worker starts with these, and the checks report them
         _log.debug("bands_not_declared", error=error)
 
 
-def topic_for(queue: str, priority: int, wanted: bool | None) -> str:
+def topic_for(queue: str, priority: int, wanted: bool | None = None) -> str:
     """Returns the topic for a call. Workers may have other settings than this process, or be of another release. So their
     record in the database decides, once there is one. Only a priority other than 0 costs a statement."""
     high, middle, low = _bands(queue)

@@ -28,6 +28,7 @@ _OF_BACKENDS: dict[str, tuple[type, ...]] = _OF_TASKS | {
     "results": (bool,),
     "results_keep": (timedelta,),
     "tasks": (dict,),
+    "priorities": (bool,),
     "concurrency": (int,),
     "owner": (str,),
     "runbook": (str,),
@@ -61,6 +62,7 @@ class BackendOptions:
         self.results_keep: timedelta = given.get("results_keep", timedelta(days=7))
         if not _KEEP_MIN <= self.results_keep <= _KEEP_MAX:
             raise ConfigError(f"{where}: results_keep must be between a minute and ten years, not {self.results_keep}")
+        self.priorities: bool | None = given.get("priorities")
         self.of_consumers = {name: given[name] for name in ("concurrency", "owner", "runbook") if name in given}
         """Arguments of ``Service.consumer``."""
         self._named: dict[str, Mapping[str, Any]] = given.get("tasks", {})

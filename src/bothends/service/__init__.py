@@ -99,6 +99,8 @@ class Consumer:
     """True for a queue of Django's tasks: its own service publishes to its topic, which no event class names."""
     bands: tuple[str, ...] = ()
     """For such a queue, the topics of its priorities, the highest first. It reads all of them, or only the middle one."""
+    makes_bands: bool = False
+    """Whether it reads them without being asked to, since its workers make their topics."""
     ordered: bool = True
     late: Literal["dead", "run"] = "dead"
 

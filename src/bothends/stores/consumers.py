@@ -26,6 +26,7 @@ __all__ = [
     "by_name",
     "functions_of",
     "is_paused",
+    "one_of_each_name",
     "recorded",
     "seen",
     "seen_row",
@@ -151,6 +152,11 @@ def applications(texts: SqlTexts, consumer: int) -> Steps[list[str]]:
     """Returns the applications that have a live worker of this consumer."""
     found = yield from seen(texts, "application", consumer)
     return sorted(name for name, age_s in found.items() if age_s <= WORKER_GONE_S)
+
+
+def one_of_each_name(applications: Sequence[str]) -> list[str]:
+    """Leaves out applications that differ only by their checksum. For a queue of tasks, that is of our own code."""
+    return list({one.rpartition(" #")[0]: one for one in applications}.values())
 
 
 def band_readers_are_gone(texts: SqlTexts, consumer: int) -> Steps[bool]:

@@ -26,6 +26,7 @@ from bothends.stores.answered import note_no_inbox
 from bothends.stores.common.hosts import News, Report
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
+from bothends.stores.consumers import one_of_each_name
 from bothends.stores.faults import StoreFault, fault_of, is_refusal
 from bothends.stores.steps import Result, Sql, Steps, drive, run
 from bothends.telemetry import logs, outages
@@ -147,6 +148,8 @@ class Maintenance:
         self._owes_application = self.application not in found
         if self._owes_application:
             return
+        if self._config.consumer.fed_by_service:
+            found = one_of_each_name(found)
         if len(found) > 1 and found != self.applications:
             _log.warning(
                 "consumer_shared",
