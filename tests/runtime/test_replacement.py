@@ -16,7 +16,7 @@ import pytest
 
 from bothends.config.settings import Settings
 from bothends.runtime.replacement import Limits
-from tests.cli.test_processes import Running
+from tests.cli.test_processes import Project, Running, project  # noqa: F401
 from tests.runtime.computing import Holding
 from tests.runtime.leaking import LEAK_MB
 from tests.runtime.test_computing import STAND_INS, TROUBLES, Shop, shop  # noqa: F401
@@ -108,6 +108,15 @@ def test_long_runs_finish_beside_the_successor_which_waits_for_its_own_turn(shop
     messages = [*slow, ("plain", "quick"), *quick]
     assert shop.effects(len(messages)) == sorted((*message, 1) for message in messages)
     assert (shop.runs(), shop.said(*CRASHES)) == (Counter(messages), [])
+
+
+def test_on_sqlite_each_message_of_a_backlog_runs_once_and_in_order(project: Project) -> None:
+    project.place(0, 600)
+    running = project.start("run", BOTHENDS_REPLACE_AFTER_RUNS="100")
+    running.until(lambda: project.handled() >= 600 and running.lines("child_replaced"))
+    running.stop()
+    project.audit(600)
+    assert [line for event in CRASHES for line in running.lines(event)] == []
 
 
 def draining(shop: Shop, id: str, holding: Holding = PATIENT, **settings: object) -> tuple[Running, int]:
