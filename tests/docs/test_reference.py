@@ -134,6 +134,7 @@ def test_the_limits_are_those_of_the_code() -> None:
         "admin.audit.SCAN_MAX",
         "admin.audit.COUNT_MAX",
         "admin.dead.LIST_MAX",
+        "stores.common.running.MARKERS_MAX",
         "admin.redrive_jobs.JOB_MAX",
         "web.inputs.REQUEST_MAX",
         "web.bodies.SHOWN_MAX",

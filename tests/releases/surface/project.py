@@ -1,6 +1,7 @@
 """Sets up a Django project in this process, and describes what the app ``bothends.django`` offers to one."""
 
 import re
+from importlib import import_module
 from pathlib import Path
 
 import bothends
@@ -32,6 +33,8 @@ def offered() -> Surface:
 
     from bothends.django import conf, task_backend, urls
 
+    # Up to 0.2.0 the backend has its options itself.
+    options = getattr(task_backend, "_OPTIONS", None) or import_module("bothends.django.task_options")._OF_BACKENDS
     app = apps.get_app_config("bothends")
     names = [
         *(f"command {name}" for name, owner in get_commands().items() if owner == app.name),
@@ -43,5 +46,5 @@ def offered() -> Surface:
     ]
     return {f"django {name}": set() for name in names} | {
         f"django setting TASKS[OPTIONS][{key}]": {kind.__name__ for kind in kinds}
-        for key, kinds in task_backend._OPTIONS.items()
+        for key, kinds in options.items()
     }

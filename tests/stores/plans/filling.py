@@ -93,7 +93,7 @@ EXPIRED = [
         ("dead_letters", 1, {"changed_at": "{ago:year_s}"}),
         ("effects", 0, {"message_id": _OLD, "changed_at": "{ago:year_s}"}),
         ("requests", 0, {"id": _OLD, "deadline": "{ago:year_s}"}),
-        ("tasks", 0, {"id": _OLD, "check_at": "g"}),
+        ("tasks", 0, {"id": "'waits' || random()", "check_at": "g"}),  # is looked at, and stays
         ("tasks", 0, {"id": "'lost' || g", "check_at": "g", "due": "g"}),
         ("tasks", 1, {"id": "'over' || g", "check_at": "g"}),
         ("dropped", 0, {"id": _OLD, "at": "g"}),
