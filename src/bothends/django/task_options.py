@@ -100,7 +100,7 @@ class BackendOptions:
                 continue
             if not isinstance(found, Task):
                 yield f"{self.where}: 'tasks' names {name!r}, which is no task; for all tasks of a module write '{name}.*'"
-            elif found.module_path != name:
+            elif found.module_path not in self._named:  # with both names it is being renamed
                 yield f"{self.where}: 'tasks' names {name!r}, whose calls go by the name {found.module_path!r}; write that"
         for given in dict.fromkeys(one for options in self.every() for one in options.ignore):
             try:

@@ -50,6 +50,7 @@ class PostgresqlAdmin(AdminSteps):
         "lock": "for update",
         "skip": "for update skip locked",
         "skipof": "for update of {} skip locked",
+        "share": "for share skip locked",
         "bytes": "{}::varchar",  # relay connections return it as bytes
         "any": "= any(cast(:{} as bigint[]))",
         "text": "= any(cast(:{} as text[]))",

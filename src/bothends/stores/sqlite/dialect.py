@@ -43,6 +43,7 @@ class SqliteAdmin(AdminSteps):
         "lock": "",  # the transaction has the file's write lock
         "skip": "",
         "skipof": "",
+        "share": "",
         "bytes": "cast({} as blob)",
         "any": "in (select value from json_each(:{}))",
         "text": "in (select value from json_each(:{}))",
