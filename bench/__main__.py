@@ -25,6 +25,7 @@ NAMES = (
     "peers",
     "latency",
     "consumers",
+    "tasks",
     "footprint",
     "waiting",
     "rolling",

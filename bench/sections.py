@@ -99,6 +99,43 @@ pgqueuer takes batches of 100, or 500 without an ORM; procrastinate runs eight j
 have uvloop, asyncpg in the handler without an ORM, and eight threads for a synchronous ORM. pgqueuer's own queue uses asyncpg,
 procrastinate's psycopg. Celery has the solo pool, late acknowledgements and no results.
 """,
+    "tasks": """\
+## Django's tasks, beside task queues
+
+One process enqueues tasks one by one while the workers run. Each task adds 1 to one of 1,000 rows with one `update()` of
+Django's ORM. The clock runs from the first `enqueue` until the last result is stored, in {rounds} rounds; then each row is
+checked. All have Django {django}, the same PostgreSQL and `CONN_MAX_AGE=None`. Processor time is for one task, without that of
+the servers.
+
+| | Tasks/s | `enqueue`, ms | Processor: caller, ms | Processor: workers, ms |
+|---|---|---|---|---|
+"""
+    + "".join(
+        f"| {name} | {{{row}_per_s:spread}} | {{{row}_enqueue_ms}} | {{{row}_caller_cpu_ms}} | {{{row}_worker_cpu_ms}} |\n"
+        for row, name in {
+            "bothends": "bothends",
+            "db": "django-tasks-db {django-tasks-db}",
+            "procrastinate": "procrastinate {procrastinate}",
+            "celery": "Celery {celery}, results in Redis",
+            "bothends_tuned": "bothends, tuned",
+            "db_tuned": "django-tasks-db, tuned",
+            "procrastinate_tuned": "procrastinate, tuned",
+            "celery_db_tuned": "Celery, tuned, results in PostgreSQL",
+            "celery_tuned": "Celery, tuned, results in Redis",
+        }.items()
+    )
+    + """
+| | Default | Tuned: two worker processes, and |
+|---|---|---|
+| bothends | `bothends run`, `"results": True`, PostgreSQL as the broker | no log line for each task |
+| django-tasks-db | `db_worker`, which sleeps a second if it finds nothing | `--interval 0.05`, no log line for each task |
+| procrastinate | `procrastinate worker`; it stores a status, and no return value | `--concurrency 4` |
+| Celery | `celery worker` on Redis, which connects to PostgreSQL anew for each task | the solo pool, a prefetch of 64, \
+`CELERY_DB_REUSE_MAX`, no gossip; django-celery-results for PostgreSQL |
+
+Only bothends commits a task's write together with its result and an inbox row. Celery's `enqueue` joins no transaction,
+and it acknowledges a task before it runs.
+""",
     "footprint": """\
 ## Footprint and idle cost
 

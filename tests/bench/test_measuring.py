@@ -63,6 +63,7 @@ FIGURES = {
         "bare+insert_us",
         "add_over_insert",
     },
+    "tasks": {f"bothends_{what}" for what in ("per_s", "enqueue_ms", "caller_cpu_ms", "worker_cpu_ms")},
     "urgent": {"wait_s", "longest_s"},
     "failing_key": {"healthy_per_s", "failing_per_s", "healthy_p99_ms", "failing_p99_ms", "throughput_ratio", "p99_ratio"},
     "backlog": {"small_per_s", "large_per_s", "slowest_window_per_s", "rss_max_mb", "rss_growth_mb", "ratio"},
@@ -164,6 +165,7 @@ GOALS = {
     "latency": [6, 15, 3, 10, 3, 10],
     "worker": [4, 8, 8, 2.5, 2.2],
     "enqueue": [1.1, 1.1, 1.08, 1.05],
+    "tasks": [],
     "urgent": [2],
     "failing_key": [0.95, 1.05],
     "backlog": [0.8, 200],
@@ -188,6 +190,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "latency": {"RATE": 100},
     "worker": {"EVENTS_QUICK": 80, "MEMBERS": 2},
     "enqueue": {"ROUNDS_QUICK": 1, "ROUND": 2, "WARM_ROUNDS": 0},
+    "tasks": {},
     "urgent": {"BACKLOG_QUICK": 100},
     "failing_key": {"EVENTS_QUICK": 60, "KEYS": 20, "PACE": 50},
     "backlog": {"WAITING_QUICK": 3_000, "SMALL": 300},
@@ -235,7 +238,7 @@ def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pyte
         assert set(found["figures"]) == FIGURES[name]
     elif name == "growth":
         assert {f"{what}_{size}_us" for what in ("add", "relay", "handle") for size in (0, 200)} <= set(found["figures"])
-    if name in ("footprint", "waiting", "rolling"):  # without the peers' rows
+    if name in ("footprint", "waiting", "rolling", "tasks"):  # without the peers' rows
         assert "\n| bothends | " in page._filled(SECTIONS[name], found)
     elif name in SECTIONS and name not in ("worker", "kill"):  # these two ran with fewer kinds than their tables have
         assert page._filled(SECTIONS[name], found).count("\n") == SECTIONS[name].count("\n")

@@ -1,0 +1,1 @@
+"""Shop: the Django project of all contenders. The environment names the task queue and the database."""
