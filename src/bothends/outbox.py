@@ -330,9 +330,7 @@ class Outbox:
         """Raises InvalidEvent if the event of the row ``made`` is too large for the broker, or needs what
         ``relay_source="message"`` or Debezium cannot do. Raises ConfigError if the service has both of these."""
         if self._by_message is None:
-            from bothends.config.resolving import relay_source
-
-            self.tell(relay_source(self.service, self._relay_source))
+            self._read_source()
         if self._debezium:
             if self._by_message:
                 raise ConfigError(
@@ -367,6 +365,23 @@ class Outbox:
         """Returns the single statement that adds an event to PostgreSQL, if one is enough."""
         group: Any = self._group("postgresql")
         return group.plain(made)  # type: ignore[no-any-return]
+
+    def _insert(self, event: object, options: AddOptions) -> tuple[EventId, Sql] | None:
+        """Returns an event's id and its INSERT on PostgreSQL, for a caller that makes it part of another statement. The event
+        must not be ``strict``. Returns None with ``relay_source="message"``. Raises as ``add`` does before it writes."""
+        if self._by_message is None:
+            self._read_source()
+        if self._by_message:
+            return None
+        made = self._row(event, dict(options))
+        statement = self._plain(made)
+        assert statement is not None
+        return made.id, statement
+
+    def _read_source(self) -> None:
+        from bothends.config.resolving import relay_source
+
+        self.tell(relay_source(self.service, self._relay_source))
 
     def _adding(self, made: Sequence[OutboxRow]) -> Callable[[Dialect], Steps[None]]:
         return lambda dialect: self._group(dialect).add(made)

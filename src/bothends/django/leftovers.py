@@ -47,12 +47,16 @@ class Snapshot:
     def __init__(self, connection: Any) -> None:
         self._connection = connection
         self._attributes = _copied(_attributes(connection))
+        self._names = _ignored(connection.__class__).union(self._attributes)
 
     def differs(self) -> bool:
-        return bool(_attributes(self._connection) != self._attributes)
+        given = vars(self._connection)  # is not copied, since each run asks
+        return not (self._names.issuperset(given) and self._attributes.items() <= given.items())
 
     def choices(self) -> dict[str, object]:
         """Returns the attributes that were set since, as far as they would mean the same on another connection."""
+        if not self.differs():
+            return {}
         return {
             name: value
             for name, value in _attributes(self._connection).items()

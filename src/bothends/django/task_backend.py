@@ -81,12 +81,16 @@ class Backend(BaseTaskBackend):
         if task.run_after is not None:
             added["deliver_at"] = task_results.aware(task.run_after)
         key = task_results.unique_key(topic, call) if self._options.of(call.task).unique else None
-        with task_results.callers_transaction():
-            if key is not None and (waiting := task_results.joined(task, key)) is not None:
-                return waiting
-            result = replace(result, id=outbox.add(call, using=configured().alias, **added), enqueued_at=timezone.now())
-            if call.has_result:
-                task_results.store(result, call, topic, key=key, keep=self._options.results_keep)
+        keep, at_once = self._options.results_keep, call.has_result and key is None
+        if at_once and (stored := task_results.store_with_event(result, call, added, keep=keep)) is not None:
+            result = stored
+        else:
+            with task_results.callers_transaction():
+                if key is not None and (waiting := task_results.joined(task, key)) is not None:
+                    return waiting
+                result = replace(result, id=outbox.add(call, using=configured().alias, **added), enqueued_at=timezone.now())
+                if call.has_result:
+                    task_results.store(result, call, topic, key=key, keep=keep)
         signals.task_enqueued.send(type(self), task_result=result)
         return result
 
@@ -122,7 +126,7 @@ class Backend(BaseTaskBackend):
         if declared is None or declared.func is not task.func or task.func.__module__ == "__main__":
             raise InvalidEvent(f"workers cannot find {task.module_path}; write @task above a function in an app's tasks.py")
         try:
-            result = replace(task_results.ready(task, "", args, kwargs), backend=self.alias)
+            result = task_results.ready(task, "", args, kwargs, backend=self.alias)
             return result, SentCall(
                 task.module_path,
                 plain(result.args),

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -66,18 +67,24 @@ def extras_of(message: Message) -> Extras:
 
 def arg_names(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[str]:
     """Returns the parameters that take ``args``. Empty if the call does not fit them, as when a decorator adds an argument."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        signature = inspect.signature(task.func, annotation_format=Format.STRING)  # names may exist only for type checkers
-    else:
-        signature = inspect.signature(task.func)
+    if not args:
+        return []
+    signature = _signature(task.func)
     context = [None] * task.takes_context
     try:
         signature.bind(*context, *args, **kwargs)
     except TypeError:
         return []
     return list(signature.bind_partial(*context, *args).arguments)[len(context) :]
+
+
+@lru_cache(maxsize=1024)
+def _signature(function: Callable[..., Any]) -> inspect.Signature:
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(function, annotation_format=Format.STRING)  # names may exist only for type checkers
+    return inspect.signature(function)
 
 
 def plain(value: Any) -> Any:

@@ -18,15 +18,16 @@ from django.utils import timezone
 from bothends.core.running import goes_on
 from bothends.django import task_modules
 from bothends.django.conf import configured, project_service
-from bothends.django.orm import is_before_begin, within_transaction
+from bothends.django.orm import HANDLER, is_before_begin, within_transaction
 from bothends.django.task_calls import SentCall
 from bothends.django.task_interface import Task, TaskError, TaskResult, TaskResultDoesNotExist, TaskResultStatus
+from bothends.outbox import AddOptions
 from bothends.stores import Store, open_store
 from bothends.stores.common import tasks
 from bothends.stores.common.running import Begun
 from bothends.stores.django_connections import in_transaction
 from bothends.stores.joining import join
-from bothends.stores.steps import Steps
+from bothends.stores.steps import Sql, Steps
 
 __all__ = [
     "aware",
@@ -37,6 +38,7 @@ __all__ = [
     "read",
     "ready",
     "store",
+    "store_with_event",
     "time_of",
     "unique_key",
     "worker_id",
@@ -55,22 +57,11 @@ _LATE_S = 60.0
 """Seconds after its timeout from which a run is taken as ended, if nothing tells whether its worker lives."""
 
 
-def ready(task: Task[..., Any], id: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult[Any]:
-    """Returns the result of a call that has not begun."""
-    return TaskResult(
-        task=task,
-        id=id,
-        status=TaskResultStatus.READY,
-        enqueued_at=None,
-        started_at=None,
-        finished_at=None,
-        last_attempted_at=None,
-        args=list(args),
-        kwargs=dict(kwargs),
-        backend=task.backend,
-        errors=[],
-        worker_ids=[],
-    )
+def ready(task: Task[..., Any], id: str, args: Sequence[Any], kwargs: Mapping[str, Any], **fields: Any) -> TaskResult[Any]:
+    """Returns the result of a call that has not begun, but for ``fields``. A ``replace`` would copy the arguments again."""
+    unset = dict.fromkeys(("enqueued_at", "started_at", "finished_at", "last_attempted_at"))
+    fields = {"status": TaskResultStatus.READY, "backend": task.backend, "errors": [], "worker_ids": [], **unset, **fields}
+    return TaskResult(task=task, id=id, args=list(args), kwargs=dict(kwargs), **fields)
 
 
 def callers_transaction() -> AbstractContextManager[object]:
@@ -92,8 +83,22 @@ def joined(task: Task[..., Any], key: bytes) -> TaskResult[Any] | None:
     return None if found is None else _result(task, found, tasks.Progress())
 
 
-def store(result: TaskResult[Any], call: SentCall, topic: str, *, key: bytes | None, keep: timedelta) -> None:
-    """Records a call in the caller's transaction."""
+def store_with_event(result: TaskResult[Any], call: SentCall, added: AddOptions, *, keep: timedelta) -> TaskResult[Any] | None:
+    """Adds a call's event and records the call with one statement, which needs no transaction around it. Returns None, and has
+    done nothing, where that is impossible."""
+    if HANDLER.get() is not None or connections[configured().alias].vendor != "postgresql":
+        return None
+    if (event := project_service().outbox._insert(call, added)) is None:
+        return None
+    result = replace(result, id=event[0], enqueued_at=timezone.now())
+    store(result, call, added["topic"], key=None, keep=keep, event=event[1])
+    return result
+
+
+def store(
+    result: TaskResult[Any], call: SentCall, topic: str, *, key: bytes | None, keep: timedelta, event: Sql | None = None
+) -> None:
+    """Records a call in the caller's transaction. ``event`` is as in ``tasks.add``."""
     service, task = project_service(), result.task
     text = {
         "task": call.task,
@@ -104,7 +109,7 @@ def store(result: TaskResult[Any], call: SentCall, topic: str, *, key: bytes | N
         "enqueued_at": _text(result.enqueued_at),
     }
     row = tasks.Call(result.id, service.source, f"{service.name}.tasks.{task.queue_name}", topic, json.dumps(text))
-    add = partial(tasks.add, call=row, unique_key=key, after_s=_after_s(task), keep_s=keep.total_seconds())
+    add = partial(tasks.add, call=row, unique_key=key, after_s=_after_s(task), keep_s=keep.total_seconds(), event=event)
     within_transaction(lambda: _run(lambda store: add(store.admin)))
 
 

@@ -64,8 +64,10 @@ class TaskRun:
                 _log.info("task_not_run", task=call.task[:200], cause="it was cancelled, or has its result already")
                 self._store(None)
                 return
-        declared = task_modules.declared(call.task, Task)
-        running = self._running(declared.using(backend=backend, queue_name=queue, priority=self._extras.priority), call)
+        task = task_modules.declared(call.task, Task)
+        if (task.backend, task.queue_name, task.priority) != (backend, queue, self._extras.priority):  # Django checks each copy
+            task = task.using(backend=backend, queue_name=queue, priority=self._extras.priority)
+        running = self._running(task, call)
         try:
             with nullcontext() if self._scope.begun else self._orm.autocommit(self._scope):
                 signals.task_started.send(self._sender, task_result=running)
@@ -81,8 +83,11 @@ class TaskRun:
     def _running(self, task: Task[..., Any], call: TaskCall) -> TaskResult[Any]:
         message, now = self._delivery.message, time_of(self._run["began"])
         assert message is not None
-        return replace(
-            ready(task, message.id, call.args, call.kwargs),
+        return ready(
+            task,
+            message.id,
+            call.args,
+            call.kwargs,
             status=TaskResultStatus.RUNNING,
             enqueued_at=time_of(message.time),
             started_at=now,

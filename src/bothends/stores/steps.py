@@ -27,6 +27,7 @@ __all__ = [
     "drive",
     "drive_async",
     "numbered",
+    "prefixed",
     "pyformat",
     "run",
     "run_async",
@@ -164,6 +165,17 @@ def _numbered(text: str) -> tuple[str, tuple[str, ...]]:
         return f"${names.index(match[1]) + 1}"
 
     return _NAME.sub(number, text), tuple(names)
+
+
+def prefixed(statement: Sql, prefix: str) -> Sql:
+    """Returns a statement with other names for its parameters, so that it can be part of another."""
+    params = {prefix + name: value for name, value in statement.params.items()}
+    return Sql(_prefixed(statement.text, prefix), params, statement.rows)
+
+
+@lru_cache(maxsize=1024)
+def _prefixed(text: str, prefix: str) -> str:
+    return _NAME.sub(rf":{prefix}\1", text)
 
 
 @lru_cache(maxsize=1024)

@@ -30,6 +30,9 @@ TRACE_MAX = 8_000
 FIELDS_MAX = 40
 _NEVER = {"body", "payload", "value", "headers", "data"}
 _STANDARD = set(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+_NUMBERS = (bool, int, float)
+_JSON = json.JSONEncoder(separators=(",", ":"))
+"""Writes ASCII, since a key with a lone surrogate would make the line unprintable."""
 
 Fields = Mapping[str, object]
 _about: ContextVar[about | None] = ContextVar("bothends_log_about", default=None)
@@ -208,7 +211,7 @@ def _record_fields(record: logging.LogRecord, always: dict[str, object]) -> dict
 
 def _plain(value: Any, hide: Callable[[str], str] = str) -> object:
     """Returns a field's value within the limits. What is cut here is redacted first: ``MessageFields`` would be too late."""
-    if isinstance(value, bool | int | float):
+    if (type(value) is str and len(value) <= VALUE_MAX) or isinstance(value, _NUMBERS):
         return value
     if isinstance(value, bytes):
         with contextlib.suppress(UnicodeDecodeError):
@@ -235,8 +238,7 @@ class JsonFormatter(logging.Formatter):
         self._always = always or {}
 
     def format(self, record: logging.LogRecord) -> str:
-        # ASCII, since a key with a lone surrogate would make the line unprintable.
-        return json.dumps(_record_fields(record, self._always), separators=(",", ":"))
+        return _JSON.encode(_record_fields(record, self._always))
 
 
 class TextFormatter(JsonFormatter):

@@ -14,7 +14,7 @@ from typing import Any, Literal, NamedTuple
 from bothends.stores import Store
 from bothends.stores.common.running import Begun
 from bothends.stores.dialect import AdminSteps
-from bothends.stores.steps import Steps
+from bothends.stores.steps import Sql, Steps, prefixed
 
 __all__ = [
     "OVERDUE_S",
@@ -93,9 +93,13 @@ def _stored(call: Call) -> Progress:
     return Progress(**{name: found[name] for name in found.keys() & Progress._fields})
 
 
-def add(admin: AdminSteps, call: Call, *, unique_key: bytes | None, after_s: float, keep_s: float) -> Steps[None]:
-    """Inside. Records a call that is due at ``after_s`` (Unix seconds). A handler that runs again gives the same id again."""
-    yield admin.change(
+def add(
+    admin: AdminSteps, call: Call, *, unique_key: bytes | None, after_s: float, keep_s: float, event: Sql | None = None
+) -> Steps[None]:
+    """Inside. Records a call that is due at ``after_s`` (Unix seconds). A handler that runs again gives the same id again.
+
+    On PostgreSQL, ``event`` may be the INSERT of its event. Both are one statement then, which may also run alone."""
+    statement = admin.change(
         "insert into {s}.tasks (id, source, consumer, topic, call, unique_key, due, keep_s, check_at) values (:id, :source, "
         f":consumer, :topic, :call, :unique_key, {_DUE}, :keep_s, {_DUE} + :check_s) on conflict do nothing",
         id=call.id,
@@ -108,6 +112,10 @@ def add(admin: AdminSteps, call: Call, *, unique_key: bytes | None, after_s: flo
         keep_s=keep_s,
         check_s=min(keep_s, _CHECK_AGAIN_S),
     )
+    if event is not None:
+        event = prefixed(event, "event_")
+        statement = Sql(f"with event as ({event.text}) {statement.text}", {**event.params, **statement.params}, rows=False)
+    yield statement
 
 
 def waiting_equal(store: Store, unique_key: bytes, *, after_s: float) -> Steps[Call | None]:
