@@ -179,8 +179,8 @@ def test_the_most_specific_options_count_and_a_name_that_leads_nowhere_is_report
     on_sqlite.settings(
         backend_with("""{'timeout_s': 10, 'ignore': ['shop.models.Gone'], 'tasks': {
             'shop.tasks.note': {'timeout_s': 30}, 'shop.tasks.*': {'timeout_s': 20, 'retry': Retry(attempts=2)},
-            'shop.*': {'timeout_s': 900, 'atomic': False}, 'shop.tasks.nte': {}, 'shop.tasks': {}, 'shop.tasks.old': {}, 'shop.tasks.renamed': {},
-            'shopping.*': {}}}""")
+            'shop.*': {'timeout_s': 900, 'atomic': False}, 'shop.tasks.nte': {}, 'shop.tasks': {}, 'shop.tasks.old': {},
+            'shop.tasks.renamed': {}, 'shopping.*': {}}}""")
     )
     write_tasks(on_sqlite, TASKS + "old, renamed = exits, note")
     said = on_sqlite.python("""
