@@ -45,6 +45,5 @@ def offered() -> Surface:
         *(f"check {name}" for name in re.findall(r"\bbothends\.[EW]\d+", (_APP / "checks.py").read_text())),
     ]
     return {f"django {name}": set() for name in names} | {
-        f"django setting TASKS[OPTIONS][{key}]": {kind.__name__ for kind in kinds}
-        for key, kinds in options.items()
+        f"django setting TASKS[OPTIONS][{key}]": {kind.__name__ for kind in kinds} for key, kinds in options.items()
     }
