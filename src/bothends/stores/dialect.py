@@ -47,6 +47,8 @@ class Dialect:
     """Statements that allow writing again after that transaction has ended."""
     pipelines: bool = False
     """True if its guard can collect the writes of handlers with ``pipeline=True``, and send them together."""
+    inserts_in_with: bool = False
+    """True if an INSERT may stand in the WITH of another statement."""
 
 
 class SqlTexts(ABC):

@@ -24,6 +24,7 @@ POSTGRESQL = Dialect(
     check_with_commit=True,
     keeps_published=True,
     pipelines=True,
+    inserts_in_with=True,
     begin_reading=(Sql("begin read only", rows=False),),
 )
 # Each reading of the clock is a subquery, which runs once. PostgreSQL searches no index for a value that keeps changing.
