@@ -85,8 +85,8 @@ class Backend(BaseTaskBackend):
         if at_once and (stored := task_results.store_with_event(result, call, added, keep=keep)) is not None:
             result = stored
         else:
-            with task_results.callers_transaction():
-                if key is not None and (waiting := task_results.joined(task, key)) is not None:
+            with task_results.callers_transaction() as is_own:
+                if key is not None and (waiting := task_results.joined(task, key, in_turn=is_own)) is not None:
                     return waiting
                 result = replace(result, id=outbox.add(call, using=configured().alias, **added), enqueued_at=timezone.now())
                 if call.has_result:

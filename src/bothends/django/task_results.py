@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import cache, partial
@@ -64,10 +64,13 @@ def ready(task: Task[..., Any], id: str, args: Sequence[Any], kwargs: Mapping[st
     return TaskResult(task=task, id=id, args=list(args), kwargs=dict(kwargs), **fields)
 
 
-def callers_transaction() -> AbstractContextManager[object]:
-    """Opens a transaction on the service's database, unless the caller has one."""
+@contextmanager
+def callers_transaction() -> Iterator[bool]:
+    """Opens a transaction on the service's database unless the caller has one, and gives whether it did."""
     alias = configured().alias
-    return nullcontext() if in_transaction(connections[alias]) else transaction.atomic(alias)
+    is_own = not in_transaction(connections[alias])
+    with transaction.atomic(alias) if is_own else nullcontext():
+        yield is_own
 
 
 def unique_key(topic: str, call: SentCall) -> bytes:
@@ -75,11 +78,11 @@ def unique_key(topic: str, call: SentCall) -> bytes:
     return hashlib.sha256(json.dumps(named, sort_keys=True, default=repr).encode()).digest()
 
 
-def joined(task: Task[..., Any], key: bytes) -> TaskResult[Any] | None:
+def joined(task: Task[..., Any], key: bytes, *, in_turn: bool) -> TaskResult[Any] | None:
     """Returns the result of an equal call that waits, and now does so until the caller's transaction ends."""
     if is_before_begin():  # nothing could keep that call waiting
         return None
-    found = _run(lambda store: tasks.waiting_equal(store, key, after_s=_after_s(task)))
+    found = _run(lambda store: tasks.waiting_equal(store, key, after_s=_after_s(task), in_turn=in_turn))
     return None if found is None else _result(task, found, tasks.Progress())
 
 

@@ -118,16 +118,17 @@ def add(
     yield statement
 
 
-def waiting_equal(store: Store, unique_key: bytes, *, after_s: float) -> Steps[Call | None]:
+def waiting_equal(store: Store, unique_key: bytes, *, after_s: float, in_turn: bool) -> Steps[Call | None]:
     """Inside. Returns a call with this key that has never begun, and is due no later than ``after_s`` or now.
 
-    That call cannot begin until this transaction ends, so it sees what the transaction writes. Other transactions that ask for
-    the key wait as long."""
+    That call cannot begin until this transaction ends, so it sees what the transaction writes. Transactions that ask
+    ``in_turn`` wait for each other, and so see each other's calls. Only those that end at once may: others could deadlock."""
     admin = store.admin
-    yield from admin.lock(f"task {unique_key.hex()}")
+    if in_turn:
+        yield from admin.lock(f"task {unique_key.hex()}")
     found = yield admin.sql(
         f"select {_COLUMNS} from {{s}}.tasks where unique_key = :unique_key and due <= {_DUE} and due > {{unix}} - :overdue_s "
-        "order by due desc limit 1 {skip}",
+        "order by due desc limit 1 {share}",
         unique_key=unique_key,
         after=after_s,
         overdue_s=OVERDUE_S,
