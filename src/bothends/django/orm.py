@@ -156,6 +156,8 @@ class Afterwards(NamedTuple):
 class DjangoOrm(Orm):
     """Runs each handler as a view runs with ``ATOMIC_REQUESTS``, in the transaction that the worker has begun."""
 
+    in_worker = True
+    """False in a harness, which tells nobody of its dead letters."""
     _pooled = False
     _lent: Any = None
     _clean: Snapshot

@@ -138,7 +138,7 @@ class TaskRun:
         transaction.on_commit(lambda: self._finished(done), using=self._alias)
 
     def _finished(self, result: TaskResult[Any]) -> None:
-        with task_logging.signalling():
+        with task_logging.signalling() if self._orm.in_worker else nullcontext():
             signals.task_finished.send_robust(self._sender, task_result=result)
 
     def _store(self, progress: tasks.Progress | None) -> None:

@@ -37,6 +37,8 @@ _CALLBACKS_MAX = 100_000
 class BorrowingOrm(DjangoOrm):
     """Has the rules of ``DjangoOrm``, on ``own``, the test's connection."""
 
+    in_worker = False
+
     def __init__(self, consumer: str, own: Any) -> None:
         super().__init__(consumer, own.alias)
         self._own = own

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any
 
 from bothends.brokers.contract import Broker, StartAt, Subscription
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.running.middleware import check_middleware
+from bothends.handling.running.orm import Orm
 from bothends.handling.running.runner import Runner
 from bothends.handling.running.sqlalchemy_orm import check_factory
 from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Commands
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, read
 from bothends.handling.transactions.key_retry import KeyRetry
@@ -30,6 +32,24 @@ TAKE_MAX = 500
 LEASES_MAX = 100
 LEASE_S = 60.0
 """Lease of keys and outside calls. Long, since a test may stand in a debugger and no other worker needs to take over."""
+
+
+class _InterruptibleRunner(Runner):
+    """Handlers run on the test's thread, so Ctrl-C arrives in them. It is raised again when the run is rolled back."""
+
+    _interrupt: KeyboardInterrupt | None = None
+
+    def drive(self, commands: Commands[None]) -> None:
+        super().drive(commands)
+        interrupt, self._interrupt = self._interrupt, None
+        if interrupt is not None:
+            raise interrupt
+
+    def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
+        error = super()._run_user_code(call, orm, culprits)
+        if isinstance(error, KeyboardInterrupt):
+            self._interrupt = error
+        return error
 
 
 class Intake:
@@ -68,7 +88,8 @@ class Intake:
             random=lambda: 0.0,
         )
         check_middleware(self.plan)
-        self.runner: Runner | AsyncRunner = (AsyncRunner if consumer.is_async else Runner)(self.plan, resources=resources)
+        kind = AsyncRunner if consumer.is_async else _InterruptibleRunner
+        self.runner: Runner | AsyncRunner = kind(self.plan, resources=resources)
         self._subscription: Subscription = broker.subscribe(
             consumer.name,
             consumer.topics,

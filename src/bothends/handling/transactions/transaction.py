@@ -39,7 +39,7 @@ from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.handling.transactions.discards import DEADLOCK, Discards
 from bothends.handling.transactions.replies import expire, expire_unless_begun
 from bothends.handling.transactions.sequences import out_of_turn
-from bothends.handling.transactions.suspects import CrashSuspect
+from bothends.handling.transactions.suspects import CrashSuspect, names_of
 from bothends.handling.transactions.verdict import (
     Contended,
     HandlerFailed,
@@ -81,6 +81,7 @@ _LAPSES_TRIES = 100
 """Tries to store a suspect's lapses while another writer has SQLite's file. After them its next crash counts from zero."""
 _TURN_AGAIN = Backoff(0.001, 0.02)
 _CROWD_AGAIN = Backoff(0.02, 0.5)
+_COPY_AGAIN = Backoff(0.05, 2.0)
 
 
 class HandlerTransaction(ABC):
@@ -370,9 +371,26 @@ class HandlerTransaction(ABC):
     def _settle_only(self, delivery: Delivery) -> Commands[None]:
         """Settles a message that must not run now, in a transaction of its own."""
 
+    def _wait_for_copies(self, delivery: Delivery) -> Commands[None]:
+        """Waits while another run has a copy of this call of a task, which has no key, no inbox row yet and no ``ctx.once``.
+
+        Each run looks after its own start marker is committed, so at least one of two sees the other. It waits without a
+        marker, or both might wait."""
+        config, tries = self.config, 0
+        until_s = config.pace.clock() + config.claim_s
+        while config.pace.clock() < until_s:
+            others = [run for run in (yield from self._own_sql(self.inbox.markers(config.number, ""))) if run.id != self.run]
+            if not any(run.is_working and run.age_s < config.claim_s and delivery.name in names_of(run) for run in others):
+                return
+            yield from self._own_sql(self._unmark_start())
+            yield from _pause_unbegun(_COPY_AGAIN.after(tries := tries + 1, config.random()))
+            yield from self._own_sql(self._mark_start([delivery]))
+
     def _effects(self, delivery: Delivery) -> Commands[None]:
         """Runs a handler that has no transaction until ``ctx.begin()``."""
         yield Control.FENCE
+        if self._suspect is None and task_of(delivery.message) is not None:  # a suspect's marker counts its crashes
+            yield from self._wait_for_copies(delivery)
         not_its_turn = partial(out_of_turn, self.config, [delivery])
         if (yield from self._own_sql(self._must_not_run(delivery))) or (yield from self._own_sql(not_its_turn())):
             yield from self._settle_only(delivery)
