@@ -254,8 +254,10 @@ def check_due(admin: AdminSteps, limit: int, *, lost_s: float) -> Steps[int]:
         if state not in ("p", "x"):
             waiting.setdefault((source, state is None and bool(is_old)), []).append(id)
         elif (call := (yield from row(admin, source, id))) is not None:
-            yield from end(admin, source, id, _truth(call, (yield from progress_of(admin, call))))
-            count += 1
+            progress = _truth(call, (yield from progress_of(admin, call)))
+            if progress.status != "waiting":  # else it was redriven since the first statement, and would never run
+                yield from end(admin, source, id, progress)
+                count += 1
     for (source, is_lost), ids in waiting.items():
         change = "delete from {s}.tasks" if is_lost else "update {s}.tasks set check_at = {unix} + :again_s"
         changed = yield admin.sql(

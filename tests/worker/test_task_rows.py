@@ -1,0 +1,23 @@
+"""The rows of tasks with results, where a purge meets an operator."""
+
+from __future__ import annotations
+
+from bothends.stores.common import tasks
+from bothends.stores.steps import Result, Sql, drive
+from tests.worker.conftest import TOPIC, Desk
+
+
+def test_a_call_that_is_redriven_while_a_purge_looks_at_it_still_runs(desk: Desk) -> None:
+    admin, inbox = desk.store.admin, desk.table("inbox")
+    desk.declare(lambda event, ctx: None).deliver(desk.record("redriven"))
+    call = tasks.Call("redriven", "orders", desk.consumer.name, TOPIC, "{}")
+    desk.run(tasks.add(admin, call, unique_key=None, after_s=0.0, keep_s=-1.0))
+    desk.sql(f"update {inbox} set state = 'x' where id = 'redriven' returning id")
+
+    def then_redriven(statement: Sql) -> Result:
+        result = desk.connection.execute(statement)
+        desk.sql(f"update {inbox} set state = 'k' where id = 'redriven' returning id")
+        return result
+
+    drive(tasks.check_due(admin, 10, lost_s=3_600.0), then_redriven)
+    assert desk.run(tasks.begin(admin, call.source, call.id))
