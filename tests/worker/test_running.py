@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import threading
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +24,7 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.running import Call
 from bothends.stores.common.running import Note
+from bothends.system import processes
 from bothends.system.processes import this_process
 from bothends.worker import long_calls
 from bothends.worker.long_calls import LongCalls
@@ -353,3 +356,44 @@ def test_on_sqlite_a_worker_of_another_container_may_have_died(desk: Desk, mark:
     assert [one["worker_alive"] for one in seen(desk)] == [None]
     make_older(desk, 3_600.0)
     assert seen(desk) == []
+
+
+def test_a_process_that_this_user_may_not_see_is_not_taken_for_dead(
+    desk: Desk, mark: Callable[..., int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With ``hidepid``, or systemd's ``ProtectProc``, /proc lacks the processes of other users."""
+
+    def refused(pid: int, signal: int) -> None:
+        raise PermissionError
+
+    mark("m1")
+    with monkeypatch.context() as patch:
+        patch.setattr(processes, "Path", lambda path: Path(path.replace(f"/{os.getpid()}/", "/0/")))
+        patch.setattr(os, "kill", refused)
+        assert [one["message_id"] for one in seen(desk)] == ["m1"]
+
+
+@on_postgresql
+def test_a_transaction_sees_the_run_of_a_worker_that_has_started_after_it(desk: Desk, mark: Callable[..., int]) -> None:
+    """PostgreSQL keeps what a transaction has read of pg_stat_activity. A task would be cancelled while it runs."""
+    mark("m1")
+    begun = partial(desk.store.running.begun, [desk.config.number])
+    desk.connection.begin()
+    desk.run(begun())
+    with closing(Desk(desk.store)) as new:
+        new.run(desk.store.sessions.of("new/1:7:7").open(new.connection.driver, 60.0))
+        new.run(desk.store.inbox.mark_start(desk.config.number, "new/1:7:7", '[["orders", "m2"]]'))
+        alive = [one.worker_lives for one in desk.run(begun())]
+    desk.connection.rollback()
+    assert alive == [True, True]
+
+
+@on_postgresql
+def test_a_role_that_may_not_see_the_session_of_an_earlier_release_sees_its_run(desk: Desk, mark: Callable[..., int]) -> None:
+    number, role = mark("old", worker="old/1:7:7"), f"r{uuid.uuid4().hex}"
+    desk.sql("delete from bothends.sessions where worker = 'old/1:7:7' returning 1")
+    desk.sql("update bothends.runs set by_sessions = false where id = :id returning 1", id=number)
+    with closing(Desk(desk.store)) as other:
+        other.connection.begin()
+        other.connection.driver.execute(f"create role {role} in role pg_read_all_data; set local role {role}")
+        assert [one.worker_lives for one in other.run(desk.store.running.begun([desk.config.number]))] == [None]

@@ -25,11 +25,24 @@ def this_process() -> str:
 
 
 def lives(name: str) -> bool | None:
-    """Returns whether the process with that name still runs. None if it is on another host, where it cannot be checked."""
+    """Returns whether the process with that name still runs. None if it is on another host, or hidden from this user."""
     host, _, rest = name.rpartition(":")[0].rpartition(":")
     if host != _host() or not rest.isdigit():
         return None
-    return _started(int(rest)) == name.rpartition(":")[2]
+    if _started(int(rest)) == name.rpartition(":")[2]:
+        return True
+    return None if _is_hidden(int(rest)) else False
+
+
+def _is_hidden(pid: int) -> bool:
+    """Returns whether another user has a process with this id that /proc does not show, as with ``hidepid``."""
+    if not Path("/proc/self/stat").exists() or os.access(Path(f"/proc/{pid}/stat"), os.R_OK):
+        return False
+    try:
+        os.kill(pid, 0)  # sends nothing
+    except (OSError, OverflowError) as error:
+        return isinstance(error, PermissionError)
+    return False
 
 
 def is_stopped(pid: int) -> bool:

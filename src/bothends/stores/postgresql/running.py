@@ -12,11 +12,15 @@ from bothends.stores.steps import Sql, Steps
 
 __all__ = ["PostgresqlRunning"]
 
+_MAY_BE_CONNECTED = """
+    not r.by_sessions and r.backend_pid in (select pid from pg_stat_activity where backend_start is null)"""
+"""Whether the marker ``r`` of a worker of 0.2.0 or earlier names a connection whose start this role may not see."""
 # A connection may outlast its process: behind a pooler, and when a host is lost. Workers of earlier releases renew no time.
 _ALIVE = f"""
     with beats as materialized (
         select worker, bool_or({{age:renewed}} <= lease_s) as is_fresh from {{s}}.sessions group by worker)
-    select r.id, {WORKER_LIVES}, b.is_fresh, n.call from {{s}}.runs r left join beats b on b.worker = r.worker
+    select r.id, {WORKER_LIVES} or {_MAY_BE_CONNECTED}, b.is_fresh, n.call
+    from {{s}}.runs r left join beats b on b.worker = r.worker
     left join {{s}}.sessions n on (n.worker, n.run) = (r.worker, r.id) and n.call <> '' where r.id {{any:runs}}"""
 _NOTE = """
     with quick as materialized (select set_config('synchronous_commit', 'off', true)),
@@ -30,7 +34,9 @@ _NOTE = """
 
 class PostgresqlRunning(RunningSteps):
     def _completed(self, markers: Sequence[Begun]) -> Steps[list[Begun]]:
-        if (yield Sql("select pg_is_in_recovery()")).rows[0][0]:  # a standby has neither the sessions nor their table
+        # A caller's transaction would else keep what it has read of pg_stat_activity, and miss the workers that came since.
+        first = yield Sql("select pg_is_in_recovery(), pg_stat_clear_snapshot()::text")
+        if first.rows[0][0]:  # a standby has neither the sessions nor their table
             return list(markers)
         found = yield self._texts.sql(_ALIVE, runs=[one.id for one in markers])
         known = {id: facts for id, *facts in found.rows}
