@@ -25,7 +25,7 @@ from bothends.outbox import AddOptions
 from bothends.stores import Store, open_store
 from bothends.stores.common import tasks
 from bothends.stores.common.running import Begun
-from bothends.stores.django_connections import in_transaction
+from bothends.stores.django_connections import dialect_of, in_transaction
 from bothends.stores.joining import join
 from bothends.stores.steps import Sql, Steps
 
@@ -89,7 +89,7 @@ def joined(task: Task[..., Any], key: bytes, *, in_turn: bool) -> TaskResult[Any
 def store_with_event(result: TaskResult[Any], call: SentCall, added: AddOptions, *, keep: timedelta) -> TaskResult[Any] | None:
     """Adds a call's event and records the call with one statement, which needs no transaction around it. Returns None, and has
     done nothing, where that is impossible."""
-    if HANDLER.get() is not None or connections[configured().alias].vendor != "postgresql":
+    if HANDLER.get() is not None or not _store(dialect_of(connections[configured().alias])).dialect.inserts_in_with:
         return None
     if (event := project_service().outbox._insert(call, added)) is None:
         return None
