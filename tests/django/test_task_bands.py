@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from tests.django.project import Project
-from tests.django.task_projects import BACKEND, write_tasks
+from tests.django.task_projects import BACKEND, dead, write_tasks
 from tests.releases.listed import RELEASES
 from tests.waiting import HANG_S
 
@@ -164,3 +164,28 @@ def test_an_upgrade_raises_no_finding_and_a_rollback_is_not_silent(project):
     project.until(lambda: len(effects(project)) == 7 and consumer(project)["lag"] == 2)
     assert list(findings(project, 1)) == ["band_unread"]
     assert "may wait in shop.tasks-high.default" in project.manage("bothends", "health", **earlier)
+
+
+def test_a_handler_with_effects_gives_a_priority_also_before_it_has_a_transaction(project):
+    prepared(project).write(
+        "shop/handlers.py",
+        """
+        from bothends import Retry
+        from bothends.django import service
+        from shop.events import OrderPlaced
+        from shop.tasks import note
+
+        @service.consumer("calls", retry=Retry(attempts=1)).handle(OrderPlaced, effects=True)
+        def calls(placed, ctx):
+            urgent = note.using(priority=1)
+            urgent.enqueue("before")
+            with ctx.reading():
+                urgent.enqueue("reading")
+            ctx.begin()
+            urgent.enqueue("after")""",
+    )
+    project.python("with transaction.atomic(): outbox.add(OrderPlaced('1'))")
+    project.start("bothends", "run")
+    project.until(lambda: len(effects(project)) == 3 or dead(project))
+    assert dead(project) == []
+    assert "priority_ignored" not in project.log()

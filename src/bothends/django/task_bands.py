@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from functools import cache
+from typing import cast
 
 from django.db import connections
 
+from bothends.contexts import RUNNING, Context
 from bothends.django.conf import configured, keeps_own_topics, project_service
+from bothends.django.orm import HANDLER, is_before_begin
 from bothends.errors import ConfigError
+from bothends.handling.running.scope import HandlerScope
 from bothends.service import Consumer
 from bothends.stores import Store, open_store
 from bothends.stores.consumers import topics_of
@@ -53,7 +57,11 @@ def _topics_read(queue: str) -> set[str]:
     service, connection = project_service(), connections[configured().alias]
     recorded = topics_of(_store(dialect_of(connection)).admin, service.name, f"{service.name}.tasks.{queue}")
     declared = service.consumers.get(f"tasks.{queue}")
-    return run(recorded, DjangoExecutor(connection)) or set(declared.topics if declared is not None else ())
+    if is_before_begin() and isinstance(HANDLER.get(), Context):  # Django's connection is refused until then
+        found: set[str] = cast("HandlerScope", RUNNING.get()).own(recorded)
+    else:
+        found = run(recorded, DjangoExecutor(connection))
+    return found or set(declared.topics if declared is not None else ())
 
 
 @cache
