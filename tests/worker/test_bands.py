@@ -11,6 +11,7 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition, queues_for
+from bothends.brokers.queue.contract import Place
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
@@ -225,6 +226,38 @@ def test_an_urgent_message_is_fetched_while_a_slow_one_runs_and_is_the_next(on_s
                 may_end.set()
             until(lambda: len(begun) == 32)
     assert begun[:2] == ["m", "h"]
+
+
+def test_fresh_urgent_messages_do_not_hide_an_old_one_in_a_lower_queue(on_sqlite, topic_prefix):
+    begun, may_end = [], threading.Event()
+
+    def handle(event, ctx):
+        begun.append(ctx.message.id[0])
+        assert may_end.wait(HANG_S)
+
+    def has_fetched(band):
+        with worker.monitor as in_flight:
+            return any(item.partition.topic.endswith(band) for item in in_flight._dispatcher)
+
+    with banded(on_sqlite, f"memqueue://{topic_prefix}", handle, 1) as (broker, send):
+        places = [Place(on_sqlite.consumer.name, topic) for topic in on_sqlite.consumer.topics]
+        for place in places:
+            broker.server.declare(place, keep_s=8 * 3600)
+        send("l", 1)
+        [message] = broker.server.stored(places[-1]).messages.values()
+        message.at_ms -= 5 * 3_600_000
+        with working(on_sqlite, broker) as worker:
+            try:
+                until(lambda: begun)
+                send("h", 1)
+                until(lambda: has_fetched(".h"))
+                turns = worker.turns
+                until(lambda: worker.turns > turns)
+                found = worker._maintenance.troubles._present()
+            finally:
+                may_end.set()
+    assert found is not None
+    assert "has waited 5 h" in found.what
 
 
 def test_on_kafka_workers_share_each_band_evenly(pg_store, kafka_url):

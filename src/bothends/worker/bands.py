@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
-from itertools import chain, groupby
+from itertools import chain, groupby, islice
 
 from bothends.handling.transactions.suspects import Name
 from bothends.stores.inbox_types import Lease
@@ -52,6 +52,10 @@ class BandedDispatcher:
 
     def waiting_by_band(self) -> list[int]:
         return [band.waiting for band in self._bands]
+
+    def heads(self) -> list[Item]:
+        """Returns the first record of each band, whether it runs or waits."""
+        return [item for band in self._bands for item in islice(band, 1)]
 
     def add(self, items: Sequence[Item]) -> None:
         for topic, run in groupby(items, lambda item: item.partition.topic):

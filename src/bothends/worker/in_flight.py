@@ -269,6 +269,11 @@ class InFlight:
         if self._demand is not None:
             self._demand.took(age_s)
 
+    def oldest_of_bands(self) -> Record | None:
+        """A band that falls behind is seldom taken from, but one of its records is always here. None without bands."""
+        heads = () if self._bands is None else (item.record for item in self._bands.heads())
+        return min((one for one in heads if one.timestamp_ms > 0), key=attrgetter("timestamp_ms"), default=None)
+
     def expects_more(self, now_s: float) -> bool:
         """Returns whether a queue has a backlog, whose next message has not come yet."""
         return self._demand is not None and self._demand.expects_more(now_s)

@@ -392,10 +392,11 @@ class Worker:
         if records:
             self._take_in(records)
             if isinstance(subscription, QueueSubscription):
-                self._maintenance.troubles.took(records[0], subscription.state(records[0].origin.topic))
                 sent_ms = records[-1].timestamp_ms
                 with self.monitor as in_flight:
                     in_flight.took_from_queue(time.time() - sent_ms / 1000 if sent_ms > 0 else 0.0)
+                    oldest = in_flight.oldest_of_bands() or records[0]
+                self._maintenance.troubles.took(oldest, subscription.state(oldest.origin.topic))
         else:
             self._note_idle()
 
