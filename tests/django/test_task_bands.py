@@ -189,3 +189,13 @@ def test_a_handler_with_effects_gives_a_priority_also_before_it_has_a_transactio
     project.until(lambda: len(effects(project)) == 3 or dead(project))
     assert dead(project) == []
     assert "priority_ignored" not in project.log()
+
+
+@pytest.mark.needs("postgresql")
+def test_health_is_red_when_a_call_of_a_lower_band_has_used_half_of_the_retention(on_postgresql):
+    project = prepared(on_postgresql)
+    project.python(THREE)
+    project.start("bothends", "relay")
+    project.until(lambda: consumer(project)["lag"] == 3)
+    project.settings("import time; time.time = lambda now=time.time: now() + 86_400 * int(os.environ['DAYS'])")
+    assert ["backlog_old" in findings(project, 1, DAYS=days) for days in "34"] == [False, True]

@@ -1,14 +1,14 @@
-"""Finds calls in a band of priority that no worker reads: after the bands were switched off, or workers were rolled back."""
+"""Finds calls in a band of priority that no worker reads, as after a rollback, and calls that higher bands keep waiting."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from bothends.admin.audit import consumer_row
 from bothends.admin.records import has_unread
 from bothends.admin.text import amount
-from bothends.brokers.contract import Broker, queues_for
+from bothends.brokers.contract import Broker, Lag, queues_for
 from bothends.errors import PublishError
 from bothends.service import Consumer
 from bothends.stores.consumers import band_readers_are_gone
@@ -16,7 +16,10 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
 
-__all__ = ["left_in", "unread"]
+__all__ = ["left_in", "starving", "unread"]
+
+_YOUNG_S = 60.0
+"""Seconds of waiting below which the broker is not asked for a retention."""
 
 
 def unread(admin: AdminSteps, consumer: Mapping[str, Any], declared: Consumer) -> Steps[list[str]]:
@@ -41,6 +44,20 @@ def left_in(broker: Broker, group: str, topics: list[str]) -> list[Trouble]:
             "release that has that option. To do without, remove the priorities first, and the topics once they are empty",
         )
     ]
+
+
+def starving(broker: Broker, group: str, declared: Consumer, waited_s: Callable[[Sequence[Lag]], float]) -> list[Trouble]:
+    """Finds lower bands of a log whose next call has used half of the retention. Workers get on, so nothing else tells
+    until its loss stops them. ``waited_s`` returns the age of the next record. Raises as ``Broker.read`` does."""
+    _, middle, low = declared.bands
+    lags, found = broker.lag(group, declared.bands), []
+    for topic in (middle, low) if any(lag.high for lag in lags if lag.topic != middle) else ():
+        if (age_s := waited_s([lag for lag in lags if lag.topic == topic])) > _YOUNG_S:
+            window = broker.window(topic)
+            if (keep_s := window.keep_s or window.segment_s) and age_s >= keep_s / 2:
+                what = f"a call has waited {age_s / 3600:.3g} h in topic {topic}, whose retention is {keep_s / 3600:.3g} h"
+                found.append(Trouble("backlog_old", what, "start more workers, or raise the topic's retention"))
+    return found
 
 
 def _exists(broker: Broker, topic: str) -> bool:

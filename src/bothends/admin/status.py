@@ -111,7 +111,7 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
                 if declared is None:
                     _advise_forgetting(consumer)
                 elif declared.bands:
-                    _add_unread_bands(consumer, declared, database, broker, unknown)
+                    _add_bands(consumer, declared, database, broker, unknown)
         consumers += mine
         databases |= {consumer["consumer"]: database for consumer in mine}
     _add_unheard(console, consumers, databases, read_from, unknown)
@@ -194,12 +194,15 @@ def _advise_forgetting(consumer: dict[str, Any]) -> None:
             )
 
 
-def _add_unread_bands(
+def _add_bands(
     consumer: dict[str, Any], declared: Consumer, database: Database, broker: Broker, unknown: list[HealthFinding]
 ) -> None:
     try:
         topics = database.ask(bands.unread(database.store.admin, consumer, declared))
         consumer["troubles"] += [one._asdict() for one in bands.left_in(broker, consumer["group"], topics)]
+        if consumer["lag"] and broker.features.positions and not topics and not consumer["positions_lost"]:
+            starving = bands.starving(broker, consumer["group"], declared, partial(_waited_s, broker))
+            consumer["troubles"] += [one._asdict() for one in starving]
     except BothendsError as error:
         unknown.append(unreachable(consumer["consumer"], f"what waits in its bands of priority is unknown: {error}"))
 
