@@ -15,7 +15,7 @@ __all__ = ["Command", "argument", "code_apart", "rewritten", "what_and_fix"]
 
 _VERBS = (
     "--help|check|config|consumers|contracts|dead|doctor|health|keys|metrics|missing|outbox|plan|purge|relay|requests|run"
-    "|schema|status|topics|trace|web|work"
+    "|running|schema|status|topics|trace|web|work"
 )
 """All but `init` and `demo`, which make projects of their own."""
 _PROGRAM = rf"(?:(?:python )?manage\.py )?bothends(?= (?:{_VERBS})(?![\w-]|\.\w))"
