@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
-from bothends.core.consuming import describe_error, fingerprint
+from bothends.core.consuming import Failure, describe_error, fingerprint
 from bothends.core.naming import task_of
 from bothends.handling.transactions.delivery import Delivery, hide_all, problem_failure
 
-__all__ = ["Delivered", "Failed", "failed_of", "failed_together"]
+__all__ = ["Delivered", "Failed", "failed_of", "failed_together", "failure_of"]
 
 
 class Delivered(NamedTuple):
@@ -38,11 +38,16 @@ class Failed(NamedTuple):
     task: str | None = None
 
 
+def failure_of(delivery: Delivery) -> Failure | None:
+    """Returns why a message was parked or is dead, also if it could not be decoded."""
+    if delivery.failure is None and delivery.problem is not None:
+        return problem_failure(delivery, hold=False)
+    return delivery.failure
+
+
 def failed_of(consumer: str, delivery: Delivery) -> Failed | None:
     """Describes a message that was parked or is dead. Returns None if it only waits behind another one."""
-    failure = delivery.failure
-    if failure is None and delivery.problem is not None:
-        failure = problem_failure(delivery, hold=False)
+    failure = failure_of(delivery)
     if failure is None or delivery.outcome is None:
         return None
     return Failed(

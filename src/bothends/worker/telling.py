@@ -15,7 +15,7 @@ from bothends.handling.transactions.discards import DEADLOCK
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.service import name_of
 from bothends.telemetry import logs, sentry, traces
-from bothends.worker.events import Delivered, failed_of, failed_together
+from bothends.worker.events import Delivered, failed_of, failed_together, failure_of
 from bothends.worker.shared_state import SharedState
 
 __all__ = ["tell", "tell_discards"]
@@ -70,7 +70,7 @@ def tell_discards(shared: SharedState, transaction: HandlerTransaction) -> None:
 
 
 def _tell_dead(shared: SharedState, delivery: Delivery) -> None:
-    handler, message, failure = delivery.handler, delivery.message, delivery.failure
+    handler, message, failure = delivery.handler, delivery.message, failure_of(delivery)
     if handler is not None and handler.on_dead is not None and message is not None and failure is not None:
         handler.on_dead(shared.config.store, message, failure)
 
