@@ -9,8 +9,10 @@ import pytest
 from bothends.stores import notices, open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
+from bothends.system.processes import this_process
 from tests.django.project import Project
 from tests.django.task_projects import BACKEND, write_tasks
+from tests.waiting import HANG_S
 
 SETTINGS = f"""
 import django
@@ -32,11 +34,17 @@ if django.VERSION < (6,):
     }}
 """
 MAILS = """
-import json
+import json, os, signal, threading
 from django.core.mail.backends.base import BaseEmailBackend
 
 class Backend(BaseEmailBackend):
     def send_messages(self, messages):
+        if os.path.exists("kills"):
+            os.remove("kills")
+            os.kill(os.getpid(), signal.SIGKILL)
+        while os.path.exists("waits"):
+            open("waiting", "w").close()
+            threading.Event().wait(0.01)
         with open("mails", "a") as file:
             file.writelines(json.dumps([one.subject, one.body]) + "\\n" for one in messages)
 """
@@ -124,6 +132,39 @@ def test_a_timeout_and_a_crash_make_a_mail(project):
     assert [subject.rpartition(" ")[2] for subject, _ in mails(project)] == ["worker_lost", "handler_timeout"]
 
 
+def test_a_mail_that_is_lost_with_its_process_does_not_silence_its_cause(project):
+    (project.folder / "kills").touch()
+    enqueue(project, "last.enqueue()")
+    project.start("bothends", "run")
+    project.until(lambda: "child_died" in project.log())
+    enqueue(project, "last.enqueue()")
+    project.until(lambda: about(project, "last"))
+
+
+def test_a_mail_server_that_holds_up_the_end_of_a_process_is_told(project):
+    (project.folder / "waits").touch()
+    enqueue(project, "last.enqueue()")
+    running = project.start("bothends", "run")
+    project.until((project.folder / "waiting").exists)
+    running.terminate()
+    project.until(lambda: "admins_not_told" in project.log())
+    (project.folder / "waits").unlink()
+    assert (running.wait(HANG_S), len(mails(project))) == (0, 1)
+
+
+def test_a_call_that_cannot_be_read_makes_a_mail(project):
+    enqueue(
+        project,
+        """
+from bothends.django.task_calls import TaskCall
+with transaction.atomic():
+    outbox.add(TaskCall("shop.tasks.last", [], {}), topic="shop.tasks.default", subject="shop.tasks.last")""",
+    )
+    project.sql("""update bothends.outbox set body = '{"task": 1}'""")
+    project.start("bothends", "run")
+    project.until(lambda: about(project, "last"))
+
+
 def test_the_failures_of_other_backends_stay_errors(project):
     enqueue(project, "last.using(backend='immediate').enqueue()")
     assert [subject.rpartition(" ")[2] for subject, _ in mails(project)] == ["state=FAILED"]
@@ -142,3 +183,10 @@ def test_a_cause_is_told_once_in_its_time_and_only_so_many_are(kind, tmp_path, r
         long_ago = f"{time.time() - 7200} []"
         connection.execute(store.admin.change("update {s}.meta set value = :value where name like 'notice:%'", value=long_ago))
         assert claims("acb") == [True, True, False]
+        run(notices.told(store.admin, "a"), connection)
+        earlier = "update {s}.meta set value = :at || substr(value, length(value) - :length + 1) where name = :name"
+        for cause, fields in (("a", []), ("c", [this_process()])):
+            rest = f" {json.dumps(fields)}"
+            at = str(time.time() - 600)
+            connection.execute(store.admin.change(earlier, at=at, length=len(rest), name=f"notice:{cause}"))
+        assert claims("acc") == [False, True, False]  # a claim that was never told has run out

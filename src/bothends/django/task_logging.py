@@ -9,6 +9,7 @@ from __future__ import annotations
 import atexit
 import json
 import logging
+import math
 import queue
 import threading
 import time
@@ -34,7 +35,8 @@ _WITHIN_S, _CAUSES_MAX = 3600.0, 20
 _ASK_AGAIN_S = 60.0
 """Seconds for which a process does not ask the database about a cause again."""
 _WAITING_MAX = 100
-_EXIT_S = 2.0
+_EXIT_S, _HANGS_S = 2.0, 60.0
+"""Seconds after which a mail is reported as late: when the process ends, and when another one waits behind it."""
 _ADVICE = "`bothends dead list` shows all. For an hour, further dead letters of this cause are only in the workers' logs."
 _OF_AN_ATTEMPT = ContextVar("bothends_failed_attempt", default=False)
 _log = logs.get("django")
@@ -74,6 +76,8 @@ class _Reporter:
         self._waiting: queue.SimpleQueue[_Death] = queue.SimpleQueue()
         self._thread: threading.Thread | None = None
         """Runs while something waits."""
+        self._began_at = math.inf
+        """When it began the report that it is at."""
 
     def add(self, death: _Death) -> None:
         now, cause = time.monotonic(), death.failure.fingerprint
@@ -82,8 +86,10 @@ class _Reporter:
             if cause in self._asked_at or len(self._asked_at) >= _WAITING_MAX:
                 return
             self._asked_at[cause] = now
-            if self._waiting.qsize() >= _WAITING_MAX:
-                _log.warning("admins_not_told", effect="a handler of Django's logger of tasks hangs", do="set EMAIL_TIMEOUT")
+            is_full = self._waiting.qsize() >= _WAITING_MAX
+            if is_full or now - self._began_at > _HANGS_S:
+                _tell_hanging("this process sends no further mail meanwhile")
+            if is_full:
                 return
             self._waiting.put(death)
             if self._thread is None:
@@ -96,22 +102,31 @@ class _Reporter:
                     self._thread = thread
 
     def finish(self) -> None:
+        """``logging`` waits for a busy handler at the exit anyway, and without a word."""
         if (thread := self._thread) is not None:
             thread.join(_EXIT_S)
+            if thread.is_alive():
+                _tell_hanging("this process waits for it before it ends, until it is killed")
+                thread.join(_HANGS_S)
 
     def _serve(self) -> None:
         while True:
             with self._lock:
                 if self._waiting.empty():
-                    self._thread = None
+                    self._thread, self._began_at = None, math.inf
                     return
-                death = self._waiting.get()
+                death, self._began_at = self._waiting.get(), time.monotonic()
             try:
                 with _closing_connections():
                     if _is_first(death):
                         _report(death)
+                        _note_told(death)
             except Exception as error:
                 _log.warning("admins_not_told", error=error)
+
+
+def _tell_hanging(effect: str) -> None:
+    _log.warning("admins_not_told", cause="a handler of Django's logger of tasks hangs", effect=effect, do="set EMAIL_TIMEOUT")
 
 
 @contextmanager
@@ -131,6 +146,14 @@ def _is_first(death: _Death) -> bool:
     except Exception as error:  # better one mail a minute than none
         _log.debug("notice_not_claimed", error=error)
         return True
+
+
+def _note_told(death: _Death) -> None:
+    try:
+        with closing(death.store.connect(name="bothends notices")) as connection:
+            run(notices.told(death.store.admin, death.failure.fingerprint), connection)
+    except Exception as error:  # the cause may get another mail
+        _log.debug("notice_not_noted", error=error)
 
 
 def _report(death: _Death) -> None:

@@ -1,33 +1,56 @@
-"""Decides which of many processes may tell people about a cause, by rows of ``meta`` that last for a while."""
+"""Decides which of many processes may tell people about a cause, by rows of ``meta`` that last for a while.
+
+A row names its process until that has told them. So one that is killed before that does not silence the cause.
+"""
 
 from __future__ import annotations
 
-from bothends.stores import dated_rows
-from bothends.stores.dialect import SqlTexts
-from bothends.stores.steps import Steps
+import json
 
-__all__ = ["claim"]
+from bothends.stores import dated_rows
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.steps import Steps
+from bothends.system.processes import lives, this_process
+
+__all__ = ["claim", "told"]
 
 _PREFIX = "notice:"
 _ROWS_MAX = 1_000
+_TELLING_S = 120.0
+"""Seconds after which a process counts as having failed to tell, even if it lives or is on another host."""
 
 
-def claim(texts: SqlTexts, cause: str, *, within_s: float, most: int) -> Steps[bool]:
-    """Alone. Returns whether the caller is the first for ``cause`` within that time, and among the first ``most`` for all
-    causes. Callers at the same moment can exceed ``most``."""
-    rows = yield from dated_rows.read(texts, _PREFIX, _ROWS_MAX)
-    over = [row for row in rows if row.age_s >= within_s]
-    for row in over:
-        yield texts.change(
-            "delete from {s}.meta where name = :name and value < :before",
-            name=row.name,
-            before=str(int(row.at_s + within_s / 2)),  # another caller may have written it anew
-        )
-    if len(rows) - len(over) >= most:
+def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps[bool]:
+    """Alone. Returns whether this process is the first for ``cause`` within that time, and among the first ``most`` for all
+    causes. If so, ``told`` must follow. Callers at the same moment can exceed ``most``."""
+    standing = 0
+    for row in (yield from dated_rows.read(admin, _PREFIX, _ROWS_MAX)):
+        # The conditions spare a row that another caller has written anew.
+        if row.age_s >= within_s:
+            yield admin.change(
+                "delete from {s}.meta where name = :name and value < :before",
+                name=row.name,
+                before=str(int(row.at_s + within_s / 2)),
+            )
+        elif row.name == _PREFIX + cause and row.fields and (row.age_s >= _TELLING_S or lives(str(row.fields[0])) is False):
+            yield admin.change(
+                f"delete from {{s}}.meta where name = :name and {admin.contains('value', 'teller')}",
+                name=row.name,
+                teller=json.dumps(row.fields[0]),
+            )
+        else:
+            standing += 1
+    if standing >= most:
         return False
-    added = yield texts.sql(
-        "insert into {s}.meta (name, value) values (:name, cast({unix} as text) || ' []') "
+    added = yield admin.sql(
+        "insert into {s}.meta (name, value) values (:name, cast({unix} as text) || ' ' || cast(:fields as text)) "
         "on conflict (name) do nothing returning name",
         name=_PREFIX + cause,
+        fields=json.dumps([this_process()]),
     )
     return bool(added.rows)
+
+
+def told(admin: AdminSteps, cause: str) -> Steps[None]:
+    """Alone. Makes the claim last for all of its time."""
+    yield from dated_rows.write(admin, _PREFIX + cause, [])
