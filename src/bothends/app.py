@@ -197,6 +197,9 @@ def _told(app: App) -> App:
         service.outbox.tell(cast("Source", app.settings[service.name].relay_source), app.settings[service.name].broker_url)
         if isinstance(service.caller, DatabaseCaller):  # else a test has replaced it
             service.caller = DatabaseCaller(service, service.schema, app.settings[service.name])
+        for consumer in service.consumers.values():
+            if consumer.makes_bands and not app.settings[service.name].origins["broker_url"].startswith("Service("):
+                consumer.declared_topics, consumer.makes_bands = consumer.bands[1:2], False  # ``--broker`` names an operator's
     return app
 
 

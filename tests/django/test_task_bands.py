@@ -114,6 +114,12 @@ def test_on_a_broker_of_an_operator_bands_need_the_option(on_sqlite):
     assert [f"shop.tasks-{band}.default.bothends-manifests" in made for band in ("high", "low")] == [True, True]
 
 
+def test_on_a_broker_that_only_a_flag_names_bands_need_the_option_too(on_sqlite):
+    on_sqlite.start("bothends", "work", "--broker", f"embedded:///{on_sqlite.folder}/theirs.db")
+    on_sqlite.until(lambda: workers(on_sqlite))
+    assert on_sqlite.sql("select topics from bothends_consumers") == [('["shop.tasks.default"]',)]
+
+
 def test_the_workers_record_decides_where_a_call_goes_and_not_the_settings_of_a_web_process(on_sqlite):
     theirs = {"BOTHENDS_BROKER_URL": f"embedded:///{on_sqlite.folder}/theirs.db", "BOTHENDS_GROUP_PREFIX": "eu-"}
     on_sqlite.manage("bothends", "topics", "create", **theirs)
