@@ -153,7 +153,7 @@ class Settings:
         "How long running handlers may take at a stop. The others are then rolled back, and the process ends within 3 s.",
         unit="seconds",
         low=0,
-        high=3600,
+        high=86_400,
     )
     parked_max: int = _setting(
         int,
