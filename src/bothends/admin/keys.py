@@ -38,7 +38,7 @@ waits for a worker that knows a newer event version. In all three, the key's lat
 
 def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: int = 100) -> Steps[list[dict[str, Any]]]:
     """Returns the keys that wait, the longest waiting first, each with its number of messages (counted to 10,000). A message
-    that waits alone, as tasks do, has a ``name``."""
+    that waits alone, as tasks do, has a ``type`` and a ``name``."""
     number = (yield from consumer_row(admin, consumer)).id
     its = "from {s}.parked p where p.consumer = k.consumer and p.topic = k.topic and p.keyed = k.keyed and p.key = k.key"
     found = yield admin.sql(
@@ -59,6 +59,7 @@ def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: i
             "topic": topic,
             "key": shown(key) if keyed else None,
             "message_id": None if keyed else shown(key),
+            "type": type_,
             "name": type_ and name_in(type_, headers),
             "state": _STATES.get(state_, state_),
             "age_s": round(age_s, 1),

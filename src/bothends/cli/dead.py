@@ -35,6 +35,7 @@ from bothends.cli.output import (
     copyable,
     duration,
     echo,
+    for_names,
     note,
     note_cut,
     progress,
@@ -107,7 +108,7 @@ def list_(
         as_json(rows)
     elif outbox_:
         table(
-            ("seq", "service", "topic", "key", "name", "reason", "attempts", "request"),
+            for_names(rows, "seq", "service", "topic", "key", "name", "reason", "attempts", "request"),
             rows,
             empty="no dead events in the outbox",
         )
@@ -115,7 +116,9 @@ def list_(
         (print_groups if group else print_letters)(rows, app_options(app_))
     elif group:
         table(
-            ("count", "consumer", "fingerprint", "reason", "owner", "oldest", "example", "error", "hold", "name"),
+            for_names(
+                rows, "count", "consumer", "fingerprint", "reason", "owner", "oldest", "example", "error", "hold", "name"
+            ),
             [
                 {**row, "error": row["error"][:200], "hold": row["hold"] and "until {until}: {note}".format(**row["hold"])}
                 for row in rows
@@ -124,7 +127,7 @@ def list_(
         )
     else:
         table(
-            ("id", "consumer", "reason", "fingerprint", "key", "name", "attempts", "age", "error"),
+            for_names(rows, "id", "consumer", "reason", "fingerprint", "key", "name", "attempts", "age", "error"),
             [{**row, "age": duration(row["age_s"]), "error": row["error"][:80]} for row in rows],
             empty="no dead letters",
         )

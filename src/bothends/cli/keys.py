@@ -15,7 +15,7 @@ from bothends.admin.text import parse
 from bothends.cli.bodies import read_body, warn_unreadable
 from bothends.cli.dead import ConsumerOption, Limit, OutboxOption
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import WrongUse, as_json, ask, duration, fields, note_cut, say, table
+from bothends.cli.output import WrongUse, as_json, ask, duration, fields, for_names, note_cut, say, table
 from bothends.events import SEQUENCE_MAX
 from bothends.stores.steps import Steps
 
@@ -62,16 +62,13 @@ def list_(
         as_json(rows)
     elif outbox_:
         table(
-            ("key", "topic", "state", "attempts", "reason", "next_at", "request", "name"),
+            for_names(rows, "key", "topic", "state", "attempts", "reason", "next_at", "request", "name"),
             rows,
             empty="no keys wait in the outbox",
         )
     else:
-        table(
-            ("key", "consumer", "topic", "state", "waiting", "age", "next", "name"),
-            [_line(row) for row in rows],
-            empty="no keys wait",
-        )
+        columns = for_names(rows, "key", "consumer", "topic", "state", "waiting", "age", "next", "name")
+        table(columns, [_line(row)[: len(columns)] for row in rows], empty="no keys wait")
 
 
 def _line(row: dict[str, Any]) -> list[Any]:
@@ -102,7 +99,7 @@ def show_(
     state = _SHOWN.get(shown["state"], shown["state"])
     fields({**shown, "state": state, "waiting": shown["parked"], "parked": None, "capped": None})
     table(
-        ("position", "id", "name", "attempts", "reason", "parked at", "error"),
+        for_names(shown["waiting"], "position", "id", "name", "attempts", "reason", "parked at", "error"),
         [{**row, "error": row["error"][:80]} for row in shown["waiting"]],
         empty="nothing is parked",
     )

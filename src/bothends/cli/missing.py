@@ -11,7 +11,7 @@ from bothends.admin import missing as operations
 from bothends.admin.console import actor, console
 from bothends.admin.text import amount
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import as_json, ask, echo, say, table, with_app
+from bothends.cli.output import as_json, ask, echo, for_names, say, table, with_app
 
 __all__ = ["app"]
 
@@ -34,7 +34,9 @@ def list_(
         as_json(report)
         return
     nothing = "no event is known to be missing" + ("" if report["verified"] else "; but no manifest has come yet")
-    table(("consumer", "topic", "source", "id", "name", "published"), report["events"], empty=nothing)
+    table(
+        for_names(report["events"], "consumer", "topic", "source", "id", "name", "published"), report["events"], empty=nothing
+    )
     if report["missing"] > len(report["events"]):
         say(f"{len(report['events'])} of {report['missing']}; --limit shows more")
     if report["manifests_missing"]:

@@ -31,6 +31,7 @@ __all__ = [
     "duration",
     "echo",
     "fields",
+    "for_names",
     "note",
     "note_cut",
     "only_json",
@@ -158,6 +159,14 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object] | Mapping[str,
             print("\t".join(cell.replace("\t", " ").replace("\n", " ") for cell in line))
         return
     print_table(columns, lines)
+
+
+def for_names(rows: Iterable[Mapping[str, object]], *columns: str) -> tuple[str, ...]:
+    """Returns the columns for these rows. Scripts read them, so ``name`` is one only if a row is a task: else it is ``type``,
+    or as the last column left out."""
+    if any(row["name"] != row["type"] for row in rows):
+        return columns
+    return tuple("type" if one == "name" else one for one in (columns[:-1] if columns[-1] == "name" else columns))
 
 
 def print_table(columns: Sequence[str], lines: Sequence[Sequence[str]], console: Console | None = None) -> None:
