@@ -291,7 +291,8 @@ def test_the_page_is_true(on_sqlite):
         """
         from django.db import models
         class Account(models.Model):
-            points = models.IntegerField(default=0)""",
+            points = models.IntegerField(default=0)
+            expired_for = models.TextField(default="")""",
     )
     on_sqlite.write("shop/tasks.py", tasks.replace("from django.tasks import task", INTERFACE))
     on_sqlite.write("shop/progress.py", progress)

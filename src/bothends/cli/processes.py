@@ -33,7 +33,7 @@ Member = Annotated[
     ),
 ]
 CreateTopics = Annotated[bool, typer.Option("--create-topics", help="Make missing topics (for development).")]
-StopTimeout = Annotated[float | None, duration_option("--stop-timeout", "How long a stop may take", 0, 3600)]
+StopTimeout = Annotated[float | None, duration_option("--stop-timeout", "How long a stop may take", 0, 86_400)]
 Adopt = Annotated[
     bool,
     typer.Option(

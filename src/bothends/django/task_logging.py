@@ -126,7 +126,7 @@ class _Reporter:
 
 
 def _tell_hanging(effect: str) -> None:
-    _log.warning("admins_not_told", cause="a handler of Django's logger of tasks hangs", effect=effect, do="set EMAIL_TIMEOUT")
+    _log.warning("admins_not_told", cause="a mail is still being sent", effect=effect, do="set EMAIL_TIMEOUT")
 
 
 @contextmanager

@@ -49,6 +49,8 @@ EXIT_WRONG_USE = 2
 _TICK_S = 0.1
 _HEARD_MAX = 512 * 1024
 """More than a socket holds, so that one read gets the last report of a child that has ended."""
+_ENDING_MAX_S = 60.0
+"""Most seconds for a replaced child to end after its last run, however long a stop may take."""
 _log = logs.get("supervisor")
 
 
@@ -212,7 +214,7 @@ class Supervisor:
             self._ended(child, code, now)
         elif excused:
             child.heard_at = now
-        elif child.done_at is not None and now - child.done_at > whole_stop_s(self._stop_timeout_s):
+        elif child.done_at is not None and now - child.done_at > whole_stop_s(min(self._stop_timeout_s, _ENDING_MAX_S)):
             _log.warning(
                 "child_killed",
                 child=child.task.name,
