@@ -231,7 +231,7 @@ def test_a_thread_that_was_given_up_is_no_run(desk: Desk, broker: Broker, messag
         time_out(worker)
         if len(messages) > 1:  # it has run behind another one, so it runs again alone
             until(lambda: len(gate.waiting) == 2)
-            assert brief(desk) == [("slow", "o", "order.placed", 1, 1)]
+            until(lambda: brief(desk) == [("slow", "o", "order.placed", 1, 1)])  # the pulse names it
             time_out(worker)
         until(lambda: desk.rows("message_id", "dead_letters"))
         assert seen(desk) == []
