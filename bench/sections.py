@@ -128,8 +128,8 @@ the servers.
 | | Default | Tuned: two worker processes, and |
 |---|---|---|
 | bothends | `bothends run`, `"results": True`, PostgreSQL as the broker | no log line for each task |
-| django-tasks-db | `db_worker`, which sleeps a second if it finds nothing | `--interval 0.05`, no log line for each task |
-| procrastinate | `procrastinate worker`; it stores a status, and no return value | `--concurrency 4` |
+| django-tasks-db | `db_worker`, which polls once a second | `db_worker --interval 0.05`, no log line for each task |
+| procrastinate | `procrastinate worker`; it stores a status, and no return value | `procrastinate worker --concurrency 4` |
 | Celery | `celery worker` on Redis, which connects to PostgreSQL anew for each task | the solo pool, a prefetch of 64, \
 `CELERY_DB_REUSE_MAX`, no gossip; django-celery-results for PostgreSQL |
 

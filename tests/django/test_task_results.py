@@ -300,3 +300,12 @@ def test_a_handler_with_effects_enqueues_also_before_it_has_a_transaction(projec
     assert dead(project) == [("handler_error", "KeyError")]
     ids = [id for (id,) in project.sql(f"select id from {project.table('tasks')}")]
     assert sorted(one[3]["name"] for one in shown(project, ids)) == ["begun after", "begun before", "plain before"]
+
+
+def test_a_failure_does_not_end_before_it_began_if_the_databases_clock_is_behind(on_sqlite):
+    prepare(on_sqlite)
+    ids = enqueued(on_sqlite, "odd.enqueue()")
+    on_sqlite.start("bothends", "run")
+    settled(on_sqlite, 1)
+    on_sqlite.sql("update bothends_dead_letters set history = json_set(history, '$[0].at', '2020-01-01T00:00:00.000Z')")
+    assert shown(on_sqlite, ids) == [["FAILED", 1, ["TypeError"], None, 4]]

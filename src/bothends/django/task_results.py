@@ -154,6 +154,9 @@ def _result(task: Task[..., Any], row: tasks.Call, progress: tasks.Progress) -> 
     if progress.run is not None or progress.status == "succeeded":
         runs.append(progress.run or {"began": progress.finished_at})
     times = [time_of(one.get("began") or one.get("at")) for one in (runs[:1] + runs[-1:])] or [None]
+    finished_at = time_of(progress.finished_at)
+    if finished_at is not None and times[-1] is not None:  # a failure has the database's time, and its run the worker's
+        finished_at = max(finished_at, times[-1])
     errors = [
         TaskError(exception_class_path=one.get("class", "builtins.Exception"), traceback=one.get("traceback") or one["error"])
         for one in failed
@@ -165,7 +168,7 @@ def _result(task: Task[..., Any], row: tasks.Call, progress: tasks.Progress) -> 
         enqueued_at=time_of(call["enqueued_at"]),
         started_at=times[0],
         last_attempted_at=times[-1],
-        finished_at=time_of(progress.finished_at),
+        finished_at=finished_at,
         errors=[*errors, _CANCELLED] if progress.status == "cancelled" else errors,
         worker_ids=[one.get("worker", "") for one in runs],
     )
