@@ -309,3 +309,25 @@ def test_a_failure_does_not_end_before_it_began_if_the_databases_clock_is_behind
     settled(on_sqlite, 1)
     on_sqlite.sql("update bothends_dead_letters set history = json_set(history, '$[0].at', '2020-01-01T00:00:00.000Z')")
     assert shown(on_sqlite, ids) == [["FAILED", 1, ["TypeError"], None, 4]]
+
+
+def test_no_run_begins_before_its_call_if_the_callers_clock_is_ahead(on_sqlite):
+    prepare(on_sqlite)
+    ids = enqueued(on_sqlite, "note.enqueue('a')")
+    on_sqlite.sql("update bothends_tasks set call = json_set(call, '$.enqueued_at', '2090-01-01T00:00:00+00:00')")
+    on_sqlite.start("bothends", "run")
+    settled(on_sqlite, 1)
+    assert shown(on_sqlite, ids) == [["SUCCESSFUL", 1, [], {"name": "a", "pair": [1, 2]}, 4]]
+
+
+def test_local_times_are_put_in_order_by_their_instants_when_summer_time_ends(on_sqlite):
+    prepare(on_sqlite)
+    on_sqlite.settings("TIME_ZONE = 'Europe/Berlin'")
+    ids = enqueued(on_sqlite, "note.enqueue('a')")
+    on_sqlite.start("bothends", "run")
+    settled(on_sqlite, 1)
+    on_sqlite.sql(
+        "update bothends_tasks set call = json_set(call, '$.enqueued_at', '2025-10-26T00:00:00Z'), outcome = "
+        "json_set(outcome, '$.run.began', '2025-10-26T00:50:00Z', '$.finished_at', '2025-10-26T01:10:00Z')"
+    )
+    assert value(on_sqlite, f"str(backend.get_result({ids[0]!r}).finished_at)") == "2025-10-26 02:10:00"

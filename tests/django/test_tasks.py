@@ -289,10 +289,11 @@ def test_the_page_is_true(on_sqlite):
     on_sqlite.write(
         "shop/models.py",
         """
+        from datetime import date
         from django.db import models
         class Account(models.Model):
             points = models.IntegerField(default=0)
-            expired_for = models.TextField(default="")""",
+            expired_for = models.TextField(default=f"{date.today():%Y-%m}")""",
     )
     on_sqlite.write("shop/tasks.py", tasks.replace("from django.tasks import task", INTERFACE))
     on_sqlite.write("shop/progress.py", progress)
@@ -316,12 +317,14 @@ def test_the_page_is_true(on_sqlite):
         from django.test import TestCase
         from bothends.django.testing import Harness
         from shop.models import Account
+        from shop.tasks import expire_points
 
         class Points(TestCase):
             def test_they_expire(self):
                 Account.objects.create(points=100)
                 with Harness() as harness:
                     harness.advance(timedelta(days=32)).settle()
+                expire_points.call(Account.objects.get().expired_for)
                 self.assertEqual(Account.objects.get().points, 50)""",
     )
     said = on_sqlite.manage("test")

@@ -153,21 +153,21 @@ def _result(task: Task[..., Any], row: tasks.Call, progress: tasks.Progress) -> 
     runs = [*failed[:1], *[{}] * (progress.failures - len(failed)), *failed[1:]]  # of many, the first and the last are kept
     if progress.run is not None or progress.status == "succeeded":
         runs.append(progress.run or {"began": progress.finished_at})
-    times = [time_of(one.get("began") or one.get("at")) for one in (runs[:1] + runs[-1:])] or [None]
-    finished_at = time_of(progress.finished_at)
-    if finished_at is not None and times[-1] is not None:  # a failure has the database's time, and its run the worker's
-        finished_at = max(finished_at, times[-1])
+    began = [one.get("began") or one.get("at") for one in runs] or [None]
+    enqueued_at, started_at, attempted_at, finished_at = in_order(
+        call["enqueued_at"], began[0], began[-1], progress.finished_at
+    )
     errors = [
         TaskError(exception_class_path=one.get("class", "builtins.Exception"), traceback=one.get("traceback") or one["error"])
         for one in failed
     ]
-    task = replace(task, priority=call["priority"], run_after=time_of(call["run_after"]))
+    task = replace(task, priority=call["priority"], run_after=_time_of(call["run_after"]))
     result = replace(
         ready(task, row.id, call["args"], call["kwargs"]),
         status=_STATUS[progress.status],
-        enqueued_at=time_of(call["enqueued_at"]),
-        started_at=times[0],
-        last_attempted_at=times[-1],
+        enqueued_at=enqueued_at,
+        started_at=started_at,
+        last_attempted_at=attempted_at,
         finished_at=finished_at,
         errors=[*errors, _CANCELLED] if progress.status == "cancelled" else errors,
         worker_ids=[one.get("worker", "") for one in runs],
@@ -219,7 +219,18 @@ def now_text() -> str:
     return aware(timezone.now()).isoformat()
 
 
-def time_of(text: str | None) -> datetime | None:
+def in_order(*texts: str | None) -> list[datetime | None]:
+    """Returns the times of one call, none before an earlier one: caller, workers and database each have their own clock."""
+    latest = None
+    times = []
+    for text in texts:
+        if text and (latest is None or datetime.fromisoformat(text) > datetime.fromisoformat(latest)):
+            latest = text
+        times.append(_time_of(text and latest))
+    return times
+
+
+def _time_of(text: str | None) -> datetime | None:
     """Returns a time of RFC 3339 as the project uses times, with or without a zone."""
     if not text:
         return None

@@ -8,13 +8,13 @@ import json
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import replace
+from datetime import datetime
 from functools import partial
 from traceback import format_exception
 from typing import Any, cast
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.db import connections, transaction
-from django.utils import timezone
 
 from bothends.contexts import RUNNING
 from bothends.core.consuming import class_path
@@ -24,7 +24,7 @@ from bothends.django.orm import ORM, after_transaction, refuse_broken
 from bothends.django.task_calls import Extras, TaskCall
 from bothends.django.task_interface import Task, TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
 from bothends.django.task_options import TaskOptions
-from bothends.django.task_results import now_text, ready, time_of, worker_id
+from bothends.django.task_results import in_order, now_text, ready, worker_id
 from bothends.errors import Permanent
 from bothends.handling.running.scope import HandlerScope
 from bothends.stores.common import tasks
@@ -81,15 +81,16 @@ class TaskRun:
         self._succeed(running, value)
 
     def _running(self, task: Task[..., Any], call: TaskCall) -> TaskResult[Any]:
-        message, now = self._delivery.message, time_of(self._run["began"])
+        message = self._delivery.message
         assert message is not None
+        enqueued_at, now = in_order(message.time, self._run["began"])
         return ready(
             task,
             message.id,
             call.args,
             call.kwargs,
             status=TaskResultStatus.RUNNING,
-            enqueued_at=time_of(message.time),
+            enqueued_at=enqueued_at,
             started_at=now,
             last_attempted_at=now,
             worker_ids=[""] * self._delivery.attempts + [self._run["worker"]],  # Django counts attempts by this list
@@ -123,7 +124,7 @@ class TaskRun:
         """The end is signalled after the rollback, so that what a receiver writes is kept."""
         path = self._run["class"] = class_path(error)
         failure = TaskError(exception_class_path=path, traceback="".join(format_exception(error)))
-        failed = replace(running, status=TaskResultStatus.FAILED, finished_at=timezone.now(), errors=[failure])
+        failed = replace(running, status=TaskResultStatus.FAILED, finished_at=self._end(now_text()), errors=[failure])
         after_transaction(partial(_while_handling, error, partial(self._finished, failed)))
 
     def _succeed(self, running: TaskResult[Any], value: object) -> None:
@@ -133,9 +134,13 @@ class TaskRun:
             self._store(
                 tasks.Progress("succeeded", delivery.attempts, json.loads(delivery.history), self._run, finished_at, value)
             )
-        done = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=time_of(finished_at))
+        done = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=self._end(finished_at))
         object.__setattr__(done, "_return_value", value)  # as Django's backends do: the class has no other way
         transaction.on_commit(lambda: self._finished(done), using=self._alias)
+
+    def _end(self, finished_at: str) -> datetime | None:
+        assert self._delivery.message is not None
+        return in_order(self._delivery.message.time, self._run["began"], finished_at)[-1]
 
     def _finished(self, result: TaskResult[Any]) -> None:
         with task_logging.signalling() if self._orm.in_worker else nullcontext():
