@@ -1,9 +1,13 @@
 """The one way in which a test waits for what another thread or process brings about."""
 
 import inspect
+import os
+import signal
 import time
 from collections.abc import Callable
 from typing import TypeVar
+
+from bothends.system.processes import is_stopped
 
 T = TypeVar("T")
 HANG_S = 90.0
@@ -49,6 +53,20 @@ def until_none_left(left: Callable[[], int], *, wait: Callable[[Callable[[], boo
 
     while before := left():
         wait(is_less)
+
+
+def freeze(pid: int) -> None:
+    """Sends SIGSTOP, and returns when the process has stopped or is gone. On a busy machine its threads run on until then."""
+
+    def stands_still() -> bool:
+        try:
+            os.kill(pid, 0)
+        except ProcessLookupError:
+            return True
+        return is_stopped(pid)
+
+    os.kill(pid, signal.SIGSTOP)
+    until(stands_still)
 
 
 def _named(what: Callable[[], object]) -> str:

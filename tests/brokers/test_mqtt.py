@@ -25,7 +25,7 @@ from bothends.testing.conformance.queue_brokers import Taker, events
 from tests.brokers.mosquitto import Mosquitto, be_patient_with_mqtt, plain
 from tests.ports import reserved_port
 from tests.stores.conftest import prepared
-from tests.waiting import HANG_S, until
+from tests.waiting import HANG_S, freeze, until
 
 pytestmark = pytest.mark.needs("mqtt")
 NO_LIMIT = "max_queued_messages 0"
@@ -207,7 +207,7 @@ def test_broker_that_neither_accepts_nor_refuses(serve: Serve, monkeypatch: pyte
     with monkeypatch.context() as hasty:
         hasty.setattr("bothends.brokers.mqtt.connection.ANSWER_S", 0.2)
         hasty.setattr(MqttSender, "send", lambda *given: tries.append(given) or send(*given))
-        server.process.send_signal(signal.SIGSTOP)
+        freeze(server.process.pid)
         publisher.send(1, events("t", 1, 51))
         until(lambda: publisher.poll(0.01) or len(tries) >= 2)
     assert publisher.pending() == 50

@@ -32,7 +32,7 @@ from tests.brokers.patience import LONG_S, returned, running
 from tests.brokers.test_postgresql_conformance import sql
 from tests.conftest import fresh_database
 from tests.stores.conftest import prepared
-from tests.waiting import HANG_S, until
+from tests.waiting import HANG_S, freeze, until
 
 pytestmark = [pytest.mark.usefixtures("patient"), pytest.mark.needs("postgresql")]
 
@@ -75,7 +75,7 @@ def test_a_relay_that_is_frozen_in_its_append_holds_up_no_other(pg_database: str
             holder.execute("select from bothends_broker.partitions where number = 3 for update")
             frozen = stack.enter_context(running([sys.executable, "-c", RELAY, url, "frozen"]))
             until(lambda: sql(url, WAITING))  # it has locked the other partitions
-            frozen.send_signal(signal.SIGSTOP)
+            freeze(frozen.pid)
         stack.enter_context(running([sys.executable, "-c", RELAY, url, "other"]))
         add(url, 100, 200)
         until(lambda: len(arrived()) == 200)

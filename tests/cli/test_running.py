@@ -22,7 +22,7 @@ from bothends.system.processes import lives, this_process
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 from tests.cli.test_processes import Running
-from tests.waiting import HANG_S, until
+from tests.waiting import HANG_S, freeze, until
 
 
 def begin(shelf: Shelf, *ids: str, age_s: float, call: Call | None = None, worker: str | None = None) -> None:
@@ -135,7 +135,7 @@ def test_a_handler_that_holds_the_interpreters_lock_is_seen_until_it_is_killed(
         assert (seen["name"], seen["key"], seen["message_id"], seen["attempt"]) == ("task.given", "k1", "m1", 1)
         if not url.startswith("sqlite"):
             started.until(lambda: [one["worker_alive"] for one in from_another_host()] == [True])
-        started.process.send_signal(signal.SIGSTOP)  # so that it starts no other child
+        freeze(started.process.pid)  # so that it starts no other child
         for line in started.lines("ready"):
             os.kill(line["pid"], signal.SIGKILL)
     finally:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import subprocess
 import sys
 from collections import Counter
@@ -18,7 +17,7 @@ import pytest
 from bothends import Service
 from tests.cli.test_processes import Running
 from tests.runtime.computing import Holding, Task
-from tests.waiting import HANG_S, until
+from tests.waiting import HANG_S, freeze, until
 
 ROOT = Path(__file__).parents[2]
 STAND_INS = (
@@ -152,7 +151,7 @@ def test_a_process_that_is_stopped_meanwhile_is_replaced(shop: Shop) -> None:
     pid = shop.begin(("plain", "holds"))
     shop.hold()
     shop.until(lambda: shop.sql(STAND_INS) == [(1,)])
-    os.kill(pid, signal.SIGSTOP)
+    freeze(pid)
     assert shop.effects(1) == [("plain", "holds", 1)]
     assert [line["child_pid"] for line in shop.said("child_silent")] == [pid]
 

@@ -13,7 +13,7 @@ import pytest
 
 from bothends.demo.processes import children_of
 from bothends.runtime.supervisor import IMPATIENT_S, SHORT_LIFE_S, SPARE_AFTER_S
-from tests.waiting import HANG_S, until
+from tests.waiting import HANG_S, freeze, until
 
 BEGIN_S = 1000.0
 PARENT = """
@@ -162,7 +162,7 @@ def test_one_that_dies_on_and_on_is_slowed_down_and_others_go_on(family: Family)
 def test_a_frozen_child_is_killed_and_replaced(family: Family) -> None:
     family.start({"does": "works"}, silence=1)
     family.until(lambda: "running" in family.events())
-    os.kill(family.pids()[0], signal.SIGSTOP)
+    freeze(family.pids()[0])
     [silent] = family.until(lambda: family.said("child_silent"), meanwhile=family.let_pass)
     assert 1 < silent["silent_s"] <= 1.5
     family.until(lambda: len(family.pids()) == 2)
@@ -203,7 +203,7 @@ def test_a_handler_that_has_returned_excuses_no_silence(family: Family) -> None:
 def test_a_child_that_is_stopped_while_it_computes_is_killed(family: Family) -> None:
     computing(family, 1e9)
     family.until(lambda: "child_computes" in family.events(), meanwhile=family.let_pass)
-    os.kill(family.pids()[0], signal.SIGSTOP)
+    freeze(family.pids()[0])
     family.until(lambda: "child_silent" in family.events(), meanwhile=family.let_pass)
 
 
@@ -228,7 +228,7 @@ def test_a_child_that_lives_and_never_gets_ready_is_reported_again_and_again(fam
 def test_a_parent_that_was_frozen_itself_kills_nobody(family: Family) -> None:
     family.start({"does": "works"}, silence=1)
     family.until(lambda: "running" in family.events())
-    os.kill(family.pids()[0], signal.SIGSTOP)  # as when the whole machine stands still: no heartbeats pile up
+    freeze(family.pids()[0])  # as when the whole machine stands still: no heartbeats pile up
     family.signal(signal.SIGSTOP)
     family.move_clock(2)
     family.signal(signal.SIGCONT)
@@ -276,7 +276,7 @@ def test_a_second_signal_ends_the_wait(family: Family) -> None:
 def test_the_same_wish_twice_is_one(family: Family) -> None:
     family.start({"does": "works"}, stop=60)
     family.until(lambda: "running" in family.events())
-    os.kill(family.pids()[0], signal.SIGSTOP)  # keeps the stop from ending before the second signal
+    freeze(family.pids()[0])  # keeps the stop from ending before the second signal
     family.signal(signal.SIGTERM)
     family.until(lambda: "stopping" in family.events())
     family.signal(signal.SIGTERM)

@@ -19,7 +19,7 @@ from bothends.brokers.contract import Outgoing
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.cli.test_processes import Running
-from tests.waiting import HANG_S, until
+from tests.waiting import HANG_S, freeze, until
 from tests.worker.conftest import attentive
 
 APP = """
@@ -200,10 +200,11 @@ def test_the_claim_of_a_frozen_process_ends_with_its_heartbeats(deployment: Depl
     frozen = [deployment.workers[0].process.pid, *(line["pid"] for line in deployment.workers[0].lines("ready"))]
     try:
         for pid in frozen:
-            os.kill(pid, signal.SIGSTOP)
+            freeze(pid)
         (deployment.folder / "finish").touch()
         until(lambda: ("plain", "slow") in deployment.done())
-        assert until(deployment.dead_letters) == [("slow", "outcome_unknown")]
+        dead = until(deployment.dead_letters, said=lambda: (deployment.done(), deployment.workers[1].log.read_text()[-3000:]))
+        assert dead == [("slow", "outcome_unknown")]
     finally:
         for pid in reversed(frozen):
             os.kill(pid, signal.SIGCONT)
