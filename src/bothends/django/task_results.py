@@ -34,12 +34,12 @@ __all__ = [
     "callers_transaction",
     "cancel",
     "joined",
+    "in_order",
     "now_text",
     "read",
     "ready",
     "store",
     "store_with_event",
-    "time_of",
     "unique_key",
     "worker_id",
 ]
