@@ -15,6 +15,7 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 from importlib import import_module
+from importlib.util import find_spec
 from typing import Any
 
 from bench.shop import Sold, service
@@ -129,6 +130,11 @@ class _StampedPublisher:
         return reports
 
 
+def _wired(argument: str, name: str) -> dict[str, Any]:
+    """An older version has its features built in."""
+    return {argument: getattr(import_module("bothends.wiring"), name)} if find_spec("bothends.wiring") else {}
+
+
 def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     broker: Any = open_broker(task["broker"])
     confirmed: dict[int, float] = {}
@@ -145,11 +151,12 @@ def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     store: Any = open_store(task["database"])
     keeps: dict[str, Any] = {"keeps": {"orders": 86_400.0}} if task.get("keep") else {}  # an older version has no such setting
     if keeps:
-        import_module("bothends.relay.listing").EVERY_S = 0.25  # type: ignore[attr-defined]
+        import_module("bothends.verification.manifest_writer").EVERY_S = 0.25  # type: ignore[attr-defined]
     Relay(
         TimedStore(store, noted) if task.get("timed") else store,
         Stamped(broker, confirmed) if task.get("stamp") else broker,
         observe=observe,
+        **_wired("hooks", "relay_hooks"),
         settings=RelaySettings(source=task.get("source", "poll"), **keeps),
     ).run(stop)
     broker.close()
@@ -247,7 +254,7 @@ def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     watching = threading.Thread(target=watch, daemon=True)
     watching.start()
     if task.get("verify"):
-        verifier = import_module("bothends.worker.verifier").Verifier(member, lambda: open_broker(task["broker"]))
+        verifier = import_module("bothends.verification.verifier").Verifier(member, lambda: open_broker(task["broker"]))
         threading.Thread(target=verifier.run, args=(stop, threading.Event()), daemon=True).start()
     member.run(stop, threading.Event())
     over.set()

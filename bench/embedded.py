@@ -14,7 +14,7 @@ from typing import Any
 
 from bench.figures import figure, report
 from bench.shop import Sold
-from bothends import Service
+from bothends import Service, wiring
 from bothends.brokers import open_broker
 from bothends.relay import Relay
 from bothends.relay.events import Published
@@ -78,7 +78,7 @@ def one_round(events: int, alone: int) -> dict[str, float]:
             "add_together_per_s": add(service, Path(folder), events - alone, PER_TRANSACTION, first=alone),
         }
         relayed = Count(events)
-        relay = Relay(store, broker, observe=relayed.observe)
+        relay = Relay(store, broker, observe=relayed.observe, hooks=wiring.relay_hooks)
         with timed(lambda stop: relay.run(stop), relayed, events) as rate:
             rates["relay_per_s"] = rate()
         consumer = service.consumer("stock", topic=TOPIC)

@@ -24,13 +24,14 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from bothends import Retry, Service, event, running
-from bothends.admin.audit import Actor, in_transaction
-from bothends.admin.redrive import redrive
 from bothends.brokers.contract import BatchReport, Outgoing
 from bothends.errors import Blame, PublishError
 from bothends.relay.tracing import Traced
+from bothends.repairs.audit import Actor
+from bothends.repairs.redrive import redrive
 from bothends.stores import open_store
 from bothends.stores.schema import apply
+from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs, traces
 from bothends.testing import Harness
 from tests.waiting import HANG_S, until

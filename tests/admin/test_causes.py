@@ -5,12 +5,13 @@ from typing import Any
 
 import pytest
 
-from bothends.admin import causes, consumers, dead, health, purge, redrive_jobs
-from bothends.admin.audit import Actor, NotThere, TooSlow, audit
+from bothends.admin import causes, consumers, health
 from bothends.admin.console import Database
-from bothends.admin.dead import Filter
 from bothends.admin.status import consumer_status
 from bothends.errors import ConfigError
+from bothends.repairs import dead_letters, purge, redrive_jobs
+from bothends.repairs.audit import Actor, NotThere, TooSlow, audit
+from bothends.repairs.dead_letters import Filter
 from bothends.stores.consumers import LOST_TOPIC
 from bothends.stores.schema import apply
 from bothends.stores.steps import Result, Sql, Steps, run
@@ -28,7 +29,7 @@ def test_the_migration_counts_what_is_there(shelf: Shelf) -> None:
         apply(shelf.store, 4)
         shelf.letter(f"old{round_}", age_s=3 * 86_400)
         shelf.letter(f"new{round_}", age_s=5 * 3600)
-        shelf.run(dead.discard(shelf.admin, shelf.letter(f"gone{round_}", fingerprint="gone"), ANNA))
+        shelf.run(dead_letters.discard(shelf.admin, shelf.letter(f"gone{round_}", fingerprint="gone"), ANNA))
         apply(shelf.store)
         [cause] = shelf.run(causes.causes(shelf.admin))
         assert (cause["count"], sum(cause["trend"]), sum(cause["trend"][-7:-5])) == (2 * round_, round_, round_)
@@ -96,10 +97,13 @@ def test_the_audit_rows_of_a_large_redrive_hide_no_finding(shelf: Shelf) -> None
 def test_pages_miss_nothing_while_letters_are_closed(shelf: Shelf) -> None:
     numbers = [shelf.letter(f"m{n}") for n in range(4)]
     shelf.sql("update {s}.dead_letters set position = 1")
-    first = shelf.run(dead.letters(shelf.admin, Filter(), limit=2))
-    shelf.run(dead.discard(shelf.admin, numbers[1], ANNA))
-    assert [one.id for one in first + shelf.run(dead.letters(shelf.admin, Filter(), after=first[-1].cursor))] == numbers
-    for steps in (dead.letters(shelf.admin, Filter(), after="1_x"), dead.letters(shelf.admin, Filter(seen="' or 1"))):
+    first = shelf.run(dead_letters.letters(shelf.admin, Filter(), limit=2))
+    shelf.run(dead_letters.discard(shelf.admin, numbers[1], ANNA))
+    assert [one.id for one in first + shelf.run(dead_letters.letters(shelf.admin, Filter(), after=first[-1].cursor))] == numbers
+    for steps in (
+        dead_letters.letters(shelf.admin, Filter(), after="1_x"),
+        dead_letters.letters(shelf.admin, Filter(seen="' or 1")),
+    ):
         with pytest.raises(ConfigError, match="load the list again"):
             shelf.run(steps)
 
@@ -133,7 +137,7 @@ def test_no_question_reads_all_dead_letters(shelf: Shelf) -> None:
     meter = Meter(shelf)
     assert [one["count"] for one in run(causes.causes(admin, Filter(prefixes=["inventory."])), meter)] == [20_000, 3]
     assert run(consumer_status(admin), meter)[0]["dead"] == 20_003
-    seen = run(dead.seen_now(admin), meter)
+    seen = run(dead_letters.seen_now(admin), meter)
     for wanted in (
         Filter(),
         Filter(prefixes=["inventory."]),
@@ -143,10 +147,10 @@ def test_no_question_reads_all_dead_letters(shelf: Shelf) -> None:
         Filter(consumer=STOCK, fingerprint=small),
     ):
         for after in (None, "15000_15000"):
-            letter = run(dead.letters(admin, wanted, limit=20, after=after), meter)[0]
+            letter = run(dead_letters.letters(admin, wanted, limit=20, after=after), meter)[0]
         run(redrive_jobs.start(admin, wanted, ANNA, most=20), meter)
-        run(dead.holding(admin, letter.queue), meter)
-        run(dead.show(admin, letter.id), meter)
+        run(dead_letters.holding(admin, letter.queue), meter)
+        run(dead_letters.show(admin, letter.id), meter)
         assert meter.most[0] < 4_000, wanted
 
 

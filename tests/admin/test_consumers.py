@@ -3,8 +3,8 @@
 import pytest
 
 from bothends.admin import consumers
-from bothends.admin.audit import Actor, NotThere, Refused
-from bothends.admin.purge import Purged, purge_history
+from bothends.repairs.audit import Actor, NotThere, Refused
+from bothends.repairs.purge import Purged, purge_history
 from tests.admin.shelf import Shelf
 
 ANNA = Actor("anna", "the gateway is being moved")

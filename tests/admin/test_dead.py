@@ -2,9 +2,9 @@
 
 import pytest
 
-from bothends.admin.audit import Actor, Refused
 from bothends.admin.causes import causes
-from bothends.admin.dead import Filter, discard, letters, show
+from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.dead_letters import Filter, discard, letters, show
 from tests.admin.shelf import Shelf
 
 ANNA = Actor("anna")

@@ -5,9 +5,9 @@ import json
 import pytest
 
 from bothends.admin import keys, outbox
-from bothends.admin.audit import Actor, NotThere, Refused
-from bothends.admin.dead import discard
 from bothends.core.hashing import content_hash
+from bothends.repairs.audit import Actor, NotThere, Refused
+from bothends.repairs.dead_letters import discard
 from bothends.stores.steps import run
 from tests.admin.shelf import Shelf
 

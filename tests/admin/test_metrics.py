@@ -14,13 +14,14 @@ import pytest
 
 import bothends
 from bothends import Service, event
-from bothends.admin import causes, metrics, redrive_jobs, status
-from bothends.admin.audit import Actor
-from bothends.admin.dead import Filter
+from bothends.admin import causes, metrics, status
 from bothends.admin.metrics import FRESH_S, SOON_S, DatabaseMetrics
 from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.errors import MissingExtra
+from bothends.repairs import redrive_jobs
+from bothends.repairs.audit import Actor
+from bothends.repairs.dead_letters import Filter
 from bothends.stores import Store
 from bothends.telemetry.metrics import TOPICS_MAX
 from tests.admin.shelf import Shelf

@@ -2,10 +2,11 @@
 
 import pytest
 
-from bothends.admin import causes, dead, keys, outbox, trace
-from bothends.admin.dead import Filter
+from bothends.admin import causes, keys, outbox, trace
 from bothends.codecs.cloudevents import pack_attributes
 from bothends.core.naming import TASK_TYPE, cause_of_task
+from bothends.repairs import dead_letters
+from bothends.repairs.dead_letters import Filter
 from bothends.stores.rows import pack_headers
 from tests.admin.shelf import Shelf
 
@@ -40,9 +41,9 @@ def test_dead_letters_and_refused_events_are_listed_and_selected_by_name(shelf: 
     every = [MAIL, MAIL_ALL, TASK_TYPE, TASK_TYPE, "order.paid"]
     wanted = {None: every, MAIL: [MAIL], TASK_TYPE: every[:4], "order.paid": ["order.paid"], "shop.tasks": [], "%": []}
     for name, found in wanted.items():
-        assert [one.name for one in shelf.run(dead.letters(shelf.admin, Filter(name=name)))] == found
+        assert [one.name for one in shelf.run(dead_letters.letters(shelf.admin, Filter(name=name)))] == found
         assert [one["name"] for one in shelf.run(outbox.dead(shelf.admin, name=name))] == found
-    shown = shelf.run(dead.show(shelf.admin, 1))
+    shown = shelf.run(dead_letters.show(shelf.admin, 1))
     assert (shown["type"], shown["name"]) == (TASK_TYPE, MAIL)
 
 

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from bothends.admin import purge as module
-from bothends.admin.purge import Purged, inbox_cutoff_s, purge_history, purge_inbox
+from bothends.repairs import purge as module
+from bothends.repairs.purge import Purged, inbox_cutoff_s, purge_history, purge_inbox
 from bothends.stores import Store
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S

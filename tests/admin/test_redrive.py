@@ -5,13 +5,14 @@ import threading
 
 import pytest
 
-from bothends.admin.audit import Actor, NotThere, Refused, in_transaction
-from bothends.admin.dead import Filter, discard, edit, show
-from bothends.admin.redrive import decision, redrive
-from bothends.admin.redrive_jobs import advance, start
 from bothends.core.hashing import content_hash
 from bothends.errors import ConfigError
+from bothends.repairs.audit import Actor, NotThere, Refused
+from bothends.repairs.dead_letters import Filter, discard, edit, show
+from bothends.repairs.redrive import decision, redrive
+from bothends.repairs.redrive_jobs import advance, start
 from bothends.stores import Store
+from bothends.stores.transactions import in_transaction
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S
 

@@ -12,14 +12,15 @@ from typing import Any
 
 import pytest
 
-from bothends.admin import purge, redrive_jobs
-from bothends.admin.audit import Actor, NotThere, in_transaction
 from bothends.admin.causes import causes
-from bothends.admin.dead import Filter, discard, letters, seen_now
-from bothends.admin.redrive import decision, redrive
-from bothends.admin.redrive_jobs import advance, cancel, job, jobs, start
 from bothends.brokers import open_broker
 from bothends.errors import ConfigError, Permanent
+from bothends.repairs import purge, redrive_jobs
+from bothends.repairs.audit import Actor, NotThere
+from bothends.repairs.dead_letters import Filter, discard, letters, seen_now
+from bothends.repairs.redrive import decision, redrive
+from bothends.repairs.redrive_jobs import advance, cancel, job, jobs, start
+from bothends.stores.transactions import in_transaction
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared
@@ -29,7 +30,7 @@ ANNA = Actor("anna", "mended")
 LETTERS = int(os.environ.get("BOTHENDS_TEST_LETTERS", "400"))
 KILLED = """
 import itertools, os, signal, sys
-from bothends.admin import redrive_jobs
+from bothends.repairs import redrive_jobs
 from bothends.stores import open_store
 
 store, redrive, calls = open_store(sys.argv[1]), redrive_jobs.redrive, itertools.count()

@@ -8,8 +8,8 @@ import pytest
 from bothends.admin import health
 from bothends.admin import status as module
 from bothends.admin.status import consumer_status, outbox_status
-from bothends.admin.text import amount, size
 from bothends.admin.trace import trace
+from bothends.core.display import amount, size
 from bothends.core.sources import ON_THE_WAY, Facts, Slot, plan
 from bothends.ids import derived_id
 from bothends.stores.postgresql.dialect import PostgresqlAdmin

@@ -11,12 +11,12 @@ import pytest
 from sqlalchemy.ext.asyncio import async_sessionmaker
 
 from bothends import Permanent, Retry, RetryAfter, Service, Transient, command, downcast, event, upcast
-from bothends.admin.audit import Actor
-from bothends.admin.redrive import redrive
 from bothends.admin.requests import requests
 from bothends.brokers.contract import Outgoing
 from bothends.errors import ConfigError, EffectNotAllowed, PayloadConflict, ReplyTimeout, RequestFailed, Undecodable
 from bothends.explorer import explore
+from bothends.repairs.audit import Actor
+from bothends.repairs.redrive import redrive
 from bothends.testing import Harness, context
 from bothends.testing.publishing import records_of
 

@@ -11,20 +11,20 @@ import pytest
 from confluent_kafka import Producer
 
 from bothends.admin import resets, status
-from bothends.admin.audit import Actor, consumer_row
 from bothends.admin.console import Database
-from bothends.admin.dead import Filter, letters
-from bothends.admin.records import newest
-from bothends.admin.redrive import sort
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.codecs import manifests
 from bothends.errors import ConfigError
 from bothends.message import RecordPosition
+from bothends.repairs.audit import Actor, consumer_row
+from bothends.repairs.dead_letters import Filter, letters
+from bothends.repairs.redrive import sort
+from bothends.repairs.topic_records import newest
 from bothends.stores import open_store
 from bothends.testing.conformance.members import publish
 from bothends.testing.conformance.topics import log_of, values
-from bothends.worker.catching_up import ByPositions
+from bothends.verification.consumer_progress import ByPositions
 from tests.admin.shelf import Shelf
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.conftest import fresh_database

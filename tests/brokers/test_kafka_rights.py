@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AclBinding, AclBindingFilter, AdminClient
 
-from bothends.admin.records import newest
 from bothends.brokers.contract import DatabaseId, StartAt
 from bothends.brokers.kafka import KafkaBroker
 from bothends.errors import PublishError
 from bothends.message import RecordPosition
+from bothends.repairs.topic_records import newest
 from bothends.testing.conformance.members import Reader, publish
 from bothends.testing.conformance.topics import numbered, values
 from tests.brokers.nodes import KafkaNode

@@ -16,12 +16,12 @@ from bothends import Service
 from bothends.admin import status
 from bothends.admin.console import Console
 from bothends.admin.health import findings
-from bothends.admin.retentions import retentions_beside
 from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.log.publisher import LogPublisher
 from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.relay import Relay, RelaySettings
+from bothends.repairs.retentions import retentions_beside
 from bothends.runtime.purger import Purger
 from bothends.stores import open_store
 from bothends.stores.faults import is_refusal

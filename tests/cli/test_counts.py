@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from bothends.admin.counts import AtLeast
-from bothends.admin.text import amount
+from bothends.core.capped_counts import AtLeast
+from bothends.core.display import amount
 from bothends.web.showing import amount as page_amount
 from bothends.web.showing import number
 

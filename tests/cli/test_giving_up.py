@@ -8,9 +8,9 @@ from contextlib import closing
 import pytest
 
 from bothends import RequestFailed, running
-from bothends.admin.audit import Actor
 from bothends.admin.outbox import request
 from bothends.app import load
+from bothends.repairs.audit import Actor
 from bothends.stores.common.requests import add_request
 from bothends.stores.rows import pack_headers
 from tests.cli.conftest import SHOP

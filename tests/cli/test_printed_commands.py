@@ -6,9 +6,9 @@ from dataclasses import dataclass
 import pytest
 
 from bothends import ConfigError, ReplyTimeout, Service, command
-from bothends.admin.redrive import decision
 from bothends.cli.output import copyable
 from bothends.core.command_texts import code_apart, what_and_fix
+from bothends.repairs.redrive import decision
 from bothends.testing import Harness
 from bothends.web.showing import sentence
 

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from bothends import Service
-from bothends.admin.retentions import retentions_beside
 from bothends.app import load
 from bothends.brokers import open_broker
 from bothends.errors import ConfigError
+from bothends.repairs.retentions import retentions_beside
 from bothends.runtime import purger
 from bothends.stores import open_store, warnings
 from bothends.stores.troubles import Trouble

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends import ConfigError, Service
-from bothends.admin.text import shown
+from bothends.core.display import shown
 from bothends.core.redaction import BODY_MAX, HIDDEN, NO_RULES, Redactor
 
 EMAIL = Redactor(["email"])

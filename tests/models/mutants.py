@@ -11,8 +11,6 @@ from bothends.core import lending
 from bothends.errors import Blame
 from bothends.relay.fetching import Blocked
 from bothends.relay.lease import RelayLease
-from bothends.relay.listing import Lister
-from bothends.relay.overtaking import Overtaking
 from bothends.relay.pipeline import Pipeline
 from bothends.relay.retries import Retries
 from bothends.stores.resend_plan import ResendPlan
@@ -20,6 +18,8 @@ from bothends.stores.sqlite import relay as sqlite_relay
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.relay import SqliteHeld, SqliteLeases
 from bothends.stores.sqlite.sessions import SqliteSessions
+from bothends.verification.later_events import Overtaking
+from bothends.verification.manifest_writer import Lister
 from bothends.worker.dispatcher import Dispatcher
 from bothends.worker.in_flight import InFlight
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers

@@ -9,11 +9,12 @@ from typing import Any
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, precondition, rule
 
-from bothends import Retry, Service, event
+from bothends import Retry, Service, event, wiring
 from bothends.admin import outbox as operator
-from bothends.admin.audit import Actor, in_transaction
 from bothends.relay import Relay, RelaySettings
+from bothends.repairs.audit import Actor
 from bothends.stores.postgresql.rotation import CHILD_ROWS
+from bothends.stores.transactions import in_transaction
 from tests.models.brokers import Mood, number_of
 from tests.models.grounds import PostgresqlGround
 from tests.models.several import KEYS, LEASE_S, PROCESSES_MAX, After, Several, adds, afters, keys
@@ -92,7 +93,7 @@ class Relays(Several):
 
     def start_one(self) -> Process:
         def main(process: Process) -> None:
-            relay = Relay(self.store, self.broker, name=process.name, settings=self.settings)
+            relay = Relay(self.store, self.broker, name=process.name, settings=self.settings, hooks=wiring.relay_hooks)
             wake_up: Any = NoWakeUp(self.simulation)
             relay._terms(process.stopping, 20.0, wake_up)
 

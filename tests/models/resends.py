@@ -14,13 +14,13 @@ from unittest.mock import patch
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
-from bothends.admin.audit import Refused
 from bothends.codecs import manifests, resent
-from bothends.relay.choosing import Choice, choose
 from bothends.relay.records import ID
-from bothends.relay.resending import Sending, resend
+from bothends.repairs.audit import Refused
 from bothends.stores import kept
 from bothends.stores.steps import run
+from bothends.verification.resend import Sending, resend
+from bothends.verification.resend_selection import Choice, choose
 from tests.models.brokers import number_of
 from tests.models.relays import ACT, TOPICS, Relays, precedes
 from tests.models.several import KEYS, After, afters

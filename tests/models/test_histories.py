@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from bothends.relay.choosing import Choice
+from bothends.verification.resend_selection import Choice
 from tests.explorer.mutants import MUTANTS
 from tests.models.brokers import Mood
 from tests.models.mutants import OF_HISTORIES

@@ -12,12 +12,13 @@ from hypothesis import strategies as st
 from hypothesis.stateful import initialize, precondition, rule
 
 from bothends import Retry
-from bothends.admin import dead
 from bothends.admin import keys as admin_keys
-from bothends.admin.audit import Actor, Refused, in_transaction
-from bothends.admin.redrive import decision, redrive
 from bothends.brokers.contract import Outgoing
 from bothends.message import Record
+from bothends.repairs import dead_letters
+from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.redrive import decision, redrive
+from bothends.stores.transactions import in_transaction
 from bothends.worker import Worker
 from bothends.worker.isolation import Isolation
 from tests.models.brokers import number_of
@@ -290,11 +291,11 @@ class Workers(Several):
             self._redrive(letter, number)
         elif verb == "discard":
             sent.exempt = sent.discarded = True
-            self._act(lambda admin: dead.discard(admin, letter, ACT))
+            self._act(lambda admin: dead_letters.discard(admin, letter, ACT))
         else:
             sent.note = f"edited {which}"
             body = json.dumps({"key": sent.key, "number": number, "note": sent.note}).encode()
-            self._act(lambda admin: dead.edit(admin, letter, body, ACT))
+            self._act(lambda admin: dead_letters.edit(admin, letter, body, ACT))
         self.after(after)
 
     @precondition(lambda self: self.nobody_writes)

@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 
 import pytest
 
+from bothends import wiring
 from bothends.brokers import open_broker
 from bothends.config.settings import Source
 from bothends.core.backoff import Backoff
@@ -87,7 +88,8 @@ class Running:
         self._rig = rig
         self._address = database_of(rig.store.url, rig.store.schema), settings.runtime_dir
         store: Any = SimulatedStore(rig.store, rig.stage.simulation) if rig.stage else rig.store
-        self.relay = Relay(store, rig.broker, name=name, settings=settings, observe=self.events.append)
+        hooks = {"hooks": wiring.relay_hooks} if settings.keeps else {}
+        self.relay = Relay(store, rig.broker, name=name, settings=settings, observe=self.events.append, **hooks)
         self.stopping, self.ready = Stopping(), threading.Event()
         self.error: BaseException | None = None
         if rig.stage:

@@ -159,7 +159,7 @@ def test_a_poll_that_finds_nothing_is_one_statement(pg: Rig, sent: list[str], mo
     plain = Fetcher.next
     monkeypatch.setattr(Fetcher, "next", lambda self: (polls.append(len(sent)), plain(self))[1])
     pg.haste.setattr("bothends.relay.polling._TOUCH_S", NEVER_S)
-    pg.haste.setattr("bothends.relay.listing.EVERY_S", NEVER_S)
+    pg.haste.setattr("bothends.verification.manifest_writer.EVERY_S", NEVER_S)
     pg.haste.setattr("bothends.relay.retries._WORK_S", 0.001)
     relay = pg.start(renew_s=NEVER_S / 4)
     pg.until(lambda: len(polls) > 20)

@@ -26,9 +26,9 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import ConfigError, InvalidEvent, NoResult, NoTransaction, PayloadConflict, Service
-from bothends.admin.purge import Purged, purge
-from bothends.admin.retentions import Retention
 from bothends.config.resolving import resolve
+from bothends.repairs.purge import Purged, purge
+from bothends.repairs.retentions import Retention
 from bothends.stores import open_store
 from bothends.stores.steps import run
 from bothends.worker.renaming import row_of

@@ -6,8 +6,8 @@ from typing import Any
 import psycopg
 import pytest
 
-from bothends.admin import purge
 from bothends.core.relaying import EVERY_LANE
+from bothends.repairs import purge
 from bothends.stores import Store, open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, numbered

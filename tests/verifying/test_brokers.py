@@ -28,7 +28,7 @@ def broker_url(request, tmp_path, monkeypatch):
 
 
 def test_single_events_a_run_the_last_one_and_a_manifest(ends, monkeypatch):
-    monkeypatch.setattr("bothends.worker.verifier.QUIET_S", 15.0)
+    monkeypatch.setattr("bothends.verification.verifier.QUIET_S", 15.0)
     monkeypatch.setattr("bothends.codecs.manifests.HEARTBEAT_S", 1.0)
     run = [f"r{n:03}-{'x' * 30}" for n in range(120)]
     ends.start()

@@ -8,13 +8,13 @@ from unittest.mock import Mock
 import pytest
 
 from bothends import ForeignJson, Permanent, RetryAfter, Service, event
-from bothends.admin.audit import in_transaction
 from bothends.brokers import open_broker
 from bothends.codecs.manifests import Manifest
 from bothends.stores import kept
 from bothends.stores.steps import run
+from bothends.stores.transactions import in_transaction
 from bothends.stores.verifying import receive
-from bothends.worker.comparing import Comparison
+from bothends.verification.inbox_comparison import Comparison
 from tests.verifying.conftest import on_both_stores
 from tests.waiting import until
 
@@ -52,7 +52,7 @@ def test_a_later_event_that_was_not_kept_makes_the_lost_one_late(ends):
 
 
 def test_a_relay_of_a_release_without_the_option_does_not_end_the_keeping(ends, monkeypatch):
-    monkeypatch.setattr("bothends.relay.keeping.OFF_S", 3_600.0)
+    monkeypatch.setattr("bothends.verification.keeper.OFF_S", 3_600.0)
     ends.start()
     ends.add("a1")
     ends.compared()

@@ -5,11 +5,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from bothends.admin.audit import in_transaction
 from bothends.codecs.manifests import Manifest
 from bothends.stores import kept, verifying
 from bothends.stores.steps import run
-from bothends.worker.comparing import Comparison
+from bothends.stores.transactions import in_transaction
+from bothends.verification.inbox_comparison import Comparison
 
 MANIFESTS, EVENTS = 10, 1_000
 

@@ -138,7 +138,7 @@ def test_without_an_inbox_it_leaves_no_row_since_no_purge_would_remove_it(ends):
 def test_a_release_that_adds_a_handler_for_a_type_that_was_ignored(ends, monkeypatch, killed):
     ends.start("shop")
     with monkeypatch.context() as old_release:
-        old_release.setattr("bothends.worker.verifier.LOOK_S", 3_600)
+        old_release.setattr("bothends.verification.verifier.LOOK_S", 3_600)
         ends.start("stock")
         ends.add("n1", type="Noted")
         until(lambda: ends.json("status")["consumers"][0]["ignored_types"])
@@ -209,7 +209,7 @@ def test_a_consumer_whose_queue_is_new(ends):
 
 
 def test_silence_is_a_finding_only_while_a_worker_listens(ends, monkeypatch):
-    monkeypatch.setattr("bothends.worker.verifier._CHECKED_S", 0.05)
+    monkeypatch.setattr("bothends.verification.verifier._CHECKED_S", 0.05)
     ends.start()
     ends.add("a1")
     ends.compared()

@@ -5,8 +5,8 @@ from datetime import timedelta
 
 import pytest
 
-from bothends.admin.purge import Purged, purge_inbox
-from bothends.relay import copies
+from bothends.repairs.purge import Purged, purge_inbox
+from bothends.verification import resend_rows
 from tests.verifying.conftest import on_both_stores
 from tests.waiting import until
 
@@ -25,8 +25,8 @@ def back(ends, monkeypatch):
     ends.sql("update {s}.consumers set started_at = {earlier:started_at}", by=30 * DAY_S)
     ends.sql("update {s}.inbox set changed_at = {earlier:changed_at}", by=20 * DAY_S)
     ends.sql("update {s}.manifests set since = since - :by", by=15 * DAY_S)
-    plain = copies.added_at
-    monkeypatch.setattr(copies, "added_at", lambda row: plain(row) - 15 * DAY_S)
+    plain = resend_rows.added_at
+    monkeypatch.setattr(resend_rows, "added_at", lambda row: plain(row) - 15 * DAY_S)
     ends.add("b1")
     ends.start("stock")
     until(lambda: "b1" in ends.effects())

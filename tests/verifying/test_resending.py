@@ -10,11 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent, Retry, Service, event
-from bothends.admin.purge import Purged, purge_inbox, purge_kept
 from bothends.codecs import resent
-from bothends.relay import overtaking
+from bothends.repairs.purge import Purged, purge_inbox, purge_kept
 from bothends.stores import kept
 from bothends.stores.steps import run
+from bothends.verification import later_events
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import until
 
@@ -82,9 +82,9 @@ def test_later_events_of_a_type_that_the_consumer_ignores_overtake_nothing(ends)
 
 
 @on_both_stores
-@pytest.mark.parametrize("remembered", [overtaking.EVENTS_MAX, 0])
+@pytest.mark.parametrize("remembered", [later_events.EVENTS_MAX, 0])
 def test_an_event_that_is_published_while_the_operator_reads_the_question_overtakes_it(ends, monkeypatch, remembered):
-    monkeypatch.setattr(overtaking, "EVENTS_MAX", remembered)
+    monkeypatch.setattr(later_events, "EVENTS_MAX", remembered)
     ends.start()
     ends.add("a1", "b1", lost=True)
     ends.compared()
@@ -318,12 +318,12 @@ def test_one_resend_runs_at_a_time(ends, monkeypatch):
     errors = []
 
     def another(*_):
-        monkeypatch.setattr("bothends.relay.resending.is_event", lambda row: True)
+        monkeypatch.setattr("bothends.verification.resend.is_event", lambda row: True)
         ends.resend(status=2)
         errors.append(ends.err)
         return True
 
-    monkeypatch.setattr("bothends.relay.resending.is_event", another)
+    monkeypatch.setattr("bothends.verification.resend.is_event", another)
     ends.resend("--id", "a1")
     assert "another resend of this outbox is running" in errors[0]
     ends.resend()

@@ -18,11 +18,11 @@ import uvicorn
 from starlette.testclient import TestClient
 
 from bothends import Context, Service, event
-from bothends.admin import dead, redrive_jobs
-from bothends.admin.audit import Actor
 from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.core.running import Call
+from bothends.repairs import dead_letters, redrive_jobs
+from bothends.repairs.audit import Actor
 from bothends.stores import Store, kept
 from bothends.stores.rows import pack_headers
 from bothends.system.processes import this_process
@@ -127,8 +127,8 @@ class Shop:
         shelf.outbox(2)
         shelf.held(1, "dead")
         shelf.relay("relay-1", left_s=3600)
-        shelf.run(redrive_jobs.start(shelf.admin, dead.Filter(ids=[3]), Actor("bob")))
-        self.values["seen"] = shelf.run(dead.seen_now(shelf.admin))
+        shelf.run(redrive_jobs.start(shelf.admin, dead_letters.Filter(ids=[3]), Actor("bob")))
+        self.values["seen"] = shelf.run(dead_letters.seen_now(shelf.admin))
         self.loss("lost1")
 
     def loss(self, *ids: str) -> None:

@@ -14,14 +14,15 @@ import pytest
 from fastapi.openapi.models import OpenAPI
 
 from bothends import command, running
-from bothends.admin import redrive_jobs, status
+from bothends.admin import status
 from bothends.admin.outlook import History
-from bothends.admin.text import parse
 from bothends.app import of
+from bothends.core.display import parse
 from bothends.core.retention import Window
 from bothends.core.running import Call
 from bothends.errors import Blame, PublishError
 from bothends.ids import derived_id
+from bothends.repairs import redrive_jobs
 from bothends.stores.rows import pack_headers
 from bothends.web import backend
 from bothends.web.routes import ROUTES, Route, openapi

@@ -12,11 +12,11 @@ import pytest
 
 from bothends import Retry, Transient
 from bothends.admin import resets
-from bothends.admin.audit import Actor, Refused
 from bothends.admin.console import Database
 from bothends.admin.consumers import consumer_row
 from bothends.brokers.contract import Broker, StartAt
 from bothends.brokers.memory import MemoryBroker
+from bothends.repairs.audit import Actor, Refused
 from bothends.stores.common import inbox
 from bothends.stores.steps import run
 from bothends.system.processes import this_process

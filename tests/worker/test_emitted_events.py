@@ -10,9 +10,9 @@ import pytest
 
 from bothends import Retry
 from bothends.admin import consumers
-from bothends.admin.audit import Actor
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.transactions.batch import Batch
+from bothends.repairs.audit import Actor
 from tests.worker.conftest import Booked, Desk, Placed
 from tests.worker.test_savepoints import emitted
 

@@ -21,23 +21,24 @@ import psycopg
 import pytest
 
 from bothends import Retry, Service
-from bothends.admin.retentions import retentions_beside
 from bothends.app import observed, of
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.brokers.memory import MemoryBroker
 from bothends.codecs import manifests
 from bothends.errors import ConfigError, StoreUnavailable
+from bothends.repairs.retentions import retentions_beside
 from bothends.runtime.assembly import Assembly
 from bothends.runtime.purger import Purger
 from bothends.stores import Store, open_store, troubles
 from bothends.stores.postgresql import PostgresqlStore
 from bothends.stores.steps import Sql
-from bothends.worker import Worker, host_connections, verifier
+from bothends.verification import verifier
+from bothends.verification.verifier import Verifier
+from bothends.worker import Worker, host_connections
 from bothends.worker.host import Host
 from bothends.worker.host_connections import Rank
 from bothends.worker.in_flight import InFlight
 from bothends.worker.isolation import Isolation
-from bothends.worker.verifier import Verifier
 from tests.models.simulation import SimulatedConnection, SimulatedStore, Threading
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared

@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 
 from bothends import JobRun, Retry
-from bothends.admin.audit import Actor
 from bothends.admin.health import of_consumer
 from bothends.admin.jobs import job_status
-from bothends.admin.redrive import redrive
 from bothends.admin.status import consumer_status
 from bothends.brokers import open_broker
 from bothends.handling.transactions.planning import plan
+from bothends.repairs.audit import Actor
+from bothends.repairs.redrive import redrive
 from bothends.stores.consumers import by_name, recorded
 from bothends.testing import Harness
 from tests.waiting import HANG_S, until

@@ -8,9 +8,11 @@ from typing import Any
 import pytest
 
 from bothends import Permanent, Retry, Transient
-from bothends.admin import dead, keys
-from bothends.admin.audit import Actor, in_transaction
-from bothends.admin.redrive import redrive
+from bothends.admin import keys
+from bothends.repairs import dead_letters
+from bothends.repairs.audit import Actor
+from bothends.repairs.redrive import redrive
+from bothends.stores.transactions import in_transaction
 from tests.worker.conftest import Desk
 
 ANNA = Actor("anna")
@@ -23,7 +25,7 @@ def letter_of(desk: Desk) -> int:
 
 
 VERBS: dict[str, Callable[[Desk], Any]] = {
-    "dead discard": lambda desk: dead.discard(desk.store.admin, letter_of(desk), ANNA),
+    "dead discard": lambda desk: dead_letters.discard(desk.store.admin, letter_of(desk), ANNA),
     "dead redrive": lambda desk: redrive(desk.store.admin, letter_of(desk), ANNA),
     "keys skip": lambda desk: keys.skip(desk.store.admin, desk.consumer.name, b"k", ANNA),
     "keys retry": lambda desk: keys.retry(desk.store.admin, desk.consumer.name, b"k", ANNA),

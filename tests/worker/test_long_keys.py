@@ -10,10 +10,11 @@ from msgspec.structs import replace
 
 from bothends import Permanent, Retry
 from bothends.admin import keys
-from bothends.admin.audit import Actor, in_transaction
-from bothends.admin.text import parse
+from bothends.core.display import parse
 from bothends.message import Record
+from bothends.repairs.audit import Actor
 from bothends.stores.rows import KEY_MAX, queue_key
+from bothends.stores.transactions import in_transaction
 from tests.worker.conftest import Desk
 
 ANNA = Actor("anna")

@@ -10,10 +10,10 @@ import pytest
 
 from bothends import ConfigError, Service, command
 from bothends.admin import resets
-from bothends.admin.audit import Actor, audit, consumer_row
 from bothends.brokers.contract import Outgoing, StartAt
 from bothends.brokers.memory import MemoryBroker
 from bothends.message import RecordPosition
+from bothends.repairs.audit import Actor, audit, consumer_row
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Booked, Placed
 from tests.worker.working import Run, fast_time

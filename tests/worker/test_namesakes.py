@@ -6,8 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent
-from bothends.admin.audit import Actor, Refused, in_transaction
-from bothends.admin.redrive import redrive
+from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.redrive import redrive
+from bothends.stores.transactions import in_transaction
 
 
 @pytest.fixture(params=[False, True], ids=["plain", "effects"])

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from bothends import Context, ForeignJson, Service, event
-from bothends.admin.audit import Actor
-from bothends.admin.redrive import redrive
 from bothends.brokers.contract import Outgoing
+from bothends.repairs.audit import Actor
+from bothends.repairs.redrive import redrive
 from bothends.stores import open_store
 from bothends.stores.steps import Sql, run
 from bothends.testing import Harness

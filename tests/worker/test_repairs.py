@@ -9,11 +9,12 @@ import pytest
 
 from bothends import ForeignJson, Permanent, Retry
 from bothends.admin import keys
-from bothends.admin.audit import Actor, in_transaction
-from bothends.admin.dead import discard, edit
-from bothends.admin.purge import Purged, purge_history
-from bothends.admin.redrive import decision, redrive
 from bothends.handling.transactions.commands import Released
+from bothends.repairs.audit import Actor
+from bothends.repairs.dead_letters import discard, edit
+from bothends.repairs.purge import Purged, purge_history
+from bothends.repairs.redrive import decision, redrive
+from bothends.stores.transactions import in_transaction
 from tests.worker.conftest import Desk, Placed
 
 ANNA = Actor("anna")

@@ -15,14 +15,15 @@ import pytest
 from pika.adapters.thread_safe_connection import Connection
 
 from bothends import ConfigError, InvalidEvent, Permanent, Retry, Service, event
-from bothends.admin import consumers, keys, redrive_jobs
-from bothends.admin.audit import Actor, Refused
-from bothends.admin.dead import Filter
-from bothends.admin.redrive import redrive
+from bothends.admin import consumers, keys
 from bothends.brokers import open_broker
 from bothends.explorer import explore
 from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.message import Record
+from bothends.repairs import redrive_jobs
+from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.dead_letters import Filter
+from bothends.repairs.redrive import redrive
 from bothends.stores import Store
 from bothends.testing import Harness
 from bothends.worker.registration import register

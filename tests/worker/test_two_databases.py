@@ -11,9 +11,9 @@ import psycopg
 import pytest
 
 from bothends import ConfigError, Service
-from bothends.admin.audit import Actor
 from bothends.admin.consumers import detach
 from bothends.brokers.contract import Broker, DatabaseId
+from bothends.repairs.audit import Actor
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import run

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from bothends import wiring
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.explorer.world.clock import lend_to_sqlite
 from bothends.message import RecordPosition
@@ -85,6 +86,7 @@ class Run:
         self._stop_timeout_s = stop_timeout_s
         self.error: BaseException | None = None
         options.setdefault("lease_s", LEASE_S)
+        options.setdefault("upgrade", wiring.upgrade)
         if (stage := Stage.current) is None:
             self.worker = Worker(desk.consumer, desk.store, broker, **options)
             self._thread = threading.Thread(target=self._target, daemon=True)

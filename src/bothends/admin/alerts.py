@@ -15,10 +15,10 @@ from typing import Any, NamedTuple
 
 from bothends.admin import missing
 from bothends.admin.health import HealthFinding, findings
-from bothends.admin.text import amount
 from bothends.admin.webhook import Webhook
 from bothends.app import App
 from bothends.config.settings import Settings
+from bothends.core.display import amount
 from bothends.core.terminal import inert
 from bothends.telemetry import logs
 

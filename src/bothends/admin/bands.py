@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from bothends.admin.audit import consumer_row
-from bothends.admin.records import has_unread
-from bothends.admin.text import amount
 from bothends.brokers.contract import Broker, Lag, queues_for
+from bothends.core.display import amount
 from bothends.errors import PublishError
+from bothends.repairs.audit import consumer_row
+from bothends.repairs.topic_records import has_unread
 from bothends.service import Consumer
 from bothends.stores.consumers import band_readers_are_gone
 from bothends.stores.contract import AdminSteps

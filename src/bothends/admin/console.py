@@ -9,8 +9,6 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Any, TypeVar, cast
 
-from bothends.admin.audit import Actor, NotThere, Refused, in_transaction, os_user
-from bothends.admin.dead import owners
 from bothends.admin.names import as_declared
 from bothends.admin.time_limit import limited
 from bothends.app import App, load
@@ -20,12 +18,15 @@ from bothends.config.resolving import app_name, need_broker, need_database
 from bothends.config.urls import mask
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.errors import ConfigError, PublishError, StoreUnavailable
+from bothends.repairs.audit import Actor, NotThere, Refused, os_user
+from bothends.repairs.dead_letters import owners
 from bothends.service import Consumer, Service
 from bothends.stores import Store, open_store, schema
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import Recorded, by_name, recorded
 from bothends.stores.faults import fault_of
 from bothends.stores.steps import Steps, run
+from bothends.stores.transactions import in_transaction
 
 __all__ = ["Console", "Database", "WrongTables", "actor", "console"]
 

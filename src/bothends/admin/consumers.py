@@ -4,26 +4,23 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import replace
 from typing import Any
 
-from bothends.admin.audit import Actor, Refused, audit, consumer_row, counted, listed, named
 from bothends.admin.console import Console
 from bothends.admin.left_behind import is_replaced
-from bothends.admin.text import amount
+from bothends.core.display import amount
 from bothends.errors import ConfigError, PublishError
-from bothends.foreign import for_every_record
-from bothends.service import Consumer, Service
+from bothends.repairs.audit import Actor, Refused, audit, consumer_row, counted, listed, named
+from bothends.service import Service
 from bothends.service.rules import GAP_PATIENCE_MAX
 from bothends.stores import answered
-from bothends.stores.carried_over import Carried, carried
+from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import wait_longer
 from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S, Recorded, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "as_carried",
     "belongings",
     "consumers",
     "detach",
@@ -68,13 +65,6 @@ def of_worker(console: Console, name: str) -> tuple[Service, str]:
             f"no worker has run {full}, only inbox.add has used it; stop, start or rewind the program that calls inbox.add"
         )
     return service, full
-
-
-def as_carried(consumer: Consumer, note: Carried | None) -> Consumer:
-    """Returns the consumer with the format by which it reads its records. ``note`` says whether it was carried over."""
-    if note is None or not note.foreign or consumer.format is None:
-        return consumer
-    return replace(consumer, format=for_every_record(consumer.format))
 
 
 def set_paused(admin: AdminSteps, name: str, paused: bool, actor: Actor) -> Steps[bool]:

@@ -10,7 +10,6 @@ from typing import NamedTuple
 
 from bothends.admin import connections, missing, queues
 from bothends.admin.console import Console, Database
-from bothends.admin.purge import keep_of
 from bothends.admin.topics import in_use, known_events, needs_broker
 from bothends.app import App
 from bothends.brokers.contract import Broker
@@ -23,8 +22,10 @@ from bothends.errors import BothendsError, ConfigError, RegistryError
 from bothends.events import queue_of
 from bothends.jobs import JobRun
 from bothends.registry import Registry
+from bothends.repairs.purge import keep_of
 from bothends.service import Consumer, Service
 from bothends.service.handlers import TASK_TIMEOUT_S
+from bothends.service.verifiable import manifest_topics
 from bothends.stores import drift, schema
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import fault_of, sqlstate_of
@@ -172,7 +173,7 @@ def _publishes(app: App, service: Service) -> bool:
 
 def _lacks_manifests(console: Console, service: str | None) -> bool:
     """Returns whether a consumer could verify its events, and none is known to get manifests."""
-    if not any(map(missing.manifest_topics, console.app.declared(service))):
+    if not any(map(manifest_topics, console.app.declared(service))):
         return False
     verified = []
     with _about({}, ""):  # `examine` has reported a database that cannot be read

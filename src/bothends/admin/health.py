@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Self
 
 from bothends.admin import missing
-from bothends.admin.text import amount, size
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
+from bothends.core.display import amount, size
 from bothends.core.schedule import LATE_S
 from bothends.core.sources import ON_THE_WAY
 from bothends.errors import hint

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from bothends.admin.audit import COUNT_MAX, Actor, NotThere, Refused, audit, consumer_row, counted, listed, named
 from bothends.admin.console import Console
-from bothends.admin.counts import at_least, with_capped
-from bothends.admin.dead import INBOX, edit, go_on, holding, record_from, record_of
-from bothends.admin.redrive import redrive
-from bothends.admin.text import shown
 from bothends.admin.troubles import crashes_of
 from bothends.asking.reply_rows import reply_row
 from bothends.codecs.requests import REPLY_TO, failure
 from bothends.config.resolving import need_source
+from bothends.core.capped_counts import at_least, with_capped
+from bothends.core.display import shown
 from bothends.core.hashing import content_hash
 from bothends.message import Record
+from bothends.repairs.audit import COUNT_MAX, Actor, NotThere, Refused, audit, consumer_row, counted, listed, named
+from bothends.repairs.dead_letters import INBOX, edit, go_on, holding, record_from, record_of
+from bothends.repairs.redrive import redrive
 from bothends.service import Consumer
 from bothends.stores.common.parking import KEY
 from bothends.stores.common.sequences import Entity, SequenceSteps

@@ -7,9 +7,9 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal
 
 from bothends.admin import causes
-from bothends.admin.audit import counted
 from bothends.admin.health import HealthFinding
-from bothends.admin.text import amount
+from bothends.core.display import amount
+from bothends.repairs.audit import counted
 from bothends.service import Consumer
 from bothends.stores.consumers import WORKER_GONE_S, Recorded
 from bothends.stores.contract import AdminSteps

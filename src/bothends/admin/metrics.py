@@ -13,10 +13,10 @@ from contextlib import closing
 from typing import Any
 
 from bothends.admin import missing, status
-from bothends.admin.audit import counted
 from bothends.admin.console import Console
 from bothends.admin.health import unreachable
 from bothends.app import App
+from bothends.repairs.audit import counted
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps

@@ -8,14 +8,15 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
-from bothends.admin.audit import Actor, audit, consumer_row
 from bothends.admin.console import Console
-from bothends.admin.text import amount
 from bothends.codecs import manifests
+from bothends.core.display import amount
 from bothends.core.gaps import text_of
 from bothends.core.naming import TASK_TYPE
 from bothends.core.times import believable, rfc3339
+from bothends.repairs.audit import Actor, audit, consumer_row
 from bothends.service import Consumer
+from bothends.service.verifiable import cannot_verify
 from bothends.stores import answered, verifying
 from bothends.stores.consumers import recorded, seen
 from bothends.stores.contract import AdminSteps
@@ -27,10 +28,8 @@ from bothends.stores.verifying import FORGOTTEN, Source
 
 __all__ = [
     "SILENT_S",
-    "cannot_verify",
     "dismiss",
     "events",
-    "manifest_topics",
     "overview",
     "problems",
     "unheard",
@@ -40,23 +39,6 @@ __all__ = [
 SILENT_S = 600.0
 """Seconds without a manifest, or without a comparison, after which that is a finding."""
 _IDS_SHOWN, _MANIFESTS_MAX, _RECENT_MAX = 10, 100_000, 1_000
-
-
-def cannot_verify(consumer: Consumer) -> str | None:
-    """Returns why the consumer's inbox cannot tell which events have come, or None."""
-    if not consumer.inbox or consumer.at_most_once:
-        return f"it has {'at_most_once=True' if consumer.at_most_once else 'inbox=False'}"
-    if consumer.format is not None:
-        return "it has format=, so its ids may be others than the producer's"
-    if not any(map(manifests.has_manifests, consumer.topics)):
-        return "it reads the queues of other programs" if consumer.topics else "it reads no topic"
-    return None
-
-
-def manifest_topics(consumer: Consumer) -> list[str]:
-    """Returns the topics in which the consumer looks for manifests."""
-    topics = () if cannot_verify(consumer) else consumer.topics
-    return [manifests.topic_for(topic) for topic in topics if manifests.has_manifests(topic)]
 
 
 def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: Consumer | None) -> Steps[dict[str, Any]]:

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Literal
 
-from bothends.admin.audit import Actor, NotThere, Refused, audit, listed, named
-from bothends.admin.text import shown
 from bothends.codecs.requests import failure
+from bothends.core.display import shown
 from bothends.core.hashing import content_hash
+from bothends.repairs.audit import Actor, NotThere, Refused, audit, listed, named
 from bothends.stores.common.requests import record_reply
 from bothends.stores.contract import AdminSteps
 from bothends.stores.naming import is_named, name_in, of_task

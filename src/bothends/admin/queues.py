@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from bothends.admin.audit import Refused
 from bothends.admin.console import Console
-from bothends.admin.missing import manifest_topics
 from bothends.admin.topics import declared, has_manifests, in_use
 from bothends.brokers.contract import Broker, Queues, QueueState, Resource, queues_for
 from bothends.brokers.log.broker import RecordsBroker
@@ -17,7 +15,9 @@ from bothends.codecs.manifests import group_for, topic_for
 from bothends.core.risks import Risk
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.events import queue_of
+from bothends.repairs.audit import Refused
 from bothends.service import Consumer, Service
+from bothends.service.verifiable import manifest_topics
 from bothends.stores.consumers import Recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps

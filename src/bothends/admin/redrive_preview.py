@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from bothends.admin.console import Console
-from bothends.admin.dead import DeadLetter
-from bothends.admin.redrive import READ_MAX, REFUSABLE, Decision, refusal, sorting
 from bothends.asking.reply_rows import is_over
+from bothends.repairs.dead_letters import DeadLetter
+from bothends.repairs.redrive import READ_MAX, REFUSABLE, Decision, refusal, sorting
 from bothends.stores.contract import AdminSteps
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from bothends.admin.audit import COUNT_MAX
 from bothends.admin.console import Console
-from bothends.admin.counts import at_least
 from bothends.admin.health import HealthFinding
-from bothends.admin.text import amount
 from bothends.admin.topics import known_events
 from bothends.codecs.requests import FAILED
+from bothends.core.capped_counts import at_least
+from bothends.core.display import amount
+from bothends.repairs.audit import COUNT_MAX
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 

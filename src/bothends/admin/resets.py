@@ -9,17 +9,17 @@ from datetime import datetime
 from functools import partial
 from typing import NamedTuple
 
-from bothends.admin.audit import Actor, Refused, audit
 from bothends.admin.console import Database
-from bothends.admin.consumers import as_carried
-from bothends.admin.records import pages
 from bothends.admin.topics import has_manifests
 from bothends.brokers.contract import Broker, Lag, Partition, StartAt
 from bothends.codecs import resent
 from bothends.codecs.cloudevents import from_record
 from bothends.core.liveness import SessionWatch
 from bothends.errors import ConfigError, Undecodable
+from bothends.legacy.formats import as_carried
 from bothends.message import Message, Record, RecordPosition
+from bothends.repairs.audit import Actor, Refused, audit
+from bothends.repairs.topic_records import pages
 from bothends.service import Consumer
 from bothends.stores import Store, answered
 from bothends.stores.carried_over import carried

@@ -7,8 +7,8 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from bothends.admin.console import Console, Database
-from bothends.admin.counts import at_least, with_capped
-from bothends.admin.text import amount, shown
+from bothends.core.capped_counts import at_least, with_capped
+from bothends.core.display import amount, shown
 from bothends.core.running import LONG_S, goes_on
 from bothends.service import Consumer
 from bothends.stores.common.running import MARKERS_MAX, Begun

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import Any, NamedTuple
 
-from bothends.admin.audit import COUNT_MAX, SCAN_MAX, counted
-from bothends.admin.counts import at_least
-from bothends.admin.text import amount, size
 from bothends.app import App
 from bothends.config.resolving import need_database
 from bothends.config.urls import mask
+from bothends.core.capped_counts import at_least
+from bothends.core.display import amount, size
+from bothends.repairs.audit import COUNT_MAX, SCAN_MAX, counted
 from bothends.stores import Store, open_store, schema
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run

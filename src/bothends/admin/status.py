@@ -14,10 +14,8 @@ from functools import partial
 from typing import Any
 
 from bothends.admin import bands, causes, failovers, missing, queues, running, troubles, warnings
-from bothends.admin.audit import COUNT_MAX, SCAN_MAX, counted, named
 from bothends.admin.console import Console, Database, WrongTables
 from bothends.admin.consumers import last_pause
-from bothends.admin.counts import at_least, with_capped
 from bothends.admin.health import HealthFinding, unreachable
 from bothends.admin.jobs import job_status
 from bothends.admin.left_behind import left_behind
@@ -25,9 +23,12 @@ from bothends.brokers.contract import Broker, Lag
 from bothends.codecs.manifests import group_for
 from bothends.config.urls import mask
 from bothends.core.capacity import drain_s, rate_per_s
+from bothends.core.capped_counts import at_least, with_capped
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.events import queue_of
+from bothends.repairs.audit import COUNT_MAX, SCAN_MAX, counted, named
 from bothends.service import Consumer, Service
+from bothends.service.verifiable import cannot_verify
 from bothends.stores import kept
 from bothends.stores.common.debezium import debezium_status
 from bothends.stores.consumers import (
@@ -237,7 +238,7 @@ def _add_unheard(
         sent = [topic for database in outboxes for topic in database.ask(kept.topics(database.store.admin))]
         for consumer in consumers:
             declared, database = console.declared(consumer["consumer"]), databases[consumer["consumer"]]
-            if declared is not None and not missing.cannot_verify(declared):
+            if declared is not None and not cannot_verify(declared):
                 consumer["troubles"] += [
                     one._asdict() for one in database.ask(missing.unheard(database.store.admin, consumer, sent))
                 ]

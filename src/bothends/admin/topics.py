@@ -9,17 +9,17 @@ from functools import lru_cache, partial
 from pathlib import Path
 from typing import NamedTuple
 
-from bothends.admin.audit import COUNT_MAX, SCAN_MAX, Actor, audit
 from bothends.admin.console import Console
-from bothends.admin.counts import at_least
-from bothends.admin.records import newest as newest_records
-from bothends.admin.text import amount
 from bothends.brokers.contract import Broker
 from bothends.codecs import manifests
 from bothends.codecs.cloudevents import from_record
+from bothends.core.capped_counts import at_least
+from bothends.core.display import amount
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.events import EventType, find_event_type
 from bothends.jobs import JobRun
+from bothends.repairs.audit import COUNT_MAX, SCAN_MAX, Actor, audit
+from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Service
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps

@@ -12,18 +12,18 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from bothends.admin.audit import SCAN_MAX, consumer_row, listed, named
 from bothends.admin.console import Console, Database
-from bothends.admin.consumers import as_carried
-from bothends.admin.records import newest as newest_records
 from bothends.admin.running import traced
-from bothends.admin.text import shown
 from bothends.admin.topics import readable
 from bothends.codecs.cloudevents import from_record
+from bothends.core.display import shown
 from bothends.core.naming import TASK_TYPE
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.ids import derived_id
+from bothends.legacy.formats import as_carried
 from bothends.message import Message, Record
+from bothends.repairs.audit import SCAN_MAX, consumer_row, listed, named
+from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Consumer
 from bothends.stores.carried_over import carried, id_name
 from bothends.stores.common.parking import KEY

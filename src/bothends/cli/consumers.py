@@ -9,17 +9,17 @@ import typer
 
 from bothends.admin import consumers as operations
 from bothends.admin import resets
-from bothends.admin.audit import Refused, consumer_row
 from bothends.admin.console import actor, console
-from bothends.admin.counts import with_capped
-from bothends.admin.purge import Purged, purge_forgotten
 from bothends.admin.queues import has_foreign_positions, left_behind
-from bothends.admin.text import amount
 from bothends.admin.topics import forget_manifests
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, fields, say, table
 from bothends.config.urls import mask
+from bothends.core.capped_counts import with_capped
+from bothends.core.display import amount
 from bothends.errors import hint
+from bothends.repairs.audit import Refused, consumer_row
+from bothends.repairs.purge import Purged, purge_forgotten
 
 __all__ = ["app"]
 

@@ -14,15 +14,11 @@ from typing import Annotated, Any
 
 import typer
 
-from bothends.admin import causes, outbox, redrive_jobs
-from bothends.admin.audit import Actor, NotThere
+from bothends.admin import causes, outbox
 from bothends.admin.console import Console, Database, actor, console
-from bothends.admin.dead import LIST_MAX, DeadLetter, Filter, discard, edit, letters, record_of, seen_now, show
 from bothends.admin.diffs import diff
 from bothends.admin.keys import later_versions
-from bothends.admin.redrive import Decision, Outcome, decision, redrive, sort
 from bothends.admin.redrive_preview import Preview, preview
-from bothends.admin.text import amount, letters_of
 from bothends.cli.bodies import in_editor, read_body, warn_unreadable
 from bothends.cli.dead_screen import print_groups, print_letter, print_letters
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes, duration_option
@@ -42,8 +38,13 @@ from bothends.cli.output import (
     say,
     table,
 )
+from bothends.core.display import amount, letters_of
 from bothends.deprecated import json_fields
 from bothends.errors import ConfigError
+from bothends.repairs import redrive_jobs
+from bothends.repairs.audit import Actor, NotThere
+from bothends.repairs.dead_letters import LIST_MAX, DeadLetter, Filter, discard, edit, letters, record_of, seen_now, show
+from bothends.repairs.redrive import Decision, Outcome, decision, redrive, sort
 from bothends.stores.steps import Steps, run
 
 __all__ = ["app"]

@@ -8,8 +8,8 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
-from bothends.admin.text import FRAME, LIBRARY, amount, indented, users_line
 from bothends.cli.output import duration, paint, width
+from bothends.core.display import FRAME, LIBRARY, amount, indented, users_line
 from bothends.errors import hint
 
 __all__ = ["print_groups", "print_letter", "print_letters"]

@@ -11,11 +11,11 @@ import typer
 from bothends.admin import keys as operations
 from bothends.admin import outbox
 from bothends.admin.console import actor, console
-from bothends.admin.text import parse
 from bothends.cli.bodies import read_body, warn_unreadable
 from bothends.cli.dead import ConsumerOption, Limit, OutboxOption
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import WrongUse, as_json, ask, duration, fields, for_names, note_cut, say, table
+from bothends.core.display import parse
 from bothends.events import SEQUENCE_MAX
 from bothends.stores.steps import Steps
 

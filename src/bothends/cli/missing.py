@@ -9,9 +9,9 @@ import typer
 
 from bothends.admin import missing as operations
 from bothends.admin.console import actor, console
-from bothends.admin.text import amount
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, echo, for_names, say, table, with_app
+from bothends.core.display import amount
 
 __all__ = ["app"]
 

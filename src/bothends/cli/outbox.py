@@ -8,11 +8,11 @@ from typing import Annotated, Any
 import typer
 
 from bothends.admin.console import actor, console
-from bothends.admin.text import amount
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, note, progress, say, table
-from bothends.relay import resend_request
-from bothends.relay.resending import RATE, Sending, resend
+from bothends.core.display import amount
+from bothends.verification import resend_request
+from bothends.verification.resend import RATE, Sending, resend
 
 __all__ = ["app"]
 

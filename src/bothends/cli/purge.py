@@ -7,14 +7,14 @@ from typing import Annotated
 
 import typer
 
-from bothends.admin import purge as operations
-from bothends.admin.audit import audit
 from bothends.admin.console import actor, console
-from bothends.admin.retentions import retentions_beside
 from bothends.admin.topics import needs_broker
 from bothends.brokers.contract import expire
 from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, say
+from bothends.repairs import purge as operations
+from bothends.repairs.audit import audit
+from bothends.repairs.retentions import retentions_beside
 
 __all__ = ["purge"]
 

@@ -6,12 +6,12 @@ from typing import Annotated, Any
 
 import typer
 
-from bothends.admin.audit import NotThere
 from bothends.admin.console import console
 from bothends.admin.requests import requests
 from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, Json, ServiceOption
 from bothends.cli.output import as_json, fields, note_cut, table
+from bothends.repairs.audit import NotThere
 
 __all__ = ["app"]
 

@@ -12,12 +12,12 @@ from bothends.admin.console import console
 from bothends.admin.health import findings
 from bothends.admin.requests import command_findings
 from bothends.admin.status import read
-from bothends.admin.text import amount, size
 from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
 from bothends.cli.running import print_long_runs
 from bothends.config.resolving import app_name, shown, unknown_variables
+from bothends.core.display import amount, size
 from bothends.deprecated import json_fields
 
 __all__ = ["config", "health", "status"]

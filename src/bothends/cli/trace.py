@@ -7,10 +7,10 @@ from typing import Annotated, Any
 import typer
 
 from bothends.admin.console import console
-from bothends.admin.text import parse
 from bothends.admin.trace import of_event, of_key
 from bothends.cli.options import AppOption, Json, ServiceOption
 from bothends.cli.output import WrongUse, as_json, copyable, echo, note, progress, say
+from bothends.core.display import parse
 from bothends.deprecated import json_fields
 
 __all__ = ["trace"]

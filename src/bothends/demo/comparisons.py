@@ -5,10 +5,10 @@ from __future__ import annotations
 from contextlib import closing
 from dataclasses import dataclass
 
-from bothends.admin.audit import consumer_row
 from bothends.admin.status import consumer_status
 from bothends.demo import names
 from bothends.demo.deployment import Deployment
+from bothends.repairs.audit import consumer_row
 from bothends.stores import kept, verifying
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run

@@ -90,6 +90,7 @@ class Forgetting:
 
 
 def main() -> None:
+    from bothends import wiring
     from bothends.app import load
     from bothends.brokers import open_broker
     from bothends.config.resolving import need_broker
@@ -99,7 +100,7 @@ def main() -> None:
     outbox = load("bothends.demo.app").outboxes(sys.argv[1])[0]
     broker: Any = ForgetfulBroker(open_broker(need_broker(outbox.settings)))
     settings = RelaySettings(lease_s=outbox.settings.lease_s, source=outbox.source)
-    relay = Relay(open_store(outbox.url, outbox.schema), broker, settings=settings, name="forgetful")
+    relay = Relay(open_store(outbox.url, outbox.schema), broker, settings=settings, name="forgetful", hooks=wiring.relay_hooks)
     relay.run(threading.Event())
 
 

@@ -76,6 +76,7 @@ class LosingBroker:
 
 
 def main() -> None:
+    from bothends import wiring
     from bothends.app import load
     from bothends.brokers import open_broker
     from bothends.config.resolving import need_broker
@@ -95,7 +96,7 @@ def main() -> None:
         source=outbox.source,
         runtime_dir=outbox.settings.runtime_dir,
     )
-    Relay(open_store(outbox.url, outbox.schema), broker, settings=settings, name="losing").run(stop)
+    Relay(open_store(outbox.url, outbox.schema), broker, settings=settings, name="losing", hooks=wiring.relay_hooks).run(stop)
     broker.close()
 
 

@@ -22,13 +22,13 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from bothends import Service, running
-from bothends.admin.audit import Actor
 from bothends.admin.console import console
 from bothends.admin.consumers import set_paused
 from bothends.app import load
 from bothends.demo.processes import STOP_S, end_with_us
 from bothends.demo.troubled_shop import COUNTRIES, MAIL_DOWN, TABLES, OrderPacked, OrderPlaced, ProductViewed
 from bothends.errors import BothendsError, ConfigError
+from bothends.repairs.audit import Actor
 from bothends.stores import open_store
 from bothends.stores.rows import pack_headers, unpack_headers
 from bothends.stores.schema import apply

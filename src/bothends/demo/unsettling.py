@@ -88,6 +88,7 @@ class Unsettling:
 
 
 def main() -> None:
+    from bothends import wiring
     from bothends.app import load
     from bothends.brokers import open_broker
     from bothends.config.resolving import need_broker, need_database
@@ -99,7 +100,14 @@ def main() -> None:
     settings = app.settings[consumer.service.name]
     store = open_store(need_database(settings), consumer.service.schema)
     broker = _without_settlements(open_broker(need_broker(settings)).grouped(store), consumer.topics[0])
-    worker = Worker(consumer, store, broker, prefix=settings.group_prefix, by_message=settings.relay_source == "message")
+    worker = Worker(
+        consumer,
+        store,
+        broker,
+        prefix=settings.group_prefix,
+        by_message=settings.relay_source == "message",
+        upgrade=wiring.upgrade,
+    )
     worker.run(threading.Event(), threading.Event())
 
 

@@ -11,7 +11,8 @@ from bothends.brokers.contract import Broker
 from bothends.core.backoff import Backoff
 from bothends.errors import ConfigError, PublishError, StoreUnavailable
 from bothends.relay.events import BrokerPaused, Fenced, Observe, StoreLost
-from bothends.relay.lease import RelayLease
+from bothends.relay.hooks import RelayHooks
+from bothends.relay.lease import MakeHooks, RelayLease
 from bothends.relay.pipeline import FencedOff
 from bothends.relay.receipts import Receipts
 from bothends.relay.settings import RelaySettings
@@ -38,6 +39,7 @@ class Relay:
     """Publishes one outbox to one broker. Any number of relays, on any machines, can share an outbox.
 
     ``observe`` is called in the relay's thread with the records of ``relay/events.py``; it must not block.
+    ``hooks`` makes those of each registration; ``wiring.relay_hooks`` gives a relay its features.
     """
 
     def __init__(
@@ -48,7 +50,9 @@ class Relay:
         name: str = "relay",
         settings: RelaySettings | None = None,
         observe: Observe = lambda _: None,
+        hooks: MakeHooks = lambda _store, _pipeline: RelayHooks(),
     ) -> None:
+        self._make_hooks = hooks
         self._store, self._broker, self._name, self._observe = store, broker, name, observe
         self._settings = settings or RelaySettings()
         self._receipts = Receipts(store, broker)
@@ -141,6 +145,7 @@ class Relay:
                 self._receipts,
                 self._refusals,
                 self._restores(steps.executor(connection)),
+                self._make_hooks,
             )
             self._former = lease.me
             self._has_registered = True

@@ -68,7 +68,7 @@ class RowBatch:
         self.page: LogPage | None = None
         self.done = False
         self.kept = False
-        """Whether the keeper has its rows."""
+        """Whether the hooks have been given its rows as confirmed."""
         self.failures: dict[int, PublishError] = {}
 
     def hold(self, row: Row, state: str, *, reason: str = "", error: str = "") -> None:

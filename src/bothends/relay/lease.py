@@ -18,7 +18,7 @@ from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch
 from bothends.relay.events import BrokerPaused, BrokerResumed, LanesChanged, Observe, Published, Registered, Stopped
 from bothends.relay.frozen import FrozenWorkers
-from bothends.relay.listing import Lister
+from bothends.relay.hooks import RelayHooks
 from bothends.relay.pipeline import FencedOff, Pipeline
 from bothends.relay.polling import Polling
 from bothends.relay.receipts import Receipts
@@ -40,7 +40,9 @@ from bothends.telemetry import logs, outages
 if TYPE_CHECKING:
     from bothends.stores.postgresql.wal.replication import Replication
 
-__all__ = ["RelayLease"]
+__all__ = ["MakeHooks", "RelayLease"]
+
+MakeHooks = Callable[[Store, Pipeline], RelayHooks]
 
 _log = logs.get("relay")
 
@@ -70,6 +72,7 @@ class RelayLease:
         receipts: Receipts,
         refusals: Refusals,
         restores: Sequence[Restore],
+        make_hooks: MakeHooks,
     ) -> None:
         self._steps, self._executor, self._broker, self._name = steps, executor, broker, name
         self._settings, self._wake_up, self._observe = settings, wake_up, observe
@@ -96,8 +99,7 @@ class RelayLease:
         self._pipeline.restores = restores
         self._retries = Retries(self._pipeline, observe)
         self._frozen = FrozenWorkers(store.sessions, store.admin, self._run, settings.lease_s)
-        self._run(self._pipeline.keeper.declare(settings.keeps, starts=True))
-        self._lister = Lister(store, self._pipeline)
+        self._pipeline.hooks = make_hooks(store, self._pipeline)
         self._source: Polling = Polling(self._pipeline)
         if replicate is not None:
             from bothends.relay.wal.log import WalSource
@@ -158,7 +160,7 @@ class RelayLease:
         more = False
         if not stopping:
             self._source.turn(now, broker_away=False)
-            if self._lister.turn(now):
+            if self._pipeline.hooks.do_due_work(now):
                 self._source.notify()
             if self._pipeline.room and now >= self._gathering.until_s:
                 if time.monotonic() - self._renewed_at > self._settings.lease_s / 2:
@@ -305,13 +307,13 @@ class RelayLease:
         self._pipeline.fetcher.gain(self._run(self._steps.leases.cursors(mask)))
         self._pipeline.blocked.lanes |= mask
         self._pipeline.blocked.forget()
-        self._pipeline.overtaking.forget()
+        self._pipeline.hooks.on_lanes_gained()
         self._retries.gain()
         self._source.notify()
         self._observe(LanesChanged(self.me, self._pipeline.fetcher.lanes.bit_count()))
 
     def _give_up(self) -> None:
-        self._pipeline.keeper.flush()
+        self._pipeline.hooks.before_settling()
         self._run(self._steps.leases.give_up(self.me, list(lanes_of(self._leaving))))
         self._retries.forget()
         self._leaving = 0

@@ -19,10 +19,9 @@ from bothends.core.relaying import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, Curs
 from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch, rejected, too_large, walk
 from bothends.relay.fetching import Blocked, Fetcher
-from bothends.relay.keeping import Keeper
-from bothends.relay.overtaking import Overtaking
+from bothends.relay.hooks import RelayHooks
 from bothends.relay.receipts import Receipts
-from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, TYPE, Row, is_resent, judged, outgoing
+from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, Row, judged, outgoing
 from bothends.relay.registering import Registering
 from bothends.relay.restored import marked
 from bothends.relay.settings import Policies, RelaySettings
@@ -71,7 +70,7 @@ class Pipeline:
         self._number = 0
         self.fetcher = Fetcher(steps, executor, settings)
         self.policies = Policies(steps.leases, self.run, settings)
-        self.keeper, self.overtaking = Keeper(me, admin, steps.held, self._begin_fenced), Overtaking(admin)
+        self.hooks = RelayHooks()
         self.restores: Sequence[Restore] = ()
         """The latest restores of this database, whose waiting events are marked."""
         self.alone: Callable[[], list[Row]] = list
@@ -106,11 +105,12 @@ class Pipeline:
     def fenced(self, steps: Steps[bool]) -> None:
         """Runs steps that do nothing, and return False, if this relay's registration has ended. Then raises FencedOff."""
         self._keep_receipt()
-        self.keeper.flush()
+        self.hooks.before_settling()
         if not self.run(steps):
             raise FencedOff
 
-    def _begin_fenced(self, steps: Steps[bool]) -> Callable[[], None]:
+    def begin_fenced(self, steps: Steps[bool]) -> Callable[[], None]:
+        """Sends such steps ahead. Returns a function that waits for them, and may raise FencedOff."""
         answer = begin(steps, self._executor)
 
         def wait() -> None:
@@ -204,12 +204,13 @@ class Pipeline:
         batch.rows = send
         return batch
 
+    def rows_in_flight(self) -> list[Row]:
+        """Returns the rows that were sent, and that the hooks have not been given as confirmed."""
+        return [*self.alone(), *(row for batch in self.window if not batch.kept for row in batch.rows)]
+
     def records(self, rows: Sequence[Row]) -> Checked:
         """Makes the records that are sent next. Raises ValueError as ``outgoing`` does."""
-        if any(map(is_resent, [row for row in rows if not row[TYPE]])):
-            self.keeper.flush()
-            in_flight = [*self.alone(), *(row for batch in self.window if not batch.kept for row in batch.rows)]
-            rows = self.run(self.overtaking.completed(rows, in_flight, self.keeper.on))
+        rows = self.hooks.before_sending(rows)
         if self.restores:
             rows = self.run(marked(self._admin, self.restores, rows))
         return outgoing(rows)
@@ -296,16 +297,16 @@ class Pipeline:
         for batch in to_keep:
             self._keep(batch)
         if to_keep:
-            self.keeper.send()
+            self.hooks.begin_storing()
         return bool(ready or to_keep)
 
     def _to_keep(self, batch: RowBatch) -> bool:
-        return bool(self.keeper.on) and batch.kind == "stream" and batch.done and not batch.failures and not batch.kept
+        return self.hooks.stores_confirmed and batch.kind == "stream" and batch.done and not batch.failures and not batch.kept
 
     def _keep(self, batch: RowBatch) -> None:
         if not batch.kept:
             batch.kept = True
-            self.keeper.add(batch.rows)
+            self.hooks.on_confirmed(batch.rows)
 
     def settle(self, ready: Sequence[RowBatch]) -> None:
         """Records that batches of one kind are done: their rows are published, held or delayed."""
@@ -402,7 +403,7 @@ class Pipeline:
             if batch.done and batch.kind in ("held", "delayed"):
                 self._walk_aside(batch)
             elif batch.done:  # now, since a later row of their key may be held, and published before they are read again
-                self.keeper.add([row for index, row in enumerate(batch.rows) if index not in batch.failures])
+                self.hooks.on_confirmed([row for index, row in enumerate(batch.rows) if index not in batch.failures])
         for kind in ("stream", "log"):
             kept, known = walk([batch for batch in self.window if batch.kind == kind], unavailable)
             if kept.holds:

@@ -220,7 +220,7 @@ class Retries:
     def _judge(self, row: Row, error: PublishError | None) -> None:
         """Records the outcome of a row that was sent alone."""
         if error is None:
-            self._pipeline.keeper.add([row])
+            self._pipeline.hooks.on_confirmed([row])
             self._pipeline.fenced(self._held.release(self._me, [row[SEQ]]))
             self._pipeline.published += 1
             self._pipeline.count([row])

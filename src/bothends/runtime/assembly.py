@@ -11,8 +11,7 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from bothends.admin.missing import cannot_verify, manifest_topics
-from bothends.admin.retentions import retentions_beside
+from bothends import wiring
 from bothends.admin.topics import declared, needs_broker, partitions_of
 from bothends.app import App, OutboxOf
 from bothends.brokers import open_broker
@@ -27,6 +26,7 @@ from bothends.errors import ConfigError
 from bothends.registry import Registry
 from bothends.relay import Relay, RelaySettings
 from bothends.relay.events import TopicAway
+from bothends.repairs.retentions import retentions_beside
 from bothends.runtime.counters import Counters
 from bothends.runtime.meter import Meter
 from bothends.runtime.probes import Probes
@@ -36,6 +36,7 @@ from bothends.runtime.spawning import Report
 from bothends.runtime.threads import Component, ComponentThreads
 from bothends.runtime.topic_maker import TopicMaker
 from bothends.service import Consumer, Service
+from bothends.service.verifiable import manifest_topics
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.system.runtime_dir import MemberNumber, directory
@@ -44,7 +45,6 @@ from bothends.telemetry import logs
 if TYPE_CHECKING:
     from bothends.worker import Worker
     from bothends.worker.host import Host
-    from bothends.worker.verifier import Verifier
 
 __all__ = ["Assembly", "prepare"]
 
@@ -74,7 +74,7 @@ class Assembly:
         self._brokers: dict[str, Broker] = {}
         self._stores: dict[tuple[str, str], Store] = {}
         self._hosts: dict[tuple[str, str], Host] = {}
-        self._verifiers: dict[tuple[Host, str], Verifier] = {}
+        self._feature_threads = wiring.WorkerThreads()
         counts_s = [settings.log_counts_s for settings in app.settings.values() if settings.log_counts_s]
         self._counts_s = min(counts_s, default=0.0)
         self._counters = Counters(self._counts_s)
@@ -242,6 +242,7 @@ class Assembly:
                 registry=Registry(next(iter(registries), None)),
             ),
             observe=self._observer(broker, settings),
+            hooks=wiring.relay_hooks,
         )
         if self._meter is not None:
             self._meter.relay([topic for service in outbox.services for topic in declared(service)])
@@ -268,9 +269,8 @@ class Assembly:
         return observe if settings.create_topics else self._observe
 
     def _worker(self, consumer: Consumer, index: int, resources: Any, task: Mapping[str, Any]) -> list[Component]:
-        """Returns the worker, and a verifier if it is the first of its host and broker that needs one."""
+        """Returns the worker, and the threads of features that it needs and the process does not have yet."""
         from bothends.worker import Worker
-        from bothends.worker.verifier import Verifier
 
         settings = self._app.settings[consumer.service.name]
         by_message = need_source(settings) == "message"
@@ -300,20 +300,19 @@ class Assembly:
             services=[service.name for service in self._app.services],
             timed=timed,
             succeeds=task.get("handover") is not None,
+            upgrade=wiring.upgrade,
             host=self.host(settings, consumer.service.schema),
         )
         component = self._component(f"worker {worker.group}", worker, task, settings if consumer.schedule is None else None)
         component.problem = worker.problem
         if self._replacement is not None:
             self._replacement.add(worker, component)
-        if cannot_verify(consumer):
+        if consumer.schedule is not None:
             return [component]
-        if (verifier := self._verifiers.get(key := (worker.host, need_broker(settings)))) is not None:
-            verifier.add(worker, create=settings.create_topics)
-            return [component]
-        open_own = None if self._shared_broker(settings) else partial(open_broker, need_broker(settings))
-        verifier = self._verifiers[key] = Verifier(worker, open_own, create=settings.create_topics)
-        return [component, Component(f"verifier {consumer.service.name}", verifier.run, helps=True)]
+        url = need_broker(settings)
+        open_own = None if self._shared_broker(settings) else partial(open_broker, url)
+        threads = self._feature_threads.add(worker, url, open_own, create_queues=settings.create_topics)
+        return [component, *(Component(name, run, helps=True) for name, run in threads.items())]
 
     def _purgers(self, purged: Mapping[Service, Sequence[Consumer]], due_at: Mapping[str, float]) -> list[Component]:
         components = []
@@ -397,7 +396,7 @@ def _create_queues(broker: Broker, group: str, topics: Sequence[str]) -> None:
 
 def prepare(app: App) -> None:
     """Imports the modules that relays and workers of ``app`` will need. No I/O. Services without a URL are allowed."""
-    import_module("bothends.worker.verifier")
+    wiring.import_features()
     for service in app.services:
         settings = app.settings[service.name]
         if settings.broker_url:

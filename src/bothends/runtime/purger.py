@@ -7,11 +7,11 @@ import time
 from collections.abc import Sequence
 from contextlib import closing
 
-from bothends.admin.purge import Purged, keep_of, keeps_of, purge, with_old_rows
-from bothends.admin.retentions import Retention
 from bothends.brokers.contract import Broker, expire
 from bothends.config.settings import Settings
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
+from bothends.repairs.purge import Purged, keep_of, keeps_of, purge, with_old_rows
+from bothends.repairs.retentions import Retention
 from bothends.service import Consumer
 from bothends.stores import Store, warnings
 from bothends.stores.common.hosts import Connect

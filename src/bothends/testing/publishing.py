@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 
+from bothends import wiring
 from bothends.brokers.contract import Broker
 from bothends.codecs.cloudevents import unpack_attributes, unpack_headers
 from bothends.codecs.outbox_rows import OutboxRow
@@ -33,7 +34,13 @@ class Publishing:
     def __init__(self, database: StageDatabase, broker: Broker, policies: Mapping[str, Retry]) -> None:
         self._database = database
         # adopt: each harness has a new broker, and the database may have recorded another one before.
-        self._relay = Relay(database.store, broker, name="harness", settings=RelaySettings(policies=policies, adopt=True))
+        self._relay = Relay(
+            database.store,
+            broker,
+            name="harness",
+            settings=RelaySettings(policies=policies, adopt=True),
+            hooks=wiring.relay_hooks,
+        )
 
     def run(self) -> bool:
         """Publishes until no event is due. Returns whether any was. Raises AssertionError after ``PASS_MAX_S``."""

@@ -6,12 +6,13 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from bothends.admin import causes, consumers, dead, keys, missing, outbox, redrive_jobs
-from bothends.admin.audit import NotThere, Refused, consumer_row
-from bothends.admin.redrive import decision
-from bothends.admin.redrive import redrive as redrive_letter
-from bothends.admin.text import amount, parse
+from bothends.admin import causes, consumers, keys, missing, outbox
+from bothends.core.display import amount, parse
 from bothends.errors import ConfigError
+from bothends.repairs import dead_letters, redrive_jobs
+from bothends.repairs.audit import NotThere, Refused, consumer_row
+from bothends.repairs.redrive import decision
+from bothends.repairs.redrive import redrive as redrive_letter
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.web import inputs, resending, views
@@ -34,7 +35,7 @@ class Done(NamedTuple):
 def start_job(visit: Visit, asked: inputs.NewJob) -> Done:
     """Starts a redrive job for the dead letters of one cause. Workers carry it out. The same request gets the same job."""
     database, name = visit.consumer(asked.consumer)
-    wanted = dead.Filter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=asked.seen)
+    wanted = dead_letters.Filter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=asked.seen)
     job = database.transact(
         lambda: redrive_jobs.start(
             database.store.admin,
@@ -87,10 +88,10 @@ def redrive(visit: Visit, asked: inputs.Redrive) -> Done:
 def edit(visit: Visit, asked: inputs.Edit) -> Done:
     """Gives a dead letter another body, and may redrive it. Its id stays, and the audit row has both hashes."""
     database, who = visit.letters(asked.service, [asked.id]), visit.actor(asked.reason)
-    new = edited(visit.console, *database.ask(dead.record_of(database.store.admin, asked.id)), asked.body)
+    new = edited(visit.console, *database.ask(dead_letters.record_of(database.store.admin, asked.id)), asked.body)
 
     def steps(admin: AdminSteps) -> Steps[tuple[str, bool]]:
-        changed = yield from dead.edit(admin, asked.id, new.body, who)
+        changed = yield from dead_letters.edit(admin, asked.id, new.body, who)
         if asked.then == "save":
             return "has its new body.", changed
         outcome = yield from redrive_letter(admin, asked.id, who)
@@ -115,8 +116,8 @@ def _on_letter(
     admin = database.store.admin
 
     def if_as_seen() -> Steps[tuple[str, bool]]:
-        yield from dead.locked(admin, asked.id)
-        if asked.version and asked.version != views.letter_version((yield from dead.show(admin, asked.id))):
+        yield from dead_letters.locked(admin, asked.id)
+        if asked.version and asked.version != views.letter_version((yield from dead_letters.show(admin, asked.id))):
             return _CHANGED, False
         return (yield from steps(admin))
 
@@ -133,7 +134,7 @@ def discard(visit: Visit, asked: inputs.Discard) -> Done:
     def steps() -> Steps[int]:
         count = 0
         for id_ in ids:
-            count += yield from dead.discard(database.store.admin, id_, visit.actor(asked.reason))
+            count += yield from dead_letters.discard(database.store.admin, id_, visit.actor(asked.reason))
         return count
 
     changed = database.transact(steps) > 0

@@ -17,13 +17,13 @@ from typing import Any, TypeVar
 from starlette.exceptions import HTTPException
 
 from bothends.admin import outlook, status
-from bothends.admin.audit import Actor, NotThere
 from bothends.admin.console import Console, Database
-from bothends.admin.dead import owners
 from bothends.admin.health import findings
 from bothends.admin.metrics import DatabaseMetrics
 from bothends.admin.requests import command_findings
 from bothends.app import App
+from bothends.repairs.audit import Actor, NotThere
+from bothends.repairs.dead_letters import owners
 from bothends.web.access import User
 
 __all__ = ["Backend", "Visit", "missing_of"]

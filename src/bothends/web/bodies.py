@@ -6,14 +6,14 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from bothends.admin.audit import Refused
 from bothends.admin.console import Console
 from bothends.admin.diffs import diff
-from bothends.admin.text import indented
+from bothends.core.display import indented
 from bothends.core.redaction import Redactor
 from bothends.errors import ConfigError
 from bothends.handling.transactions.delivery import problem_with
 from bothends.message import Record
+from bothends.repairs.audit import Refused
 
 __all__ = ["Edited", "body_of", "editable", "edited"]
 

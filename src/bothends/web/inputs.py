@@ -10,9 +10,9 @@ from msgspec import Meta, Struct
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 
-from bothends.admin.redrive_jobs import JOB_MAX
 from bothends.codecs.cloudevents import ATTRIBUTE_MAX
-from bothends.relay.resending import RATE
+from bothends.repairs.redrive_jobs import JOB_MAX
+from bothends.verification.resend import RATE
 
 I = TypeVar("I", bound=Struct)  # noqa: E741
 REQUEST_MAX = 1_000_000

@@ -12,18 +12,18 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from bothends.admin.audit import Refused, TooSlow
 from bothends.admin.console import Database
-from bothends.admin.text import parse, shown
 from bothends.admin.time_limit import limited
 from bothends.app import App
 from bothends.config.durations import seconds_of
+from bothends.core.display import parse, shown
 from bothends.errors import ConfigError, hint
-from bothends.relay import resend_request
-from bothends.relay.choosing import Chosen
-from bothends.relay.resending import RATE, Sending, resend
+from bothends.repairs.audit import Refused, TooSlow
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run
+from bothends.verification import resend_request
+from bothends.verification.resend import RATE, Sending, resend
+from bothends.verification.resend_selection import Chosen
 from bothends.web import inputs
 from bothends.web.backend import Visit
 

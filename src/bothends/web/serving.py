@@ -10,9 +10,9 @@ import socket
 from collections.abc import Callable
 from contextlib import closing
 
-from bothends.admin.audit import os_user
 from bothends.app import App
 from bothends.errors import ConfigError, MissingExtra
+from bothends.repairs.audit import os_user
 from bothends.telemetry import logs
 from bothends.web.access import Access, User, tokens_of
 from bothends.web.backend import Backend

@@ -20,9 +20,9 @@ from urllib.parse import urlencode
 
 import jinja2
 
-from bothends.admin.text import size
 from bothends.config.settings import DECLARED
 from bothends.core.command_texts import argument, code_apart
+from bothends.core.display import size
 from bothends.core.terminal import inert
 from bothends.errors import hint
 

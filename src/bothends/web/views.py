@@ -8,19 +8,20 @@ from contextlib import suppress
 from typing import Any
 
 from bothends.admin import causes as admin_causes
-from bothends.admin import dead, redrive_jobs, trace
 from bothends.admin import keys as admin_keys
 from bothends.admin import missing as admin_missing
 from bothends.admin import outbox as admin_outbox
-from bothends.admin.audit import NotThere, TooSlow, audit_rows
+from bothends.admin import trace
 from bothends.admin.console import Database
 from bothends.admin.consumers import workers
-from bothends.admin.redrive import sorting
 from bothends.admin.redrive_preview import expired_requests, preview
 from bothends.admin.running import longest_first, runs, traced
-from bothends.admin.text import parse
 from bothends.config.resolving import shown, unknown_variables
+from bothends.core.display import parse
 from bothends.errors import ConfigError, hint
+from bothends.repairs import dead_letters, redrive_jobs
+from bothends.repairs.audit import NotThere, TooSlow, audit_rows
+from bothends.repairs.redrive import sorting
 from bothends.web import inputs, resending
 from bothends.web.backend import Visit, missing_of
 from bothends.web.bodies import body_of, editable
@@ -48,7 +49,7 @@ def causes(visit: Visit, asked: inputs.Listing) -> Data:
     found, jobs = list[Data](), list[Data]()
     for database, name in [visit.consumer(asked.consumer)] if asked.consumer else [(one, None) for one in visit.databases()]:
         admin, prefixes = database.store.admin, visit.console.prefixes(database)
-        found += _causes(visit, database, dead.Filter(consumer=name, prefixes=() if name else prefixes), asked.limit)
+        found += _causes(visit, database, dead_letters.Filter(consumer=name, prefixes=() if name else prefixes), asked.limit)
         jobs += [{"service": database.name, **row} for row in database.ask(redrive_jobs.jobs(admin, 10, prefixes))]
     return {
         "causes": sorted(found, key=lambda row: -row["count"]),
@@ -57,7 +58,7 @@ def causes(visit: Visit, asked: inputs.Listing) -> Data:
     }
 
 
-def _causes(visit: Visit, database: Database, wanted: dead.Filter, limit: int) -> list[Data]:
+def _causes(visit: Visit, database: Database, wanted: dead_letters.Filter, limit: int) -> list[Data]:
     return [
         {"service": database.name, "runbook": _runbook(visit, row["consumer"]), **row}
         for row in database.ask_list(admin_causes.causes(database.store.admin, wanted, limit))
@@ -71,15 +72,19 @@ def _runbook(visit: Visit, consumer: str) -> str | None:
 
 def _cause(visit: Visit, asked: inputs.Cause) -> tuple[Database, str, Data | None]:
     database, name = visit.consumer(asked.consumer)
-    found = _causes(visit, database, dead.Filter(consumer=name, fingerprint=asked.fingerprint), 100)
+    found = _causes(visit, database, dead_letters.Filter(consumer=name, fingerprint=asked.fingerprint), 100)
     return database, name, next((row for row in found if row["fingerprint"] == asked.fingerprint), None)
 
 
 def letters(visit: Visit, asked: inputs.CausePage) -> Data:
     """One cause, and one page of its open dead letters, the oldest first. `cause` is null if none is left."""
     database, name, cause = _cause(visit, asked)
-    wanted = dead.Filter(consumer=name, fingerprint=asked.fingerprint)
-    found = database.ask(dead.letters(database.store.admin, wanted, limit=asked.limit + 1, after=asked.after)) if cause else []
+    wanted = dead_letters.Filter(consumer=name, fingerprint=asked.fingerprint)
+    found = (
+        database.ask(dead_letters.letters(database.store.admin, wanted, limit=asked.limit + 1, after=asked.after))
+        if cause
+        else []
+    )
     return {
         "cause": cause,
         "dead_letters": [one.as_json() for one in found[: asked.limit]],
@@ -89,7 +94,7 @@ def letters(visit: Visit, asked: inputs.CausePage) -> Data:
 
 def export(visit: Visit, asked: inputs.Cause) -> Data:
     """The 10,000 oldest open dead letters of one cause as CSV, without bodies."""
-    return letters(visit, inputs.CausePage(asked.consumer, asked.fingerprint, limit=dead.LIST_MAX))
+    return letters(visit, inputs.CausePage(asked.consumer, asked.fingerprint, limit=dead_letters.LIST_MAX))
 
 
 def redrive_plan(visit: Visit, asked: inputs.Selection) -> Data:
@@ -100,10 +105,10 @@ def redrive_plan(visit: Visit, asked: inputs.Selection) -> Data:
     """
     database, _ = visit.consumer(asked.consumer)
     admin = database.store.admin
-    seen = database.ask(dead.seen_now(admin))
+    seen = database.ask(dead_letters.seen_now(admin))
     _, name, cause = _cause(visit, asked)
-    wanted = dead.Filter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=seen)
-    first = database.ask(dead.letters(admin, wanted, limit=inputs.IDS_MAX)) if cause else []
+    wanted = dead_letters.Filter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=seen)
+    first = database.ask(dead_letters.letters(admin, wanted, limit=inputs.IDS_MAX)) if cause else []
     parts = database.ask(preview(visit.console, admin, first, {}, _READ_MAX))
     count = len(first) if cause is None or asked.ids or len(first) < inputs.IDS_MAX else cause["count"]
     return {
@@ -132,12 +137,12 @@ def letter(visit: Visit, asked: inputs.Numbered) -> Data:
     """Everything about one dead letter: body, headers, failed attempts, outside calls, and the life of its message."""
     database, redactor = visit.letters(asked.service, [asked.id]), visit.console.app.redactor
     admin = database.store.admin
-    found = database.ask(dead.show(admin, asked.id))
-    body = database.ask(dead.record_of(admin, asked.id))[1].value
-    waiting = database.ask(dead.letters(admin, dead.Filter(ids=[asked.id], states=("open", "discarded"))))
+    found = database.ask(dead_letters.show(admin, asked.id))
+    body = database.ask(dead_letters.record_of(admin, asked.id))[1].value
+    waiting = database.ask(dead_letters.letters(admin, dead_letters.Filter(ids=[asked.id], states=("open", "discarded"))))
     parts = database.ask(sorting(admin, visit.console.broker_of, waiting, _READ_MAX))
-    cause = dead.Filter(consumer=found["consumer"], fingerprint=found["fingerprint"])
-    others = [one.id for one in database.ask(dead.letters(admin, cause, limit=2)) if one.id != asked.id]
+    cause = dead_letters.Filter(consumer=found["consumer"], fingerprint=found["fingerprint"])
+    others = [one.id for one in database.ask(dead_letters.letters(admin, cause, limit=2)) if one.id != asked.id]
     notes: list[str] = []
     return found | {
         "next_of_cause": next(iter(others), None),
@@ -237,7 +242,11 @@ def key(visit: Visit, asked: inputs.OneKey) -> Data:
     database, name = visit.consumer(asked.consumer)
     admin = database.store.admin
     found = database.ask(admin_keys.show(admin, name, parse(asked.key), topic=asked.topic))
-    holding = database.ask(dead.letters(admin, dead.Filter(ids=found["dead_letters"]))) if found["dead_letters"] else []
+    holding = (
+        database.ask(dead_letters.letters(admin, dead_letters.Filter(ids=found["dead_letters"])))
+        if found["dead_letters"]
+        else []
+    )
     return found | {"service": database.name, "version": key_version(found), "held_by": [one.as_json() for one in holding]}
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Container, Sequence
 from typing import NamedTuple
 
-from bothends.admin.missing import cannot_verify
-from bothends.admin.records import pages
 from bothends.brokers.contract import Broker, StartAt
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import ConfigError, PositionLost, PublishError, Undecodable
 from bothends.message import Record
+from bothends.repairs.topic_records import pages
 from bothends.service import Consumer, name_of
+from bothends.service.verifiable import cannot_verify
 from bothends.stores import answered, verifying
 from bothends.stores.answered import NEVER, Answered, Reading, Stretch
 from bothends.stores.consumers import Recorded, functions_of, seen

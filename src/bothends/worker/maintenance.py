@@ -15,12 +15,12 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
-from bothends.admin.missing import cannot_verify
 from bothends.core.capacity import Room
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.states import Outcome
 from bothends.errors import ConfigError
 from bothends.handling.transactions.planning import plan
+from bothends.service.verifiable import cannot_verify
 from bothends.stores import schema
 from bothends.stores.answered import note_no_inbox
 from bothends.stores.common.hosts import News, Report

@@ -8,12 +8,12 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
-from bothends.admin.audit import in_transaction
-from bothends.admin.redrive_jobs import due, follow, take_over
+from bothends.repairs.redrive_jobs import due, follow, take_over
 from bothends.stores.common.hosts import Connect
 from bothends.stores.connection import Connection
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import run
+from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
 
 __all__ = ["Redriver"]

@@ -11,9 +11,6 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 
-from bothends.admin.missing import cannot_verify
-from bothends.admin.purge import keep_of, note_purgeable
-from bothends.admin.records import has_unread
 from bothends.brokers.contract import Broker, DatabaseId, Lag, StartAt
 from bothends.brokers.queue.refusing import check_consumer
 from bothends.config.urls import address_of
@@ -21,10 +18,12 @@ from bothends.deprecated.retry_mode import asks_to_block
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.handling.running.sqlalchemy_orm import check_factory
 from bothends.registry import Registry
+from bothends.repairs.purge import keep_of, note_purgeable
+from bothends.repairs.topic_records import has_unread
 from bothends.service import Consumer
+from bothends.service.verifiable import cannot_verify
 from bothends.stores import Store, schema
 from bothends.stores.answered import Recovery, note_no_inbox, note_recovery, recoveries
-from bothends.stores.carried_over import Carried
 from bothends.stores.common.hosts import Connect
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.consumers import recorded
@@ -33,7 +32,7 @@ from bothends.stores.steps import Steps, run
 from bothends.stores.verifying import has_open
 from bothends.telemetry import logs
 from bothends.worker.beginnings import Beginnings, former_types
-from bothends.worker.carrying_over import CarryOver
+from bothends.worker.hooks import Inherited, MakeUpgrade
 from bothends.worker.maintenance import process_name
 from bothends.worker.moved_handlers import check_moves, handler_names
 from bothends.worker.renaming import row_of
@@ -51,8 +50,7 @@ _log = logs.get("worker")
 class Registration:
     row: RegisteredConsumer
     database: DatabaseId
-    carried: Carried | None
-    """Set if the consumer was carried over from the release ``deacb9c``."""
+    inherited: Inherited | None
     now_s: float
     """The database's time, in Unix seconds."""
     recovered: dict[str, Recovery]
@@ -95,10 +93,11 @@ def register(
     go_on: Callable[[], bool],
     connect: Connect | None = None,
     succeeds: bool = False,
+    make_upgrade: MakeUpgrade | None = None,
 ) -> Registration | None:
     """Finds or makes the consumer's row. Returns None if ``go_on()`` is false while the consumer is taken over from an earlier
     release."""
-    inbox, name, carried = store.inbox, prefix + consumer.name, None
+    inbox, name, inherited = store.inbox, prefix + consumer.name, None
     start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start
     connection = (connect or store.connect)(name=f"bothends {consumer.name} start")
     try:
@@ -114,11 +113,12 @@ def register(
         run(check_moves(store.admin, consumer, prefix, known, there, services, has_backlog), connection)
         if consumer.topics and (adopt or known is None or not known.topics or group != known.group):
             broker.claim(group, database, adopt=adopt)  # before anything is recorded, since the group may be taken
-        if known is not None:  # before its topics are recorded: until then ``status`` counts the lag of retry topics
-            carry_over = CarryOver(consumer, name, known, store, connection, broker)
-            if not all(go_on() for _ in carry_over.steps()):
+        if known is not None and make_upgrade is not None:
+            # Before its topics are recorded: until then ``status`` counts the lag of retry topics.
+            upgrade = make_upgrade(consumer, name, known, store, connection, broker)
+            if not all(go_on() for _ in upgrade.steps()):
                 return None
-            carried = carry_over.note
+            inherited = upgrade.inherited()
         beginnings = Beginnings(store.admin, consumer, prefix, known, there)
         beginnings.ask_broker(broker, group, partial(run, executor=connection))
         connection.begin()
@@ -157,7 +157,7 @@ def register(
         former = run(former_types(store.admin, consumer, row.id), connection)
         is_open = run(has_open(store.admin, row.id), connection)
         now_s = run(inbox.consumed(row.id, 0), connection).now_s
-        return Registration(row, database, carried, now_s, recovered, former, is_open)
+        return Registration(row, database, inherited, now_s, recovered, former, is_open)
     finally:
         connection.rollback()
         connection.close()

@@ -20,7 +20,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
-from bothends.admin.consumers import as_carried
 from bothends.brokers.contract import Broker, Partition, StartAt, SubscribesByTopic, Subscription, queues_for
 from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.log.subscription import LogSubscription
@@ -48,6 +47,7 @@ from bothends.telemetry import logs, outages
 from bothends.versions import chain
 from bothends.worker.crew import Crew
 from bothends.worker.demand import SOON_S
+from bothends.worker.hooks import MakeUpgrade
 from bothends.worker.host import Host
 from bothends.worker.in_flight import InFlight, Phase
 from bothends.worker.isolation import PROCESS, Isolation
@@ -90,6 +90,7 @@ class Worker:
     the parked messages. ``services`` names those of the application, so that a renamed one is noticed.
     ``host`` is shared with the process's other workers on this store; without it the worker has one of its own.
     For ``timed`` see ``Pace``, for ``exit`` see ``Crew``, for ``succeeds`` see ``note_start``.
+    ``upgrade`` takes over from an earlier release; see ``wiring.upgrade``.
     """
 
     def __init__(
@@ -116,7 +117,9 @@ class Worker:
         timed: Callable[[str, float, bool, str | None], None] | None = None,
         host: Host | None = None,
         succeeds: bool = False,
+        upgrade: MakeUpgrade | None = None,
     ) -> None:
+        self._make_upgrade = upgrade
         self.turns = 0
         """Grows as long as the poll thread is not stuck. Probes read it."""
         self.idle_turns = 0
@@ -192,6 +195,7 @@ class Worker:
                 go_on=partial(self._goes_on, stop),
                 connect=self.host.connect,
                 succeeds=self._succeeds,
+                make_upgrade=self._make_upgrade,
             ),
             stop,
             self.store.url,
@@ -269,10 +273,10 @@ class Worker:
         return None
 
     def _start(self, registration: Registration) -> None:
-        row, carried, clock = registration.row, registration.carried, self.host.clock
+        row, inherited, clock = registration.row, registration.inherited, self.host.clock
         clock.set(registration.now_s)
         config = ConsumerConfig(
-            as_carried(self.consumer, carried),
+            self.consumer if inherited is None else inherited.consumer,
             row.id,
             row.group,
             self.store,
@@ -282,7 +286,7 @@ class Worker:
             random.random,
             watch=clock.watch,
             by_message=self._by_message,
-            carried=carried,
+            former_id_name=None if inherited is None else inherited.id_name(row.group),
             prefix=self._prefix,
             pace=Pace(self._transaction_s, timed=self._timed),
             registry=self._registry,
@@ -425,8 +429,8 @@ class Worker:
             self._maintenance.troubles.excuse()
 
     def _take_in(self, records: list[Record]) -> None:
-        if (carried := self._registration.carried) is not None:
-            records = list(map(carried.as_then, records))
+        if (inherited := self._registration.inherited) is not None:
+            records = list(map(inherited.adapt_record, records))
         if self.consumer.reads_bands and any(one.origin.topic != self.consumer.bands[1] for one in records):
             self._maintenance.troubles.took_by_priority()
         keys = list(map(self._key_of, records))  # not under the lock, since a format's key is user code

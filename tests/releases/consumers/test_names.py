@@ -3,7 +3,6 @@
 import pytest
 
 from bothends import ForeignJson
-from bothends.admin.audit import Actor, in_transaction
 from bothends.admin.consumers import detach
 from bothends.admin.trace import trace
 from bothends.brokers import open_broker
@@ -11,7 +10,9 @@ from bothends.errors import PositionLost
 from bothends.handling.running.once import effect_key
 from bothends.ids import derived_id
 from bothends.message import Record, RecordPosition
+from bothends.repairs.audit import Actor
 from bothends.stores.rows import BlockedKey, OrderingKey
+from bothends.stores.transactions import in_transaction
 from tests.releases.consumers.conftest import body, both_brokers, cloud_event
 from tests.waiting import until
 from tests.worker.conftest import Booked

@@ -6,14 +6,15 @@ from types import SimpleNamespace
 import pytest
 
 from bothends import ForeignJson
-from bothends.admin.audit import Actor, audit_rows, in_transaction
-from bothends.admin.redrive import redrive
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.handling.running.once import effect_key
+from bothends.legacy.carry_over import CarryOver
 from bothends.message import Record, RecordPosition
+from bothends.repairs.audit import Actor, audit_rows
+from bothends.repairs.redrive import redrive
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.rows import EffectKey
-from bothends.worker.carrying_over import CarryOver
+from bothends.stores.transactions import in_transaction
 from tests.releases.consumers.conftest import append, body, both_brokers, cloud_event
 from tests.waiting import until
 from tests.worker.working import Run, fast_time
@@ -91,7 +92,7 @@ def test_a_retry_waits_for_its_time(old):
 
 @pytest.mark.parametrize("inbox", [True, False])
 def test_workers_that_take_turns_or_die_park_each_retry_once(old, inbox, monkeypatch):
-    monkeypatch.setattr("bothends.admin.records._PAGE", 2)
+    monkeypatch.setattr("bothends.repairs.topic_records._PAGE", 2)
     declare(old, inbox=inbox)
     for n in range(7):
         old.forwarded("a", n, cloud_event(str(n)))

@@ -15,8 +15,8 @@ from urllib.parse import urlsplit
 from starlette.testclient import TestClient
 
 from bothends import Permanent, Retry, Service, command, event, running
-from bothends.admin.audit import counted
 from bothends.app import of
+from bothends.repairs.audit import counted
 from bothends.runtime.purger import Purger
 from bothends.stores import open_store, schema
 from bothends.web.access import Access, User

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from bothends.admin.audit import Actor, Refused
-from bothends.admin.redrive import redrive
 from bothends.explorer.databases import ExploredDatabase
+from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.redrive import redrive
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table

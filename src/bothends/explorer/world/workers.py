@@ -16,6 +16,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from datetime import datetime
 from typing import Any, TypeVar
 
+from bothends import wiring
 from bothends.brokers.contract import StartAt, Subscription
 from bothends.core.retry import Retry
 from bothends.core.states import Outcome
@@ -113,7 +114,9 @@ class Relaying(Relay):
     """Runs the real relay in the explorer's thread, until no event waits."""
 
     def __init__(self, store: Store, broker: ExploredBroker, publish: Retry, clock: Clock) -> None:
-        super().__init__(store, broker, name="explored", settings=RelaySettings(publish=publish, adopt=True))
+        super().__init__(
+            store, broker, name="explored", settings=RelaySettings(publish=publish, adopt=True), hooks=wiring.relay_hooks
+        )
         self._clock = clock
         self._sessions = SessionSteps()  # no simulated worker freezes, and each statement would be one more place to crash
 

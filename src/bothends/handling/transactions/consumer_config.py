@@ -13,7 +13,6 @@ from bothends.handling.transactions.verdict import Silence
 from bothends.registry import Registry
 from bothends.stores import Store
 from bothends.stores.answered import Recovery
-from bothends.stores.carried_over import Carried, id_name
 
 if TYPE_CHECKING:
     from bothends.service import Consumer, Handler
@@ -54,8 +53,8 @@ class ConsumerConfig:
     """Set if the consumer reads Avro."""
     pipeline: bool = False
     """Whether handlers with ``pipeline=True`` get a pipeline. Without one they run like all others."""
-    carried: Carried | None = None
-    """Set if the consumer was carried over from the release ``deacb9c``."""
+    former_id_name: str | None = None
+    """The ``id_name`` that the consumer has inherited from an earlier release."""
     prefix: str = ""
     """The setting ``group_prefix``."""
     on_queues: bool = False
@@ -68,7 +67,7 @@ class ConsumerConfig:
     @property
     def id_name(self) -> str:
         """The name from which ids of emitted events and keys of ``ctx.once`` are derived."""
-        return id_name(self.carried, self.group)
+        return self.group if self.former_id_name is None else self.former_id_name
 
     @property
     def outbox(self) -> OutboxSteps:

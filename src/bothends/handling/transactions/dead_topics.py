@@ -11,9 +11,6 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from bothends.admin.audit import Actor, Refused
-from bothends.admin.dead import edit
-from bothends.admin.redrive import redrive
 from bothends.codecs import resent
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.hashing import content_hash
@@ -21,6 +18,9 @@ from bothends.core.states import InboxState, Outcome
 from bothends.handling.transactions.delivery import Delivery
 from bothends.ids import uuid7
 from bothends.message import Record
+from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.dead_letters import edit
+from bothends.repairs.redrive import redrive
 from bothends.stores.inbox_types import Known
 from bothends.stores.rows import KEY_MAX, StoredMessage
 from bothends.stores.steps import Steps

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from bothends.admin.missing import cannot_verify
 from bothends.codecs.resent import RECOVERY, RESTORE, Resent
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service import Consumer
+from bothends.service.verifiable import cannot_verify
 from bothends.stores import answered, verifying
 from bothends.stores.answered import Answered
 from bothends.stores.rows import queue_key

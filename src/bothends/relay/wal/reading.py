@@ -67,7 +67,7 @@ class Reading:
         if not self._decoder.markers and not self._steps.messages:
             marker = uuid.uuid4().hex  # unique, so that an older marker that is still to come is not taken for it
         published = pipeline.log_published
-        pipeline.keeper.flush()
+        pipeline.hooks.before_settling()
         found = pipeline.run(
             self._steps.store(pipeline.me, position, pipeline.log_cursor, published, marker, under=self._under)
         )

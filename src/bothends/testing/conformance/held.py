@@ -9,10 +9,10 @@ from datetime import timedelta
 import pytest
 
 from bothends.admin import outbox
-from bothends.admin.audit import Actor
 from bothends.core.lanes import lane
 from bothends.core.relaying import BLOCKED, EVERY_LANE, HeldWork, Hold
 from bothends.relay.records import ATTEMPTS, FLAG, LANE, SEQ, STATE
+from bothends.repairs.audit import Actor
 from bothends.stores.common.held import Change
 from bothends.testing.conformance.bench import Bench, ManualRelay, Work, added
 

@@ -9,8 +9,8 @@ from collections.abc import Callable
 import pytest
 
 from bothends.admin import consumers
-from bothends.admin.audit import Actor
 from bothends.core.liveness import SessionWatch
+from bothends.repairs.audit import Actor
 from bothends.stores import Store
 from bothends.stores.connection import CommitRefused
 from bothends.stores.consumers import SEEN_MAX, by_name, recorded, seen

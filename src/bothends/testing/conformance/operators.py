@@ -8,12 +8,13 @@ from datetime import timedelta
 
 import pytest
 
-from bothends.admin import causes, consumers, dead, keys, purge, redrive, status, trace
-from bothends.admin.audit import Actor, NotThere, Refused, audit_rows
+from bothends.admin import causes, consumers, keys, status, trace
 from bothends.codecs.requests import Reply
 from bothends.core.relaying import Hold
 from bothends.errors import DuplicateEventId
 from bothends.relay.records import SEQ
+from bothends.repairs import dead_letters, purge, redrive
+from bothends.repairs.audit import Actor, NotThere, Refused, audit_rows
 from bothends.stores.common import requests
 from bothends.stores.rows import BlockedKey, EffectKey
 from bothends.testing.clock import earlier, table
@@ -36,7 +37,7 @@ class OperatorConformance(Bench):
             work.do(work.store.inbox.dead_letter(consumer, "team", [failed]))
             if holds:
                 work.do(work.store.inbox.park(consumer, [], [BlockedKey(KEY, "held", 0.0)]))
-        found = work.do(dead.letters(work.store.admin, dead.Filter(consumer=NAME)))
+        found = work.do(dead_letters.letters(work.store.admin, dead_letters.Filter(consumer=NAME)))
         return next(one.id for one in found if one.message_id == id)
 
     def queue(self, work: Work, consumer: int) -> list[str]:
@@ -94,16 +95,16 @@ class OperatorConformance(Bench):
         self.dies(work, consumer, "m2", reason="conflict")
         admin = work.store.admin
         for wanted, count in (
-            (dead.Filter(), 2),
-            (dead.Filter(ids=[number]), 1),
-            (dead.Filter(fingerprint="f"), 2),
-            (dead.Filter(reason="x"), 0),
-            (dead.Filter(older_than_s=DAY_S), 0),
-            (dead.Filter(prefixes=["shop."]), 2),
-            (dead.Filter(prefixes=["other."]), 0),
+            (dead_letters.Filter(), 2),
+            (dead_letters.Filter(ids=[number]), 1),
+            (dead_letters.Filter(fingerprint="f"), 2),
+            (dead_letters.Filter(reason="x"), 0),
+            (dead_letters.Filter(older_than_s=DAY_S), 0),
+            (dead_letters.Filter(prefixes=["shop."]), 2),
+            (dead_letters.Filter(prefixes=["other."]), 0),
         ):
-            assert len(work.do(dead.letters(admin, wanted))) == count, wanted
-        shown = work.do(dead.show(admin, number))
+            assert len(work.do(dead_letters.letters(admin, wanted))) == count, wanted
+        shown = work.do(dead_letters.show(admin, number))
         assert (shown["message_id"], shown["body"], shown["key"], shown["attempts"]) == ("m1", "{}", "17", 5)
         assert shown["headers"] == [["ce_id", "m1"]]
         assert {group["reason"]: group["count"] for group in work.do(causes.causes(admin))} == {"permanent": 1, "conflict": 1}
@@ -137,7 +138,7 @@ class OperatorConformance(Bench):
         """Fails: a key waits for ever for a message that an operator has given up, or the message comes back."""
         number = self.dies(work, consumer, holds=True)
         self.park(work, consumer, message("m2"))
-        assert [work.transact(dead.discard(work.store.admin, number, ACTOR)) for _ in range(2)] == [True, False]
+        assert [work.transact(dead_letters.discard(work.store.admin, number, ACTOR)) for _ in range(2)] == [True, False]
         assert (self.state(work, consumer, "m1"), self.queue(work, consumer)) == ("x", ["m2"])
         assert len(self.lease(work, consumer)) == 1
         assert self.process(work, consumer, "m1") == set()
@@ -146,7 +147,7 @@ class OperatorConformance(Bench):
         """Fails: a repaired message fails again with its old body, or copies of the original count as a conflict."""
         number = self.dies(work, consumer)
         admin = work.store.admin
-        assert [work.transact(dead.edit(admin, number, b'{"a":1}', ACTOR)) for _ in range(2)] == [True, False]
+        assert [work.transact(dead_letters.edit(admin, number, b'{"a":1}', ACTOR)) for _ in range(2)] == [True, False]
         work.transact(redrive.redrive(admin, number, ACTOR))
         (head,) = work.do(work.store.inbox.heads(consumer, KEY, 1))
         assert (head.body, head.hash, head.dead_letter) == (b'{"a":1}', hash_of(b"{}"), number)
@@ -228,8 +229,8 @@ class PurgeConformance(Bench):
         self.process(work, consumer, "kept")
         with self.admitting(work, consumer, "dead", "open"):
             work.do(inbox.dead_letter(consumer, "", [message("dead", reason="permanent"), message("open", reason="permanent")]))
-        number = next(one.id for one in work.do(dead.letters(admin, dead.Filter())) if one.message_id == "dead")
-        work.transact(dead.discard(admin, number, ACTOR))
+        number = next(one.id for one in work.do(dead_letters.letters(admin, dead_letters.Filter())) if one.message_id == "dead")
+        work.transact(dead_letters.discard(admin, number, ACTOR))
         for name, column in (("effects", "changed_at"), ("dead_letters", "changed_at"), ("audit", "at")):
             self.age(work, name, column, 40 * DAY_S)
         removed = purge.Purged()
@@ -246,7 +247,7 @@ class PurgeConformance(Bench):
             "trends": 0,
         }
         assert work.rows(f"select message_id from {table(work.store, 'effects')}") == [("kept",)]
-        assert [one.message_id for one in work.do(dead.letters(admin, dead.Filter()))] == ["open"]
+        assert [one.message_id for one in work.do(dead_letters.letters(admin, dead_letters.Filter()))] == ["open"]
 
     def test_a_request_keeps_its_first_reply(self, work: Work) -> None:
         """Fails: a caller gets a late reply, a second one, or that of another service's request."""

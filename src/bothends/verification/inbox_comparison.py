@@ -8,7 +8,6 @@ from collections.abc import Callable, Container
 from dataclasses import dataclass
 from functools import partial
 
-from bothends.admin.audit import in_transaction
 from bothends.codecs.manifests import Page, count_of
 from bothends.service import Consumer
 from bothends.stores import Store, verifying
@@ -16,9 +15,10 @@ from bothends.stores.answered import NEVER, Answered, answered
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import is_paused, seen
 from bothends.stores.steps import Steps, run
+from bothends.stores.transactions import in_transaction
 from bothends.stores.verifying import Open, Source
 from bothends.telemetry import logs
-from bothends.worker.catching_up import CatchingUp
+from bothends.verification.consumer_progress import CatchingUp
 
 __all__ = ["REPORTED_S", "Comparison"]
 

@@ -13,15 +13,15 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 
-from bothends.admin.audit import in_transaction
 from bothends.brokers.contract import Broker, queues_for
 from bothends.codecs import manifests
 from bothends.errors import PublishError
 from bothends.stores.connection import Connection
 from bothends.stores.steps import run
+from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
-from bothends.worker.comparing import REPORTED_S
-from bothends.worker.manifest_reader import ManifestReader
+from bothends.verification.inbox_comparison import REPORTED_S
+from bothends.verification.manifest_reader import ManifestReader
 from bothends.worker.worker import Worker
 
 __all__ = ["Verifier"]

@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
-from bothends.admin.records import has_unread
 from bothends.brokers.contract import Broker, Lag, Partition, Queues
+from bothends.repairs.topic_records import has_unread
 
 __all__ = ["ByPositions", "ByQuiet", "CatchingUp"]
 

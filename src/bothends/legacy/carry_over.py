@@ -14,25 +14,27 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from bothends.admin.audit import Actor, audit, in_transaction
-from bothends.admin.consumers import as_carried
-from bothends.admin.records import pages
 from bothends.brokers.contract import Broker, Lag
 from bothends.core.consuming import ERROR_MAX, fingerprint_of_reason, plain
 from bothends.core.retry import DELAY_MAX_S
 from bothends.core.states import KeyState
 from bothends.errors import PositionLost
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, read_envelope
+from bothends.legacy.formats import as_carried
 from bothends.message import Record, RecordPosition
+from bothends.repairs.audit import Actor, audit
+from bothends.repairs.topic_records import pages
 from bothends.service import Consumer
 from bothends.stores import Store
-from bothends.stores.carried_over import RETRY, Carried, carried, keep
+from bothends.stores.carried_over import RETRY, Carried, carried, id_name, keep
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import Recorded
 from bothends.stores.inbox_types import Entry
 from bothends.stores.rows import KEY_MAX, BlockedKey, OrderingKey, StoredMessage, queue_key
 from bothends.stores.steps import Steps, run
+from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
+from bothends.worker.hooks import Inherited
 
 __all__ = ["CarryOver"]
 
@@ -68,6 +70,11 @@ class CarryOver:
         self._inbox, self._admin, self._connection, self._broker = store.inbox, store.admin, connection, broker
         self.note = run(carried(self._admin, row), connection)
         """None if the consumer was not carried over."""
+
+    def inherited(self) -> Inherited | None:
+        if self.note is None:
+            return None
+        return Inherited(as_carried(self._consumer, self.note), partial(id_name, self.note), self.note.as_then)
 
     def steps(self) -> Iterator[None]:
         """Does what is left to do, and yields between its parts. Raises PositionLost if unread records may be gone."""

@@ -15,14 +15,15 @@ from dataclasses import astuple
 from functools import partial
 from typing import Any
 
-from bothends.admin.audit import Actor, NotThere, Refused, audit, in_transaction, named
-from bothends.admin.dead import Filter, conditions
-from bothends.admin.redrive import Decision, decision, redrive
 from bothends.errors import ConfigError
+from bothends.repairs.audit import Actor, NotThere, Refused, audit, named
+from bothends.repairs.dead_letters import Filter, conditions
+from bothends.repairs.redrive import Decision, decision, redrive
 from bothends.stores.connection import Connection
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Steps, run
+from bothends.stores.transactions import in_transaction
 
 __all__ = ["JOB_MAX", "advance", "cancel", "due", "follow", "job", "jobs", "start", "take_over"]
 

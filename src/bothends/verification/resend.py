@@ -13,17 +13,18 @@ from functools import partial
 from itertools import chain
 from typing import Any
 
-from bothends.admin.audit import Actor, Refused, audit, in_transaction
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.codecs.resent import Resent
 from bothends.core.lanes import LANES
 from bothends.errors import ConfigError
-from bothends.relay.choosing import Chosen, add_unsettled
-from bothends.relay.copies import copies, is_event, manifest_copies
+from bothends.repairs.audit import Actor, Refused, audit
 from bothends.stores import Store, dated_rows, kept
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps, run
+from bothends.stores.transactions import in_transaction
 from bothends.system.processes import lives, this_process
+from bothends.verification.resend_rows import copies, is_event, manifest_copies
+from bothends.verification.resend_selection import Chosen, add_unsettled
 
 __all__ = ["RATE", "Sending", "resend"]
 

@@ -18,11 +18,10 @@ from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Any, get_args
 
-from bothends.admin.audit import in_transaction
-from bothends.admin.retentions import Retention, record
 from bothends.brokers.contract import Broker
 from bothends.config.settings import Settings
 from bothends.core.retention import inbox_keep_s
+from bothends.repairs.retentions import Retention, record
 from bothends.service import Consumer
 from bothends.stores import answered, kept
 from bothends.stores.carried_over import note_row
@@ -32,6 +31,7 @@ from bothends.stores.consumers import Seen, by_name, recorded, seen_row
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Steps, run
+from bothends.stores.transactions import in_transaction
 from bothends.stores.verifying import unsettled_s
 
 __all__ = [

@@ -6,7 +6,6 @@ import time
 from collections.abc import Sequence
 from functools import partial
 
-from bothends.admin.audit import in_transaction
 from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, queues_for
 from bothends.codecs import manifests
 from bothends.codecs.manifests import Manifest, Page
@@ -16,10 +15,11 @@ from bothends.stores import verifying, warnings
 from bothends.stores.connection import Connection
 from bothends.stores.faults import is_refusal, sqlstate_of
 from bothends.stores.steps import Steps, run
+from bothends.stores.transactions import in_transaction
 from bothends.stores.troubles import Trouble
 from bothends.telemetry import logs, outages
-from bothends.worker.catching_up import ByPositions, ByQuiet, CatchingUp
-from bothends.worker.comparing import Comparison
+from bothends.verification.consumer_progress import ByPositions, ByQuiet, CatchingUp
+from bothends.verification.inbox_comparison import Comparison
 from bothends.worker.worker import Worker
 
 __all__ = ["PENDING_MAX", "ManifestReader"]

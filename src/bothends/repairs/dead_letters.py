@@ -10,13 +10,13 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from bothends.admin.audit import Actor, NotThere, Refused, audit, consumer_row, listed, named
-from bothends.admin.text import shown
 from bothends.asking.reply_rows import is_over
 from bothends.codecs.requests import FAILED, REPLY_TO, Failed, Reply
+from bothends.core.display import shown
 from bothends.core.hashing import content_hash
 from bothends.errors import ConfigError
 from bothends.message import Record, RecordPosition
+from bothends.repairs.audit import Actor, NotThere, Refused, audit, consumer_row, listed, named
 from bothends.stores.common.parking import KEY
 from bothends.stores.contract import AdminSteps
 from bothends.stores.naming import is_named, name_in, of_task

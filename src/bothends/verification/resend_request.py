@@ -7,19 +7,19 @@ from datetime import datetime
 from functools import partial
 from typing import Any, NamedTuple
 
-from bothends.admin.audit import NotThere
 from bothends.admin.console import Console, Database
-from bothends.admin.missing import cannot_verify
-from bothends.admin.text import parse
 from bothends.config.durations import seconds_of
 from bothends.config.resolving import need_source
+from bothends.core.display import parse
 from bothends.core.gaps import ranges_of
 from bothends.core.times import rfc3339
 from bothends.errors import ConfigError
-from bothends.relay.choosing import Choice, Chosen, choose
-from bothends.relay.resending import Sending
+from bothends.repairs.audit import NotThere
+from bothends.service.verifiable import cannot_verify
 from bothends.stores import kept
 from bothends.stores.steps import run
+from bothends.verification.resend import Sending
+from bothends.verification.resend_selection import Choice, Chosen, choose
 
 __all__ = ["Wanted", "addressees", "find", "report"]
 

@@ -18,13 +18,13 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Literal
 
-from bothends.admin.audit import Actor, Refused, audit, consumer_row
-from bothends.admin.dead import INBOX, DeadLetter, is_held, let_key_go, locked, other_holds
-from bothends.admin.records import pages
 from bothends.brokers.contract import Broker
 from bothends.codecs.cloudevents import is_name
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import Headers
+from bothends.repairs.audit import Actor, Refused, audit, consumer_row
+from bothends.repairs.dead_letters import INBOX, DeadLetter, is_held, let_key_go, locked, other_holds
+from bothends.repairs.topic_records import pages
 from bothends.stores.common.parking import KEY
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import seen

@@ -15,6 +15,8 @@ from bothends.stores import Store, kept
 from bothends.stores.common.leases import IDENTITY
 from bothends.stores.kept import Head, KeptTopic, NewPage
 from bothends.stores.steps import Steps
+from bothends.verification.keeper import Keeper
+from bothends.verification.later_events import Overtaking
 
 __all__ = ["EVERY_S", "Lister", "epoch_of"]
 
@@ -32,9 +34,11 @@ def epoch_of(store: Store) -> Steps[str]:
 
 
 class Lister:
-    def __init__(self, store: Store, pipeline: Pipeline) -> None:
+    def __init__(self, store: Store, pipeline: Pipeline, keeper: Keeper, overtaking: Overtaking) -> None:
         self._store, self._admin, self._pipeline = store, store.admin, pipeline
-        self._keeper, self._run = pipeline.keeper, pipeline.run
+        self._keeper = keeper
+        self._overtaking = overtaking
+        self._run = pipeline.run
         self._next_at = 0.0
 
     def turn(self, now: float) -> bool:
@@ -43,7 +47,7 @@ class Lister:
             return False
         self._next_at = now + EVERY_S
         self._run(self._keeper.declare(self._pipeline.settings.keeps))
-        self._pipeline.overtaking.tidy()
+        self._overtaking.tidy()
         if not self._keeper.keeps or not self._pipeline.fetcher.lanes & 1:
             return False
         self._keeper.flush()

@@ -4,19 +4,15 @@ from __future__ import annotations
 
 import getpass
 import json
-import random
-import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
-from bothends.admin.counts import at_least
+from bothends.core.capped_counts import at_least
 from bothends.errors import Blame, BothendsError, ConfigError
-from bothends.stores.connection import Connection
 from bothends.stores.consumers import Recorded, by_name, recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.steps import Result, Steps, run
+from bothends.stores.steps import Result, Steps
 
 __all__ = [
     "COUNT_MAX",
@@ -29,19 +25,16 @@ __all__ = [
     "audit_rows",
     "consumer_row",
     "counted",
-    "in_transaction",
     "listed",
     "named",
     "os_user",
 ]
 
-T = TypeVar("T")
 COUNT_MAX = 10_000
 SCAN_MAX = 200_000
 """Counts stop at the first, so that they are quick with a large backlog. At the second stop the reading of the outbox, and the
 counts of parked messages and their keys: it is above the default of ``parked_max``."""
 TEXT_MAX = 1_000
-_TRIES = 8
 
 
 class NotThere(BothendsError):
@@ -126,22 +119,3 @@ def consumer_row(admin: AdminSteps, name: str) -> Steps[Recorded]:
         return found
     names = ", ".join(sorted(one.name for one in there)[:50]) or "none"
     raise NotThere(f"no consumer {name!r} has run on this database (there is {names}); start it with `bothends work`")
-
-
-def in_transaction(connection: Connection, make: Callable[[], Steps[T]]) -> T:
-    """Runs ``make()`` in a transaction of its own. On a conflict with another one it tries again, at most 8 times."""
-    for n in range(_TRIES):
-        try:
-            connection.begin()
-            answer = run(make(), connection)
-            connection.commit()
-            return answer
-        except Exception as error:
-            connection.rollback()
-            if fault_of(error) is not StoreFault.CONTENTION or n == _TRIES - 1:
-                raise
-            time.sleep(random.uniform(0, 0.01 * 2**n))
-        except BaseException:
-            connection.rollback()
-            raise
-    raise AssertionError("unreachable")

@@ -9,18 +9,18 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from bothends.admin.audit import Refused
 from bothends.codecs import resent
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.codecs.resent import Resent
 from bothends.core.times import rfc3339
 from bothends.ids import uuid7
-from bothends.relay.choosing import Chosen
-from bothends.relay.listing import epoch_of
 from bothends.relay.records import SOURCE, added_at, outgoing
+from bothends.repairs.audit import Refused
 from bothends.stores import Store, kept
 from bothends.stores.resend_plan import Planned, ResendPlan
 from bothends.stores.steps import Run
+from bothends.verification.manifest_writer import epoch_of
+from bothends.verification.resend_selection import Chosen
 
 __all__ = ["copies", "is_event", "manifest_copies"]
 

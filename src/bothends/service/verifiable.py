@@ -1,0 +1,25 @@
+"""Tells whether a consumer's inbox can show which events have come, and where it finds their manifests (ADR 56)."""
+
+from __future__ import annotations
+
+from bothends.codecs import manifests
+from bothends.service import Consumer
+
+__all__ = ["cannot_verify", "manifest_topics"]
+
+
+def cannot_verify(consumer: Consumer) -> str | None:
+    """Returns why the consumer's inbox cannot tell which events have come, or None."""
+    if not consumer.inbox or consumer.at_most_once:
+        return f"it has {'at_most_once=True' if consumer.at_most_once else 'inbox=False'}"
+    if consumer.format is not None:
+        return "it has format=, so its ids may be others than the producer's"
+    if not any(map(manifests.has_manifests, consumer.topics)):
+        return "it reads the queues of other programs" if consumer.topics else "it reads no topic"
+    return None
+
+
+def manifest_topics(consumer: Consumer) -> list[str]:
+    """Returns the topics in which the consumer looks for manifests."""
+    topics = () if cannot_verify(consumer) else consumer.topics
+    return [manifests.topic_for(topic) for topic in topics if manifests.has_manifests(topic)]

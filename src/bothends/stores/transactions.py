@@ -1,0 +1,36 @@
+"""Runs step functions in a transaction of their own."""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+from bothends.stores.connection import Connection
+from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.steps import Steps, run
+
+__all__ = ["in_transaction"]
+
+T = TypeVar("T")
+_TRIES = 8
+
+
+def in_transaction(connection: Connection, make: Callable[[], Steps[T]]) -> T:
+    """Runs ``make()`` in a transaction of its own. On a conflict with another one it tries again, at most 8 times."""
+    for n in range(_TRIES):
+        try:
+            connection.begin()
+            answer = run(make(), connection)
+            connection.commit()
+            return answer
+        except Exception as error:
+            connection.rollback()
+            if fault_of(error) is not StoreFault.CONTENTION or n == _TRIES - 1:
+                raise
+            time.sleep(random.uniform(0, 0.01 * 2**n))
+        except BaseException:
+            connection.rollback()
+            raise
+    raise AssertionError("unreachable")

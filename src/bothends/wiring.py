@@ -1,0 +1,70 @@
+"""Joins the features to the engine. Every relay and worker of the package gets its hooks from here: those of the commands,
+the test kit, the explorer and the demo alike.
+
+A feature is imported when it is first asked for, so that a process loads only what its role needs.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from bothends.brokers.contract import Broker
+    from bothends.relay.hooks import RelayHooks
+    from bothends.relay.pipeline import Pipeline
+    from bothends.service import Consumer
+    from bothends.stores import Store
+    from bothends.stores.connection import Connection
+    from bothends.stores.consumers import Recorded
+    from bothends.verification.verifier import Verifier
+    from bothends.worker import Worker
+    from bothends.worker.hooks import Upgrade
+    from bothends.worker.host import Host
+
+__all__ = ["WorkerThreads", "import_features", "relay_hooks", "upgrade"]
+
+
+def import_features() -> None:
+    """Imports now what relays and workers would import at their start."""
+    for module in ("legacy.carry_over", "verification.relay_hooks", "verification.verifier"):
+        import_module(f"bothends.{module}")
+
+
+def relay_hooks(store: Store, pipeline: Pipeline) -> RelayHooks:
+    """The ``hooks`` of a ``Relay``."""
+    from bothends.verification.relay_hooks import VerificationHooks
+
+    return VerificationHooks(store, pipeline)
+
+
+def upgrade(consumer: Consumer, name: str, row: Recorded, store: Store, connection: Connection, broker: Broker) -> Upgrade:
+    """The ``upgrade`` of a ``Worker``."""
+    from bothends.legacy.carry_over import CarryOver
+
+    return CarryOver(consumer, name, row, store, connection, broker)
+
+
+class WorkerThreads:
+    """Makes the threads that features run beside the workers of one process."""
+
+    def __init__(self) -> None:
+        self._verifiers: dict[tuple[Host, str], Verifier] = {}
+
+    def add(
+        self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None, *, create_queues: bool
+    ) -> dict[str, Callable[[threading.Event, threading.Event], None]]:
+        """Returns, by name, the threads that must run for ``worker`` besides those returned before. ``open_broker`` returns a
+        client of their own; without it they use the worker's."""
+        from bothends.service.verifiable import cannot_verify
+        from bothends.verification.verifier import Verifier
+
+        if cannot_verify(worker.consumer):
+            return {}
+        if (verifier := self._verifiers.get((worker.host, broker_url))) is not None:
+            verifier.add(worker, create=create_queues)
+            return {}
+        verifier = self._verifiers[worker.host, broker_url] = Verifier(worker, open_broker, create=create_queues)
+        return {f"verifier {worker.consumer.service.name}": verifier.run}
