@@ -27,13 +27,13 @@ from bothends.core.consuming import describe_error
 from bothends.errors import BothendsError
 from bothends.handling.transactions.delivery import read
 from bothends.relay import Relay
-from bothends.relay.events import LanesChanged, Published, SourceChanged
+from bothends.relay.observations import LanesChanged, Published, SourceChanged
 from bothends.relay.settings import RelaySettings
 from bothends.runtime.child import settle_memory
 from bothends.service import Consumer
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from bothends.worker.events import Delivered
+from bothends.worker.observations import Delivered
 
 __all__ = ["consumer_of", "main"]
 

@@ -16,7 +16,7 @@ from bench import places
 from bench.child import consumer_of
 from bench.enqueue import transactions
 from bench.shop import backlog, records, sales, stock
-from bothends.core.relaying import EVERY_LANE, Segment, Stream
+from bothends.core.relay_rules import EVERY_LANE, Segment, Stream
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.consumer_config import ConsumerConfig

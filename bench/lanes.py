@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
 
-from bothends.core.relaying import fair_share, lanes_of, mask_of, surplus
+from bothends.core.relay_rules import fair_share, lanes_of, mask_of, surplus
 from bothends.relay.settings import RelaySettings
 
 __all__ = ["History", "history"]

@@ -16,7 +16,7 @@ from bench.children import Child, child, until
 from bench.figures import figure, goal, percentile, ratios, report
 from bench.latency import LANES, PRODUCERS, produce
 from bench.timing import CLAIM, LEASE, SETTLE, TICK_S, cpu_s
-from bothends.core.relaying import EVERY_LANE, Stream
+from bothends.core.relay_rules import EVERY_LANE, Stream
 from bothends.stores import open_store
 from bothends.stores.steps import run
 

@@ -26,7 +26,7 @@ from starlette.routing import Route
 from bothends import Retry, Service, event, running
 from bothends.brokers.contract import BatchReport, Outgoing
 from bothends.errors import Blame, PublishError
-from bothends.relay.tracing import Traced
+from bothends.relay.spans import Traced
 from bothends.repairs.audit import Actor
 from bothends.repairs.redrive import redrive
 from bothends.stores import open_store

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from bothends.codecs.cloudevents import ATTRIBUTE_MAX, STRUCTURED, from_record, is_name
-from bothends.core.hashing import canonical, content_hash
+from bothends.core.content_hash import canonical, content_hash
 from bothends.errors import ConfigError, InvalidEvent, Undecodable
 from bothends.events import VERSION_MAX
 from bothends.message import Message, Record

@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn, ParamSpec
 
 from bothends.codecs.json import body_hash, codec_for, encode
 from bothends.codecs.outbox_rows import check_text
-from bothends.config.resolving import need_database, resolve
+from bothends.config.resolver import need_database, resolve
 from bothends.contexts import RUNNING, AsyncBatchContext, BatchContext
 from bothends.errors import ConfigError, HandlerEndedTransaction, InvalidEvent, NoResult, PayloadConflict
 from bothends.events import UNSET, check_consumer_name
 from bothends.stores import Store, open_store
 from bothends.stores.begins import Strict, check_begin, check_commits
+from bothends.stores.caller_transaction import Dialect, handle_of, join, join_async
 from bothends.stores.common.markers import MarkerKey, MarkerSteps
-from bothends.stores.joining import Dialect, handle_of, join, join_async
 from bothends.stores.steps import Steps, run
 
 if TYPE_CHECKING:
-    from bothends.config.resolving import Configured
+    from bothends.config.resolver import Configured
     from bothends.outbox import AsyncTransaction, SyncTransaction
 
 __all__ = ["RESULT_MAX", "Inbox", "InboxState"]

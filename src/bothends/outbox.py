@@ -13,8 +13,8 @@ from bothends.codecs.sizes import REPLY_BYTES, SMALL, BrokerLimit
 from bothends.errors import AddError, ConfigError, InvalidEvent
 from bothends.events import UNSET, EventId, Unset
 from bothends.stores import open_store
+from bothends.stores.caller_transaction import Dialect, Handle, handle_of, join, join_async, tell_psycopg
 from bothends.stores.contract import OutboxSteps
-from bothends.stores.joining import Dialect, Handle, handle_of, join, join_async, tell_psycopg
 from bothends.stores.steps import Sql, Steps
 from bothends.telemetry import traces
 
@@ -379,7 +379,7 @@ class Outbox:
         return made.id, statement
 
     def _read_source(self) -> None:
-        from bothends.config.resolving import relay_source
+        from bothends.config.resolver import relay_source
 
         self.tell(relay_source(self.service, self._relay_source))
 

@@ -22,10 +22,10 @@ from bothends.admin.status import consumer_status, outbox_status
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.codecs import manifests
+from bothends.demo.backlog import Waiting, behind
 from bothends.demo.deployment import moved
 from bothends.demo.processes import Fleet, Process
 from bothends.demo.proxies import Address
-from bothends.demo.settling import Waiting, behind
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import run

@@ -24,8 +24,8 @@ from bothends.admin.status import outbox_status
 from bothends.demo import names
 from bothends.demo.comparisons import workers_alive
 from bothends.demo.deployment import PARTITIONS, Deployment
+from bothends.demo.operator import Operator
 from bothends.demo.producer import Source
-from bothends.demo.repairing import Operator
 from bothends.demo.report import Display
 from bothends.demo.run import Options, _Run
 from bothends.stores.steps import run

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from bothends.core.hashing import content_hash
+from bothends.core.content_hash import content_hash
 from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.rows import pack_headers

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from bothends.admin import keys, outbox
-from bothends.core.hashing import content_hash
+from bothends.core.content_hash import content_hash
 from bothends.repairs.audit import Actor, NotThere, Refused
 from bothends.repairs.dead_letters import discard
 from bothends.stores.steps import run

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from bothends.core.hashing import content_hash
+from bothends.core.content_hash import content_hash
 from bothends.errors import ConfigError
 from bothends.repairs.audit import Actor, NotThere, Refused
 from bothends.repairs.dead_letters import Filter, discard, edit, show

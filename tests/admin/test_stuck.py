@@ -37,7 +37,7 @@ from bothends.stores.troubles import Trouble
 from bothends.testing.clock import earlier
 from bothends.worker import Worker
 from bothends.worker.in_flight import InFlight
-from bothends.worker.troubles import TroubleReport
+from bothends.worker.stall_detector import TroubleReport
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, prepared

@@ -18,7 +18,7 @@ from bothends.explorer import explore
 from bothends.repairs.audit import Actor
 from bothends.repairs.redrive import redrive
 from bothends.testing import Harness, context
-from bothends.testing.publishing import records_of
+from bothends.testing.relay_driver import records_of
 
 HOUR_S = 3_600
 

@@ -14,7 +14,7 @@ from bench.__main__ import RESULTS
 from bench.counted import _flushed, counted
 from bench.lanes import history
 from bench.page import OWN_PAGES
-from bothends.core.relaying import fair_share
+from bothends.core.relay_rules import fair_share
 from bothends.relay.settings import RelaySettings
 
 SETTINGS = RelaySettings()

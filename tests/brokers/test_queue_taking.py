@@ -19,8 +19,8 @@ from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.testing.conformance.queue_brokers import Taker
 from bothends.worker import Worker
-from bothends.worker.demand import SOON_S, Demand
 from bothends.worker.in_flight import InFlight
+from bothends.worker.queue_prefetch import SOON_S, Demand
 from tests.brokers import test_pubsub_conformance, test_servicebus_conformance
 from tests.brokers.plain_sqs import plain_queue, sdk
 from tests.stores.conftest import prepared

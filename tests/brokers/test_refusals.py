@@ -71,7 +71,7 @@ class Site:
 def site(pg_database: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     monkeypatch.setattr("bothends.admin.console._PING_S", HANG_S)
     monkeypatch.setattr("bothends.telemetry.outages._outages", {})
-    monkeypatch.setattr("bothends.worker.troubles._OUTAGE_S", 0.0)
+    monkeypatch.setattr("bothends.worker.stall_detector._OUTAGE_S", 0.0)
     sql(pg_database, REFUSE)
     with closing(Desk(prepared(pg_database))) as desk, closing(open_broker(pg_database)) as broker:
         desk.service = Service(desk.service.name, database=pg_database, broker=pg_database)

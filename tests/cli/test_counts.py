@@ -6,8 +6,8 @@ import pytest
 
 from bothends.core.capped_counts import AtLeast
 from bothends.core.display import amount
-from bothends.web.showing import amount as page_amount
-from bothends.web.showing import number
+from bothends.web.formats import amount as page_amount
+from bothends.web.formats import number
 
 ROWS = "with recursive n (i) as (select :first union all select i + 1 from n where i < :last) insert into {s}."
 EVENT = "seq, lane, id, source, type, topic, time, version"

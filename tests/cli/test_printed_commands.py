@@ -10,7 +10,7 @@ from bothends.cli.output import copyable
 from bothends.core.command_texts import code_apart, what_and_fix
 from bothends.repairs.redrive import decision
 from bothends.testing import Harness
-from bothends.web.showing import sentence
+from bothends.web.formats import sentence
 
 ODD = ["a b", "it's", "$(true); `true`", "-x", "300 s", "a=b"]
 

@@ -16,7 +16,7 @@ import psycopg
 import pytest
 
 from bothends.admin.health import findings
-from bothends.core.running import Call
+from bothends.core.start_markers import Call
 from bothends.stores.steps import run
 from bothends.system.processes import lives, this_process
 from tests.admin.shelf import Shelf

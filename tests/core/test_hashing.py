@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bothends.core.hashing import HASH_OF_NONE, canonical, content_hash
+from bothends.core.content_hash import HASH_OF_NONE, canonical, content_hash
 
 FLOATS = st.floats(allow_nan=False, allow_infinity=False)
 JSON_VALUES = st.recursive(

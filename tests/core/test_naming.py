@@ -2,7 +2,7 @@
 
 import pytest
 
-from bothends.core.naming import NAME_MAX, cause_of_task, is_cause_of, message_name, name_from
+from bothends.core.message_names import NAME_MAX, cause_of_task, is_cause_of, message_name, name_from
 from bothends.message import Message
 
 

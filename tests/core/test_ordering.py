@@ -5,7 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from bothends.core.ordering import UNSETTLED_MAX, OffsetTracker, PartitionOffsets
+from bothends.core.positions import UNSETTLED_MAX, OffsetTracker, PartitionOffsets
 
 
 def test_the_position_waits_for_the_oldest() -> None:

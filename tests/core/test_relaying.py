@@ -3,7 +3,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bothends.core.relaying import (
+from bothends.core.relay_rules import (
     EVERY_LANE,
     PAGE_BYTES,
     Stream,

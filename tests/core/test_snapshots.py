@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends.core.lanes import lane
-from bothends.core.relaying import EVERY_LANE, Stream
+from bothends.core.relay_rules import EVERY_LANE, Stream
 from bothends.core.snapshots import Snapshot, covers
 
 XIDS = range(1, 12)

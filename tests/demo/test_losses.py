@@ -9,8 +9,8 @@ from bothends.codecs.manifests import topic_for
 from bothends.demo.audit import LoggedEffect, audit, plain_sums
 from bothends.demo.deployment import Deployment
 from bothends.demo.faults import LOST_RUN, lost_positions
-from bothends.demo.losing import Dropped, read_dropped
 from bothends.demo.losses import naming_errors
+from bothends.demo.lossy_relay import Dropped, read_dropped
 from bothends.demo.report import Display
 from bothends.demo.result import DemoResult, LossResult
 from bothends.demo.seeded import make_orders

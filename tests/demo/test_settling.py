@@ -9,14 +9,14 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Lag
 from bothends.config.settings import Source
+from bothends.demo.backlog import Waiting, behind, look
 from bothends.demo.deployment import Deployment
 from bothends.demo.events import RUN
 from bothends.demo.forgetful import Forgetting
 from bothends.demo.producer import place_all
 from bothends.demo.seeded import make_orders
-from bothends.demo.settling import Waiting, behind, look
 from bothends.relay import Relay, RelaySettings
-from bothends.relay.events import SourceChanged
+from bothends.relay.observations import SourceChanged
 from tests.waiting import HANG_S, until
 
 ORDERS = make_orders(5, 40)

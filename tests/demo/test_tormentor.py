@@ -14,11 +14,11 @@ from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.demo.deployment import Deployment
 from bothends.demo.faults import PlannedFault
 from bothends.demo.forgetful import Forgetting
+from bothends.demo.lost_acks import Unsettling
+from bothends.demo.position_rewind import Rewinding
 from bothends.demo.processes import Fleet, children_of
 from bothends.demo.report import Display
-from bothends.demo.rewinding import Rewinding
 from bothends.demo.tormentor import Tormentor
-from bothends.demo.unsettling import Unsettling
 from bothends.errors import BothendsError
 from bothends.message import RecordPosition
 from tests.waiting import HANG_S, until
@@ -29,7 +29,7 @@ GROUP, TOPIC = "inventory.stock", "orders"
 
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.demo.rewinding.PATIENCE_S", HANG_S)
+    monkeypatch.setattr("bothends.demo.position_rewind.PATIENCE_S", HANG_S)
 
 
 @pytest.fixture
@@ -192,7 +192,7 @@ def test_closing_ends_what_was_going_on(torment: Callable[..., Tormentor], monke
     assert not [pid for pid in holders if Path(f"/proc/{pid}").exists()]
 
 
-@pytest.mark.parametrize("module", ["forgetful", "unsettling"])
+@pytest.mark.parametrize("module", ["forgetful", "lost_acks"])
 def test_a_process_that_loses_acknowledgements_has_its_time_and_its_share_of_the_processors(
     fresh_deployment, fleet, monkeypatch, module
 ):
@@ -220,7 +220,7 @@ def test_the_wait_for_an_empty_group_begins_when_its_workers_have_stopped(fresh_
     monkeypatch.setattr(Rewinding, "_rewind", refused)
     workers = fleet.processes["work-inventory"]
     with monkeypatch.context() as stopping:
-        stopping.setattr("bothends.demo.rewinding.PATIENCE_S", -1.0)
+        stopping.setattr("bothends.demo.position_rewind.PATIENCE_S", -1.0)
         rewinding = Rewinding(fresh_deployment, GROUP, 1, workers)
         until(workers.has_stopped)
     assert not rewinding.ended()

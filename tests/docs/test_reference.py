@@ -10,7 +10,7 @@ from bothends.codecs.cloudevents import ATTRIBUTES, pack_attributes
 from bothends.codecs.outbox_rows import LIMITS
 from bothends.config.schemes import SCHEMES
 from bothends.config.settings import reference as settings_reference
-from bothends.handling.transactions.dead_topics import HEADERS
+from bothends.handling.transactions.dead_letter_topic import HEADERS
 from tests.docs.command_line import commands, options_of
 from tests.docs.command_line import reference as command_line_reference
 from tests.docs.pages import ROOT

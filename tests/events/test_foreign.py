@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from bothends import ConfigError, ForeignJson, Message
 from bothends.codecs.cloudevents import from_record
-from bothends.core.hashing import content_hash
+from bothends.core.content_hash import content_hash
 from bothends.errors import Undecodable
 from bothends.message import Record, RecordPosition
 

@@ -15,7 +15,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, te
 from pydantic import AfterValidator, Base64Bytes, ConfigDict, create_model
 
 from bothends import InvalidEvent, Message, Service, event
-from bothends.codecs.casting import event_of
+from bothends.codecs.casts import event_of
 from bothends.codecs.json import roughly
 from bothends.codecs.outbox_rows import outbox_row
 from bothends.errors import Undecodable

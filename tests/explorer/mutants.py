@@ -17,13 +17,13 @@ from bothends.brokers.contract import BatchReport
 from bothends.brokers.log.broker import LogBroker
 from bothends.brokers.log.publisher import LogPublisher
 from bothends.brokers.log.subscription import LogSubscription
-from bothends.core import effecting
-from bothends.core.ordering import OffsetTracker
-from bothends.core.relaying import Page
+from bothends.core import effect_states
+from bothends.core.positions import OffsetTracker
+from bothends.core.relay_rules import Page
 from bothends.core.states import Outcome
 from bothends.handling.running import once as effects
+from bothends.handling.running.handler_scope import HandlerScope
 from bothends.handling.running.runner import Runner
-from bothends.handling.running.scope import HandlerScope
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Control
 from bothends.handling.transactions.key_retry import KeyRetry
@@ -385,19 +385,19 @@ MUTANTS = [
         "an effect that is done is called again",
         effects,
         "next_move",
-        _returns_for(effecting.EffectState.COMPLETED, effecting.EffectMove.CALL),
+        _returns_for(effect_states.EffectState.COMPLETED, effect_states.EffectMove.CALL),
     ),
     Mutant(
         "an unknown effect is called again unasked",
         effects,
         "next_move",
-        _returns_for(effecting.EffectState.UNKNOWN, effecting.EffectMove.CALL),
+        _returns_for(effect_states.EffectState.UNKNOWN, effect_states.EffectMove.CALL),
     ),
     Mutant(
         "an effect in progress is called again unasked",
         effects,
         "next_move",
-        _returns_for(effecting.EffectState.IN_PROGRESS, effecting.EffectMove.CALL),
+        _returns_for(effect_states.EffectState.IN_PROGRESS, effect_states.EffectMove.CALL),
     ),
     Mutant("an effect's key is made anew", effects, "effect_key", lambda plain: lambda *_: str(uuid.uuid4())),
     Mutant("the other side's error is taken for a no", EffectSteps, "fail", altered("state = :state", "state = 'not_sent'")),

@@ -3,7 +3,7 @@
 from unittest import mock
 
 from bothends.explorer import explore, search
-from bothends.explorer.searching import singles
+from bothends.explorer.fault_order import singles
 from bothends.explorer.world.boundaries import Fault, Kind
 
 CRASH_AFTER_CALL = Kind.CALL, Fault.CRASH_AFTER

@@ -13,8 +13,8 @@ from bothends import NOT_DONE, Context, NotDone, Permanent, Retry, Service, Tran
 from bothends.explorer import recorded
 from bothends.explorer.databases import ExploredDatabase
 from bothends.explorer.databases.saved_states import Masks, masks_of
-from bothends.explorer.findings.judging import judge
-from bothends.explorer.searching import singles
+from bothends.explorer.fault_order import singles
+from bothends.explorer.findings.verdict import judge
 from bothends.explorer.simulations import ANOTHER_DAY_S, Ending, Simulation
 from bothends.explorer.world.boundaries import Fault, Kind
 from tests.explorer.mutants import MUTANTS, Mutant

@@ -21,7 +21,7 @@ from bothends.explorer.findings.causes import Cause
 from bothends.explorer.simulations import Simulation
 from bothends.explorer.world.boundaries import Crash, Fault
 from bothends.explorer.world.outside import OutsideWorld
-from bothends.explorer.world.recording import Recording
+from bothends.explorer.world.recorder import Recording
 from bothends.testing.stand_ins import WATCHING, CallFailed, RecordedPort
 from tests.explorer.planted.events import ONE, Paid
 

@@ -11,7 +11,7 @@ import pytest
 
 from bothends import Context, Service
 from bothends.explorer import explore
-from bothends.explorer.searching import Candidate, pairs, singles
+from bothends.explorer.fault_order import Candidate, pairs, singles
 from bothends.explorer.world.boundaries import Boundary, Fault, Kind
 from tests.explorer.planted.events import ONE, STOCK, Paid
 

@@ -13,11 +13,11 @@ from bothends.explorer import explore
 from bothends.explorer.databases.saved_states import MASKED, Difference, SavedState, masks_of
 from bothends.explorer.databases.sqlite.saved_states import tables
 from bothends.explorer.findings.causes import Cause
-from bothends.explorer.findings.judging import judge
 from bothends.explorer.findings.stories import describe, relative
+from bothends.explorer.findings.verdict import judge
 from bothends.explorer.simulations import Ending
 from bothends.explorer.world.boundaries import Kind
-from bothends.explorer.world.recording import Recording
+from bothends.explorer.world.recorder import Recording
 from bothends.explorer.world.statements import kind_of, said, writes
 from bothends.stores.sqlite.connection import SqliteConnection
 from bothends.stores.steps import run

@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 from tests.waiting import HANG_S
 
 TIMEOUT_S = int(3 * HANG_S)
-OF_A_CHECK = ("bothends.cli.commands", "bothends.explorer.checking", "psycopg")
+OF_A_CHECK = ("bothends.cli.commands", "bothends.explorer.check_targets", "psycopg")
 LIBRARIES = {
     "bothends": ["bothends"],
     "bothends.explorer": ["bothends.explorer.exploration"],

@@ -18,15 +18,15 @@ from bothends.core.states import Outcome
 from bothends.events import event
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.message import Message, Record, RecordPosition
-from bothends.relay.events import DeadLettered, Published, Rejected
+from bothends.relay.observations import DeadLettered, Published, Rejected
 from bothends.runtime import probes as probing
+from bothends.runtime.child_link import Link, Report, split
 from bothends.runtime.meter import Meter
 from bothends.runtime.probes import LOOKS, Probes
-from bothends.runtime.spawning import Link, Report, split
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.telemetry.metrics import TASKS_MAX, TOPICS_MAX, text
-from bothends.worker.events import Delivered
+from bothends.worker.observations import Delivered
 from tests.cli.test_processes import Project
 from tests.metrics.scraping import samples
 from tests.ports import reserved_port

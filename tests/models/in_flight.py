@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from bothends.brokers.contract import Partition
-from bothends.handling.transactions.suspects import Name
+from bothends.handling.transactions.crash_suspects import Name
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.bands import PASSES
 from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.priority_bands import PASSES
 from bothends.worker.work import Item, Stall, TimedOut, Work
 
 __all__ = ["Threads"]

@@ -10,7 +10,7 @@ from typing import Any
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from bothends.core.lending import IDLE_S, STARVED_S, Budget, Lending, Loan, Need, State
+from bothends.core.connection_loans import IDLE_S, STARVED_S, Budget, Lending, Loan, Need, State
 
 __all__ = ["Loans"]
 

@@ -7,10 +7,10 @@ from typing import Any
 
 from msgspec.structs import force_setattr, replace
 
-from bothends.core import lending
+from bothends.core import connection_loans
 from bothends.errors import Blame
-from bothends.relay.fetching import Blocked
 from bothends.relay.lease import RelayLease
+from bothends.relay.page_fetcher import Blocked
 from bothends.relay.pipeline import Pipeline
 from bothends.relay.retries import Retries
 from bothends.stores.resend_plan import ResendPlan
@@ -52,7 +52,7 @@ def _kept(plain: Any) -> Any:
 
     def write_off(self: Any, loan: Any, now_s: float) -> None:
         plain(self, loan, now_s)
-        loan.state = lending.State.LENT
+        loan.state = connection_loans.State.LENT
 
     return write_off
 
@@ -165,9 +165,9 @@ OF_RESENDS = [
 ]
 
 OF_LOANS = [
-    Mutant("a lost connection is lent again", lending.Lending, "write_off", _kept),
-    Mutant("no consumer gets an extra connection", lending, "STARVED_S", lambda plain: 1e9),
-    Mutant("surplus connections stay", lending, "IDLE_S", lambda plain: 1e9),
+    Mutant("a lost connection is lent again", connection_loans.Lending, "write_off", _kept),
+    Mutant("no consumer gets an extra connection", connection_loans, "STARVED_S", lambda plain: 1e9),
+    Mutant("surplus connections stay", connection_loans, "IDLE_S", lambda plain: 1e9),
 ]
 
 OF_WORKERS = [

@@ -17,7 +17,7 @@ from hypothesis.stateful import precondition, rule
 from bothends.codecs import manifests, resent
 from bothends.relay.records import ID
 from bothends.repairs.audit import Refused
-from bothends.stores import kept
+from bothends.stores import kept_events
 from bothends.stores.steps import run
 from bothends.verification.resend import Sending, resend
 from bothends.verification.resend_selection import Choice, choose
@@ -97,7 +97,7 @@ class Resends(Relays):
 
     def _kept(self) -> set[str]:
         pages = [id for (id,) in self.ground.rows(f"select id from {self.ground.table('kept')}")]
-        found = run(kept.events_of(self.ground.store.admin, pages), self.ground.own)
+        found = run(kept_events.events_of(self.ground.store.admin, pages), self.ground.own)
         return {event[ID].decode() for events in found.values() for event in events}
 
     def _listed(self) -> set[str]:

@@ -27,7 +27,15 @@ from bothends.stores import Store
 from bothends.stores.common import inbox
 from bothends.stores.sqlite import connection as sqlite_connection
 from bothends.stores.steps import Result, Sql
-from bothends.worker import chores, database_clock, handler_thread, host_connections, isolation, monitor, pulse
+from bothends.worker import (
+    database_clock,
+    handler_thread,
+    heartbeat,
+    host_connections,
+    in_flight_lock,
+    maintenance_thread,
+    suspect_isolation,
+)
 from bothends.worker import worker as member
 
 BUSY_S = 5.0
@@ -183,11 +191,11 @@ class Simulation:
             (time, "thread_time", lambda: self._computing * self.clock.passed_s),
             (sqlite_connection, "BUSY_TIMEOUT_MS", 0),  # ``SimulatedConnection`` waits
             (handler_thread, "threading", Threading),
-            (chores, "threading", Threading),
-            (pulse, "threading", Threading),
+            (maintenance_thread, "threading", Threading),
+            (heartbeat, "threading", Threading),
             (host_connections, "threading", Threading),
-            (isolation, "threading", Threading),
-            (monitor, "threading", Threading),
+            (suspect_isolation, "threading", Threading),
+            (in_flight_lock, "threading", Threading),
             (database_clock.DatabaseClock, "start", lambda *_: None),  # no database here ends a transaction for its silence
             (lease, "this_process", self._name),
             (member, "this_process", self._name),

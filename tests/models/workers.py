@@ -20,7 +20,7 @@ from bothends.repairs.audit import Actor, Refused
 from bothends.repairs.redrive import decision, redrive
 from bothends.stores.transactions import in_transaction
 from bothends.worker import Worker
-from bothends.worker.isolation import Isolation
+from bothends.worker.suspect_isolation import Isolation
 from tests.models.brokers import number_of
 from tests.models.outside import TIMEOUT_S, TOPIC, Outside, Sent, service_of
 from tests.models.several import LEASE_S, PROCESSES_MAX, SESSION_S, After, Several, adds, afters, keys

@@ -15,7 +15,7 @@ FINDING = (
     "admin/troubles.py",
     "stores/refusals.py",
     "stores/troubles.py",
-    "worker/troubles.py",
+    "worker/stall_detector.py",
 )
 
 FINDINGS = {

@@ -50,9 +50,9 @@ HASTE = {
     "bothends.relay.lease.ASK_S": 0.1,
     "bothends.relay.retries._LOOK_S": 0.01,
     "bothends.relay.retries._WORK_S": 0.03,
-    "bothends.relay.wal.log.AGAIN": Backoff(0.1, 0.4),
-    "bothends.relay.wal.reading.STORE_BUSY_S": 0.03,
-    "bothends.relay.wal.reading.STORE_IDLE_S": 0.1,
+    "bothends.relay.wal.source.AGAIN": Backoff(0.1, 0.4),
+    "bothends.relay.wal.reader.STORE_BUSY_S": 0.03,
+    "bothends.relay.wal.reader.STORE_IDLE_S": 0.1,
 }
 """Shorter pauses for relays in threads."""
 PATIENCE = {

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from bothends.core.lanes import lane
-from bothends.core.relaying import BLOCKED, DELAYED, UNREADABLE
-from bothends.relay import fetching as module
-from bothends.relay.fetching import Blocked
+from bothends.core.relay_rules import BLOCKED, DELAYED, UNREADABLE
+from bothends.relay import page_fetcher as module
+from bothends.relay.page_fetcher import Blocked
 from bothends.relay.records import FLAG, KEY, Row
 
 EVERY = (1 << 64) - 1

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from bothends.brokers.contract import BatchReport
-from bothends.core.relaying import PAGE_BYTES
-from bothends.relay.events import LanesChanged, Published, SourceChanged
-from bothends.relay.fetching import Fetcher
+from bothends.core.relay_rules import PAGE_BYTES
+from bothends.relay.observations import LanesChanged, Published, SourceChanged
+from bothends.relay.page_fetcher import Fetcher
 from bothends.stores.postgresql.connection import PostgresqlConnection
 from bothends.stores.postgresql.relay_connection import RelayExecutor
 from bothends.stores.steps import Result, Sql
@@ -142,7 +142,7 @@ def test_an_idle_relay_sends_two_statements_for_each_renewal(
     rig: Rig = request.getfixturevalue(source)
     for name in ("lease._ROTATE_S", "polling._TOUCH_S", "listing.EVERY_S", "wal.log.WATCH_S", "wal.log.BUDGET_S"):
         rig.haste.setattr(f"bothends.relay.{name}", NEVER_S)
-    rig.haste.setattr("bothends.relay.wal.reading.STORE_IDLE_S", NEVER_S)
+    rig.haste.setattr("bothends.relay.wal.reader.STORE_IDLE_S", NEVER_S)
     rig.add("t", b"k", b"next month", due_in_s=720 * NEVER_S)
     poll_s = NEVER_S if source == "pg" else 0.01
     started = [rig.start(poll_idle_s=poll_s, poll_busy_s=poll_s, renew_s=0.02) for _ in range(relays)]
@@ -158,7 +158,7 @@ def test_a_poll_that_finds_nothing_is_one_statement(pg: Rig, sent: list[str], mo
     polls: list[int] = []
     plain = Fetcher.next
     monkeypatch.setattr(Fetcher, "next", lambda self: (polls.append(len(sent)), plain(self))[1])
-    pg.haste.setattr("bothends.relay.polling._TOUCH_S", NEVER_S)
+    pg.haste.setattr("bothends.relay.table_source._TOUCH_S", NEVER_S)
     pg.haste.setattr("bothends.verification.manifest_writer.EVERY_S", NEVER_S)
     pg.haste.setattr("bothends.relay.retries._WORK_S", 0.001)
     relay = pg.start(renew_s=NEVER_S / 4)

@@ -22,7 +22,7 @@ from bothends.stores import open_store
 from bothends.stores.common.debezium import LATE_S
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
-from bothends.web.showing import _templates
+from bothends.web.formats import _templates
 from tests.relay.debezium_page import follow, slot_of, sql, waiting
 from tests.waiting import until
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bothends.core.gathering import GATHER_S, Gathering
+from bothends.core.linger import GATHER_S, Gathering
 from tests.relay.conftest import Rig
 
 PAGE_S = 0.001

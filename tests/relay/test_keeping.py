@@ -8,7 +8,7 @@ import psycopg
 import pytest
 
 from bothends.codecs import manifests
-from bothends.relay.events import SourceChanged, StoreLost
+from bothends.relay.observations import SourceChanged, StoreLost
 from bothends.relay.records import BODY
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
@@ -73,7 +73,7 @@ def test_a_refused_insert_is_not_forgotten_when_the_reader_of_the_log_meets_it_f
     rig = failing
     rig.sql(REFUSES_TWICE)
     for name in ("STORE_BUSY_S", "STORE_IDLE_S"):
-        rig.haste.setattr(f"bothends.relay.wal.reading.{name}", 0.0)
+        rig.haste.setattr(f"bothends.relay.wal.reader.{name}", 0.0)
     relay = rig.start(source="message", keeps={"test": 3600.0}, batch_max=10)
     rig.until(lambda: "message" in [one.source for one in relay.saw(SourceChanged)])
     rig.sql(  # at once: pages of a transaction that a poll has seen open store no cursor

@@ -13,7 +13,7 @@ from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.retry import Retry
 from bothends.errors import Blame
 from bothends.message import Record
-from bothends.relay.events import BrokerPaused, Published, SourceChanged
+from bothends.relay.observations import BrokerPaused, Published, SourceChanged
 from bothends.stores.postgresql.wal.messages import EVENTS_MAX, pack, prefix
 from bothends.stores.steps import Sql
 from bothends.system.wakeup import WakeUp
@@ -204,7 +204,7 @@ def test_messages_of_a_topic_that_is_missing_wait_beside_and_others_go_on(rig: R
 
 def test_before_the_budget_is_reached_they_are_put_into_the_table(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """The broker is away, the log grows: nothing of it is lost, its slot keeps no more than it may, and order is kept."""
-    monkeypatch.setattr("bothends.relay.wal.log.BUDGET_S", 0.05)
+    monkeypatch.setattr("bothends.relay.wal.source.BUDGET_S", 0.05)
     reading(rig, wal_budget_mb=16)
     say(rig, "t", b"k", b"0")
     rig.until(lambda: arrived(rig, b"0"))
@@ -226,8 +226,8 @@ def test_before_the_budget_is_reached_they_are_put_into_the_table(rig: Rig, monk
 
 def test_what_cannot_be_put_into_the_table_is_not_done(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its page has left the stream by then; the position must not pass it."""
-    monkeypatch.setattr("bothends.relay.wal.log.BUDGET_S", 0.05)
-    rig.haste.setattr("bothends.relay.wal.reading.STORE_BUSY_S", -1.0)  # the position is stored at once
+    monkeypatch.setattr("bothends.relay.wal.source.BUDGET_S", 0.05)
+    rig.haste.setattr("bothends.relay.wal.reader.STORE_BUSY_S", -1.0)  # the position is stored at once
     running = reading(rig, wal_budget_mb=0)
     rig.broker.down.set()
     say(rig, "t", b"k", b"0")

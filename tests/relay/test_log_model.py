@@ -13,7 +13,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from bothends.core.relaying import EVERY_LANE, Cursor, Stream, advance
+from bothends.core.relay_rules import EVERY_LANE, Cursor, Stream, advance
 from bothends.core.snapshots import Snapshot, covers
 
 SEQ = 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from bothends.core.relaying import BLOCKED, Hold
+from bothends.core.relay_rules import BLOCKED, Hold
 from bothends.relay.pipeline import Pipeline
 from bothends.relay.settings import RelaySettings
 from bothends.stores.steps import Steps

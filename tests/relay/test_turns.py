@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from bothends.core.relaying import Hold
+from bothends.core.relay_rules import Hold
 from bothends.stores.steps import run
 from tests.relay.conftest import Rig
 

@@ -11,7 +11,7 @@ import threading
 from types import SimpleNamespace
 from typing import Any
 
-from bothends.runtime.spawning import Link
+from bothends.runtime.child_link import Link
 from bothends.system import deadline
 
 

@@ -24,7 +24,7 @@ from bothends.stores import open_store
 from bothends.stores.consumers import applications
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
-from bothends.worker.identity import application_of
+from bothends.worker.application_identity import application_of
 from tests.waiting import HANG_S, until
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.runtime.spawning import CANNOT, IDLE, WORKS, SpareProcess, spawn, standing_by
+from bothends.runtime.child_link import CANNOT, IDLE, WORKS, SpareProcess, spawn, standing_by
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.waiting import HANG_S
@@ -99,7 +99,7 @@ def test_the_first_child_is_on_its_way_before_the_command_line_is_read(tmp_path:
     assert {name for name in loaded if name.startswith(("typer", "click", "msgspec", "bothends."))} == {
         "bothends.cli",
         "bothends.runtime",
-        "bothends.runtime.spawning",
+        "bothends.runtime.child_link",
         "bothends.system",
         "bothends.system.deadline",
     }
@@ -128,7 +128,7 @@ def test_it_says_whether_the_application_has_what_is_wanted(
 ) -> None:
     (tmp_path / "app.py").write_text(APP)
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("bothends.runtime.spawning._ANSWER_S", HANG_S)
+    monkeypatch.setattr("bothends.runtime.child_link._ANSWER_S", HANG_S)
     flags = {"database_url": f"sqlite:///{tmp_path / 'db'}", "broker_url": f"embedded:///{tmp_path / 'log'}"}
     with standing_by(["bothends.runtime.child"]) as early:
         early[0].prepare(

@@ -14,7 +14,7 @@ import pytest
 
 from bothends import NOT_DONE, Permanent
 from bothends.core.consuming import OutcomeUnknown
-from bothends.core.effecting import EffectMove, EffectState, next_move
+from bothends.core.effect_states import EffectMove, EffectState, next_move
 from bothends.errors import EffectNotAllowed, NotSent
 from bothends.handling.running.once import Effects, RunIsVoid, effect_key
 from bothends.handling.transactions.commands import Pause

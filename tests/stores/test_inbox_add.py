@@ -26,12 +26,12 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import ConfigError, InvalidEvent, NoResult, NoTransaction, PayloadConflict, Service
-from bothends.config.resolving import resolve
+from bothends.config.resolver import resolve
 from bothends.repairs.purge import Purged, purge
 from bothends.repairs.retentions import Retention
 from bothends.stores import open_store
 from bothends.stores.steps import run
-from bothends.worker.renaming import row_of
+from bothends.worker.renamed_consumers import row_of
 from tests.stores.handles import Held, HeldAsync
 from tests.stores.test_outbox_handles import Opened, business
 from tests.stores.test_outbox_handles import opened as opened

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from bothends.core.relaying import DELAYED, EVERY_LANE, UNREADABLE, Cursor, Stream
+from bothends.core.relay_rules import DELAYED, EVERY_LANE, UNREADABLE, Cursor, Stream
 from bothends.stores import open_store
 from bothends.stores.postgresql.wal.inserts import COLUMNS, LogUnreadable
 from bothends.stores.postgresql.wal.pgoutput import MESSAGE_SEQ, LogEnded, LogPage, PgOutput

@@ -6,7 +6,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from bothends.core.relaying import EVERY_LANE
+from bothends.core.relay_rules import EVERY_LANE
 from bothends.repairs import purge
 from bothends.stores import Store, open_store
 from bothends.stores.schema import apply

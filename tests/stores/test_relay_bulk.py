@@ -6,7 +6,7 @@ import pytest
 
 from bothends.core import spans
 from bothends.core.lanes import lane
-from bothends.core.relaying import EVERY_LANE
+from bothends.core.relay_rules import EVERY_LANE
 from bothends.core.snapshots import Snapshot
 from tests.stores.test_relay_cursor import reader, store, writers
 

@@ -9,7 +9,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from bothends.core.relaying import EVERY_LANE, Cursor, Segment, Stream, merge
+from bothends.core.relay_rules import EVERY_LANE, Cursor, Segment, Stream, merge
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.schema import apply

@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 from bothends.core.lanes import lane
-from bothends.core.relaying import EVERY_LANE, Segment, Stream
+from bothends.core.relay_rules import EVERY_LANE, Segment, Stream
 from bothends.stores import open_store
 from bothends.stores.postgresql.rotation import CHILD_ROWS, _is_done
 from bothends.stores.schema import apply

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from bothends.codecs.outbox_rows import outbox_row
-from bothends.core.relaying import EVERY_LANE, Segment, Stream, newest
+from bothends.core.relay_rules import EVERY_LANE, Segment, Stream, newest
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, run

@@ -26,9 +26,9 @@ _CLASSES = {
 _HOST = "bothends.worker.host_connections"
 _LENDERS = ("HostConnections.leave", "GroupsConnection.run", "GroupsConnection.close")
 """These use a connection under a lock."""
-_BORROWER = "bothends.worker.borrower"
-_BORROWER = "bothends.worker.borrower"
-_BORROWER = "bothends.worker.borrower"
+_BORROWER = "bothends.worker.connection_borrower"
+_BORROWER = "bothends.worker.connection_borrower"
+_BORROWER = "bothends.worker.connection_borrower"
 _ATTRIBUTES = ("driver", "_executor", "_cursor", "_closed")
 _TOLD_MAX = 3
 
@@ -78,7 +78,7 @@ def _follow_turns(lender: Any) -> None:
 
 
 def _follow_loans(module: ModuleType) -> None:
-    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close
+    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close
 
     def taking(borrower: Any) -> Any:
         if (opened := take(borrower)) is not None:
@@ -89,11 +89,11 @@ def _follow_loans(module: ModuleType) -> None:
         vars(pooled.opened.connection)["_opened_by"] = None
         close(lender, pooled)
 
-    module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close = taking, closing
+    module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close = taking, closing
 
 
 def _follow_loans(module: ModuleType) -> None:
-    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close
+    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close
 
     def taking(borrower: Any) -> Any:
         if (opened := take(borrower)) is not None:
@@ -104,11 +104,11 @@ def _follow_loans(module: ModuleType) -> None:
         vars(pooled.opened.connection)["_opened_by"] = None
         close(lender, pooled)
 
-    module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close = taking, closing
+    module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close = taking, closing
 
 
 def _follow_loans(module: ModuleType) -> None:
-    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close
+    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close
 
     def taking(borrower: Any) -> Any:
         if (opened := take(borrower)) is not None:
@@ -119,7 +119,7 @@ def _follow_loans(module: ModuleType) -> None:
         vars(pooled.opened.connection)["_opened_by"] = None
         close(lender, pooled)
 
-    module.PlaceBorrower.take, sys.modules["bothends.worker.lender"].Lender._close = taking, closing
+    module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close = taking, closing
 
 
 def _watch(module: ModuleType) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from bothends import AsyncContext, Context, EffectNotAllowed, InvalidEvent, Message, MissingKey, Permanent, event
-from bothends.testing.recording import async_batch_context, async_context, batch_context, context
+from bothends.testing.unit_contexts import async_batch_context, async_context, batch_context, context
 
 
 @event("stock.updated", key="sku", topic="inventory.events")

@@ -11,7 +11,7 @@ from sqlalchemy import text
 
 from bothends import AsyncContext, ConfigError, Context, Permanent, Retry, Service
 from bothends.testing import Scenario
-from bothends.testing.asking import RefusingCaller, asking_through
+from bothends.testing.callers import RefusingCaller, asking_through
 from tests.testing.shops import OrderPlaced, StockUpdated
 
 COSTS = {"card": 2, "warehouse": 3, "mail": 25, "ledger": 4}

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from bothends.core.relaying import Hold, Page, Segment, Stream, signed
+from bothends.core.relay_rules import Hold, Page, Segment, Stream, signed
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.postgresql import PostgresqlStore

@@ -10,10 +10,10 @@ import pytest
 from bothends import ForeignJson, Permanent, RetryAfter, Service, event
 from bothends.brokers import open_broker
 from bothends.codecs.manifests import Manifest
-from bothends.stores import kept
+from bothends.stores import kept_events
+from bothends.stores.received_manifests import receive
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
-from bothends.stores.verifying import receive
 from bothends.verification.inbox_comparison import Comparison
 from tests.verifying.conftest import on_both_stores
 from tests.waiting import until
@@ -252,7 +252,7 @@ def test_a_worker_leaves_alone_what_only_the_next_release_reads(ends, new):
     ends.stop("stock")
     store = ends.stores[1]
     with closing(store.connect()) as connection:
-        now_s = run(kept.now_s(store.admin), connection) + 1
+        now_s = run(kept_events.now_s(store.admin), connection) + 1
         manifest = Manifest("shop", topic, "outbox", "epoch", 1, began=now_s, until=now_s, sent=0.0, pages=[])
         in_transaction(connection, lambda: receive(store.admin, 1, [(manifest, [(now_s, {"order.paid": ["p1"]})])], young_s=60))
         comparison = Comparison(old, 1, ends.name, store, Mock(**{"passed.return_value": 0}))

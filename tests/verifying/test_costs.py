@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from bothends.codecs.manifests import Manifest
-from bothends.stores import kept, verifying
+from bothends.stores import kept_events, received_manifests
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
 from bothends.verification.inbox_comparison import Comparison
@@ -21,7 +21,7 @@ class Backlog:
         self._connection, admin = connection, ends.stores[1].admin
         self.catching_up = Mock(has_positions=has_positions, **{"passed.return_value": 0, "began_late.return_value": False})
         self._comparison = Comparison(ends.app.stock.consumers["count"], 1, ends.name, ends.stores[1], self.catching_up)
-        now_s = run(kept.now_s(admin), connection) + 1
+        now_s = run(kept_events.now_s(admin), connection) + 1
         received = [
             (
                 Manifest("shop", ends.topic, "outbox", "epoch", number, began=now_s, until=now_s + number, sent=0.0, pages=[]),
@@ -29,7 +29,7 @@ class Backlog:
             )
             for number in range(1, MANIFESTS + 1)
         ]
-        in_transaction(connection, lambda: verifying.receive(admin, 1, received, young_s=60))
+        in_transaction(connection, lambda: received_manifests.receive(admin, 1, received, young_s=60))
         self._compare = Mock(wraps=self._comparison._compare)
         monkeypatch.setattr(self._comparison, "_compare", self._compare)
 

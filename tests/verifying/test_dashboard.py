@@ -12,7 +12,7 @@ from starlette.testclient import TestClient
 
 from bothends import Service
 from bothends.app import observed
-from bothends.web import backend, resending
+from bothends.web import backend, resend
 from bothends.web.access import Access, User
 from bothends.web.dashboard import Dashboard
 from tests.verifying.conftest import on_both_stores
@@ -142,7 +142,7 @@ def test_a_resend_takes_what_the_dry_run_has_shown_and_stores_no_key(ends, dashb
 def test_above_a_limit_nothing_is_sent_and_the_command_does_it(ends, dashboard, monkeypatch, limit, rate, why):
     lose(ends, *(f"a{n}" for n in range(12)), lost=True)
     if limit:
-        monkeypatch.setattr(resending, limit, 11)
+        monkeypatch.setattr(resend, limit, 11)
     client, asked = dashboard(), {"service": "shop", "keys": ["a", ODD], "all_consumers": True, "rate": rate}
     plan = client.get("/api/resend", params=asked).json()
     refusal = client.post("/api/resend", json=asked | {"seen": plan["seen"]})
@@ -156,7 +156,7 @@ def test_above_a_limit_nothing_is_sent_and_the_command_does_it(ends, dashboard, 
 def test_a_resend_that_takes_too_long_is_stopped_and_leaves_its_turn(ends, dashboard, monkeypatch):
     lose(ends, "a1", "b1", lost=True)
     client, asked = dashboard(), {"service": "shop", "consumers": [ends.name], "rate": 10}
-    monkeypatch.setattr(resending, "time", type("Clock", (), {"monotonic": count(0, HANG_S).__next__}))
+    monkeypatch.setattr(resend, "time", type("Clock", (), {"monotonic": count(0, HANG_S).__next__}))
     monkeypatch.setattr(backend, "QUERY_S", 100 * HANG_S)
     refusal = client.post("/api/resend", json=asked | {"seen": client.get("/api/resend", params=asked).json()["seen"]}).json()
     assert "with 2 of 2 events sent" in refusal["error"]
@@ -169,8 +169,8 @@ def test_a_resend_that_takes_too_long_is_stopped_and_leaves_its_turn(ends, dashb
 def test_a_search_that_waits_for_a_lock_is_ended(ends, dashboard, monkeypatch):
     lose(ends, "a1", lost=True)
     ends.stop()
-    within = resending._within
-    monkeypatch.setattr(resending, "_within", lambda _, *rest: within(0.1, *rest))
+    within = resend._within
+    monkeypatch.setattr(resend, "_within", lambda _, *rest: within(0.1, *rest))
     with closing(ends.stores[0].connect()) as other:
         other.begin()
         other.execute(ends.stores[0].admin.sql("lock table {s}.kept"))
@@ -202,14 +202,14 @@ def test_two_outboxes_with_one_source_leave_the_choice_to_the_command(tmp_path):
         for name in ("one", "other")
     )
     command = "bothends outbox resend --source shop --topic t --manifests 3 --id --for --for a.b"
-    assert resending.repair(observed(one), "shop", command)["resend"] == {
+    assert resend.repair(observed(one), "shop", command)["resend"] == {
         "service": "one",
         "topic": "t",
         "manifests": "3",
         "event_ids": ["--for"],
         "consumers": ["a.b"],
     }
-    assert resending.repair(observed(one, other), "shop", command) == {"command": command, "resend": None}
+    assert resend.repair(observed(one, other), "shop", command) == {"command": command, "resend": None}
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from bothends import Permanent, Retry, RetryAfter, event, upcast
 from bothends.admin import missing
 from bothends.brokers.queue.memory import MemoryQueue, MemoryServer
-from bothends.worker.demand import Demand
+from bothends.worker.queue_prefetch import Demand
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import HANG_S, until
 
@@ -58,7 +58,7 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
 
     monkeypatch.setattr(MemoryQueue, "take", take_slowly)
     monkeypatch.setattr(MemoryServer, "state", lambda *where: (one := state(*where)) and one._replace(oldest_s=None))
-    monkeypatch.setattr("bothends.worker.demand.ANSWER_S", HANG_S)
+    monkeypatch.setattr("bothends.worker.queue_prefetch.ANSWER_S", HANG_S)
     monkeypatch.setattr(Demand, "ran", lambda demand, count, began_s, now_s: ran(demand, count, began_s - 2.0, now_s))  # slowly
     ends.start()
     ends.add("a1", "b1")
@@ -67,7 +67,7 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
     assert ends.missing() == []
     answers.set()
     until(lambda: len(ends.effects()) == 2)
-    monkeypatch.setattr("bothends.worker.demand.ANSWER_S", 0.1)
+    monkeypatch.setattr("bothends.worker.queue_prefetch.ANSWER_S", 0.1)
     only_the_lost_one_is_named(ends)
 
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from bothends import Permanent, Retry, Service, event
 from bothends.codecs import resent
 from bothends.repairs.purge import Purged, purge_inbox, purge_kept
-from bothends.stores import kept
+from bothends.stores import kept_events
 from bothends.stores.steps import run
 from bothends.verification import later_events
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
@@ -364,7 +364,7 @@ def test_a_purge_that_stops_leaves_no_page_without_its_later_ones(ends):
             no=b"",
         )
     with closing(store.connect()) as connection:
-        run(kept.set_keep(store.admin, "shop", kept.Keep(60.0, True)), connection)
+        run(kept_events.set_keep(store.admin, "shop", kept_events.Keep(60.0, True)), connection)
         purge_kept(connection, store.admin, purged=Purged(), keep_going=iter([True, False]).__next__)
     assert ends.sql("select min(id), max(id) from {s}.kept", 0) == [(11, 30)]
 

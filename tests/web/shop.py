@@ -20,10 +20,10 @@ from starlette.testclient import TestClient
 from bothends import Context, Service, event
 from bothends.app import of
 from bothends.brokers import open_broker
-from bothends.core.running import Call
+from bothends.core.start_markers import Call
 from bothends.repairs import dead_letters, redrive_jobs
 from bothends.repairs.audit import Actor
-from bothends.stores import Store, kept
+from bothends.stores import Store, kept_events
 from bothends.stores.rows import pack_headers
 from bothends.system.processes import this_process
 from bothends.web.access import Access, User
@@ -153,7 +153,7 @@ class Shop:
             ]
             for id_ in ids
         ]
-        shelf.run(kept.set_keep(shelf.admin, "inventory", kept.Keep(86_400, on=True)))
+        shelf.run(kept_events.set_keep(shelf.admin, "inventory", kept_events.Keep(86_400, on=True)))
         for text in (
             "kept (source, topic, at, count, size, manifest, pages, ids, events) "
             "values ('inventory', 'orders.events', :at, :count, 0, 1, 1, :ids, :events)",

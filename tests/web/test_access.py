@@ -20,7 +20,7 @@ from bothends import ConfigError, web
 from bothends.app import of
 from bothends.web.access import SESSION_S, tokens_of
 from bothends.web.routes import ROUTES
-from bothends.web.serving import serve
+from bothends.web.server import serve
 from tests.waiting import HANG_S
 from tests.web.conftest import one_store
 from tests.web.shop import OPERATOR, STOCK, VIEWER, Shop

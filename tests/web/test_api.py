@@ -19,14 +19,14 @@ from bothends.admin.outlook import History
 from bothends.app import of
 from bothends.core.display import parse
 from bothends.core.retention import Window
-from bothends.core.running import Call
+from bothends.core.start_markers import Call
 from bothends.errors import Blame, PublishError
 from bothends.ids import derived_id
 from bothends.repairs import redrive_jobs
 from bothends.stores.rows import pack_headers
 from bothends.web import backend
+from bothends.web.formats import frames
 from bothends.web.routes import ROUTES, Route, openapi
-from bothends.web.showing import frames
 from tests.waiting import HANG_S, until
 from tests.web.conftest import one_store
 from tests.web.shop import BODY, CAUSE, STOCK, TRACEBACK, OrderCreated, Shop

@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 from starlette.responses import HTMLResponse
 from starlette.routing import compile_path
 
-from bothends.core.running import Call
+from bothends.core.start_markers import Call
 from bothends.web.access import SESSION_S
 from bothends.web.routes import ROUTES
 from tests.waiting import HANG_S

@@ -15,8 +15,8 @@ from bothends.brokers.queue.contract import Place
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.bands import PASSES
 from bothends.worker.in_flight import InFlight
+from bothends.worker.priority_bands import PASSES
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk, attentive
 from tests.worker.working import fast_time, publish, working

@@ -11,7 +11,7 @@ import pytest
 
 from bothends.handling.running.permit import Permit
 from bothends.handling.transactions.commands import Exclusive, Turn
-from bothends.handling.transactions.suspects import CROWD_MIN, CrashSuspects
+from bothends.handling.transactions.crash_suspects import CROWD_MIN, CrashSuspects
 from bothends.stores.inbox_types import LAPSES_MAX, OpenRun
 from tests.worker.conftest import Desk
 

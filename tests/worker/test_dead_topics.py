@@ -17,7 +17,7 @@ from bothends.message import Record
 from bothends.stores.rows import unpack_headers
 from bothends.testing import Harness
 from bothends.testing.clock import table
-from bothends.testing.publishing import records_of
+from bothends.testing.relay_driver import records_of
 from tests.waiting import HANG_S
 from tests.worker.conftest import Desk
 from tests.worker.working import Run

@@ -17,8 +17,8 @@ from bothends.handling.transactions.batch import Batch
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
+from bothends.worker.adaptive_concurrency import SOON_S, Width
 from bothends.worker.in_flight import InFlight
-from bothends.worker.width import SOON_S, Width
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import fast_time, publish, working

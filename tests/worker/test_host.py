@@ -38,7 +38,7 @@ from bothends.worker import Worker, host_connections
 from bothends.worker.host import Host
 from bothends.worker.host_connections import Rank
 from bothends.worker.in_flight import InFlight
-from bothends.worker.isolation import Isolation
+from bothends.worker.suspect_isolation import Isolation
 from tests.models.simulation import SimulatedConnection, SimulatedStore, Threading
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared
@@ -278,7 +278,7 @@ def test_a_locked_row_of_one_consumer_stops_no_other_and_is_a_trouble(
             one for one in desk.run(troubles.noted(desk.store.admin)) if one.place in (desk.consumer.name, other.consumer.name)
         ]
 
-    monkeypatch.setattr("bothends.worker.troubles._OUTAGE_S", 0.0)
+    monkeypatch.setattr("bothends.worker.stall_detector._OUTAGE_S", 0.0)
     monkeypatch.setattr(host_connections, "_LOCK_S", 0.01)
     monkeypatch.setattr("bothends.worker.maintenance._LOCKED_REST_S", 0.1)
     host = Host(desk.store)

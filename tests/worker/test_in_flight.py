@@ -16,8 +16,8 @@ from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
-from bothends.worker import fetched, place
-from bothends.worker.fetched import FetchedRecords
+from bothends.worker import fetch_limits, slot
+from bothends.worker.fetch_limits import FetchedRecords
 from bothends.worker.in_flight import InFlight
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
@@ -27,7 +27,7 @@ A, B, C = Partition("t", 0), Partition("t", 1), Partition("u", 0)
 
 
 def test_a_partition_is_full_by_number_or_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fetched, "BYTES_MAX", 1000)
+    monkeypatch.setattr(fetch_limits, "BYTES_MAX", 1000)
     flight = FetchedRecords(records_max=20, partition_max=5)
     for _ in range(5):
         flight.add(A, 1)
@@ -41,7 +41,7 @@ def test_a_partition_is_full_by_number_or_by_bytes(monkeypatch: pytest.MonkeyPat
 
 
 def test_a_poll_asks_for_what_there_is_room_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fetched, "BYTES_MAX", 1_000_000)
+    monkeypatch.setattr(fetch_limits, "BYTES_MAX", 1_000_000)
     flight = FetchedRecords(10_000, 10_000)
     assert flight.poll_max() == 15
     for _ in range(50):
@@ -54,7 +54,7 @@ def test_a_poll_asks_for_what_there_is_room_for(monkeypatch: pytest.MonkeyPatch)
 
 @fast_time
 def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fetched, "BYTES_MAX", 1024 * 1024)
+    monkeypatch.setattr(fetch_limits, "BYTES_MAX", 1024 * 1024)
     broker = MemoryBroker(f"memory://{uuid.uuid4().hex}")
     broker.create_topic(TOPIC, 1)
     publisher = broker.publisher("test")
@@ -110,8 +110,8 @@ def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed()
 def test_records_that_are_read_ahead_run_once_and_in_order(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.stores.postgresql.connection._is_busy", lambda pgconn: True)
     decoded: list[Record] = []
-    plain, ahead, ids = place.read_envelope, [], [str(n) for n in range(60)]
-    monkeypatch.setattr(place, "read_envelope", lambda consumer, one: (decoded.append(one), plain(consumer, one))[1])
+    plain, ahead, ids = slot.read_envelope, [], [str(n) for n in range(60)]
+    monkeypatch.setattr(slot, "read_envelope", lambda consumer, one: (decoded.append(one), plain(consumer, one))[1])
     with closing(Desk(pg_store)) as desk, closing(open_broker(f"memory://{desk.service.name}")) as broker:
 
         def handler(event: Placed, ctx: Any) -> None:

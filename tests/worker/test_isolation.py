@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from bothends.handling.transactions.commands import Lapse, Turn
-from bothends.worker.isolation import EXCLUSIVE_S, Isolation
+from bothends.worker.suspect_isolation import EXCLUSIVE_S, Isolation
 
 LAPSE = Lapse(run=7, lapses=1)
 
@@ -16,7 +16,7 @@ LAPSE = Lapse(run=7, lapses=1)
 @pytest.fixture(autouse=True)
 def time(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     fake = SimpleNamespace(now_s=100.0, monotonic=lambda: fake.now_s)
-    monkeypatch.setattr("bothends.worker.isolation.time", fake)
+    monkeypatch.setattr("bothends.worker.suspect_isolation.time", fake)
     return fake
 
 

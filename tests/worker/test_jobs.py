@@ -17,7 +17,7 @@ from bothends.admin.health import of_consumer
 from bothends.admin.jobs import job_status
 from bothends.admin.status import consumer_status
 from bothends.brokers import open_broker
-from bothends.handling.transactions.planning import plan
+from bothends.handling.transactions.job_runs import plan
 from bothends.repairs.audit import Actor
 from bothends.repairs.redrive import redrive
 from bothends.stores.consumers import by_name, recorded

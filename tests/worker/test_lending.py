@@ -19,7 +19,7 @@ from sqlalchemy.orm import sessionmaker
 
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
-from bothends.core import lending
+from bothends.core import connection_loans
 from bothends.errors import EffectNotAllowed, RetryAfter, StoreUnavailable
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.stores import Store, open_store, warnings
@@ -85,7 +85,7 @@ def running_loop() -> Iterator[asyncio.AbstractEventLoop]:
 
 @pytest.fixture
 def process(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[Process]:
-    monkeypatch.setattr(lending, "STARVED_S", 2 * HANG_S)
+    monkeypatch.setattr(connection_loans, "STARVED_S", 2 * HANG_S)
     with ExitStack() as stack:
         yield Process(stack, pg_store)
 
@@ -147,7 +147,7 @@ def test_a_given_concurrency_is_so_many_transactions_at_once(process: Process, w
 
 
 def test_the_setting_limits_all_and_health_names_it(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lending, "STARVED_S", 0.0)
+    monkeypatch.setattr(connection_loans, "STARVED_S", 0.0)
     monkeypatch.setattr(connection_waits, "LONG_S", 0.0)
     wide, other = (process.consumer(waits.handle, concurrency=n, connections=3) for n in (12, None))
     process.send(wide, 12)
@@ -164,7 +164,7 @@ def test_slow_handlers_starve_no_other_consumer(process: Process, waits: Waits, 
     quick = process.consumer(lambda event: None)
     process.send(quick, 5)
     until(lambda: process.is_waiting(quick))
-    monkeypatch.setattr(lending, "STARVED_S", 0.0)
+    monkeypatch.setattr(connection_loans, "STARVED_S", 0.0)
     until(lambda: handled(quick) == 5)
     assert len(waits.pids) <= 9, "only a consumer that holds none gets an extra connection"
 
@@ -174,7 +174,7 @@ def test_idle_threads_and_surplus_connections_end(process: Process, waits: Waits
     desk = process.consumer(waits.handle)
     process.send(desk, 4)
     until(lambda: len(set(waits.pids)) == 4)
-    monkeypatch.setattr(lending, "IDLE_S", 0.0)
+    monkeypatch.setattr(connection_loans, "IDLE_S", 0.0)
     waits.gate.set()
     until(lambda: handled(desk) == 4 and len(backends(desk)) == 1)
     until(lambda: not [thread for thread in threading.enumerate() if thread.name.startswith("bothends-thread")])
@@ -256,7 +256,7 @@ def test_calls_that_wait_outside_hold_no_connection(process: Process, is_async: 
 
 def test_a_connection_that_was_cut_during_a_call_costs_nothing(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
     """As by a proxy, or by ``idle_session_timeout``. The result of the call must be stored."""
-    monkeypatch.setattr("bothends.worker.borrower._FRESH_S", 0.0)
+    monkeypatch.setattr("bothends.worker.connection_borrower._FRESH_S", 0.0)
     calls: list[str] = []
 
     def call(key: str) -> None:
@@ -416,16 +416,16 @@ def test_a_lock_that_a_reading_takes_stays_with_its_run(process: Process) -> Non
 
 
 def test_an_extra_connection_in_steady_use_starves_no_other_kind() -> None:
-    loans = lending.Lending[str](lending.Budget(1, 9, 9))
-    loans.opened(loans.ask("slow", "plain", lending.Need.BEGIN, 0.0), "first", 0.0)
-    quick = loans.ask("quick", "plain", lending.Need.BEGIN, 0.0)
-    loans.tick(now_s := lending.STARVED_S)
+    loans = connection_loans.Lending[str](connection_loans.Budget(1, 9, 9))
+    loans.opened(loans.ask("slow", "plain", connection_loans.Need.BEGIN, 0.0), "first", 0.0)
+    quick = loans.ask("quick", "plain", connection_loans.Need.BEGIN, 0.0)
+    loans.tick(now_s := connection_loans.STARVED_S)
     loans.opened(quick, "extra", now_s)
-    other = loans.ask("other", "coroutines", lending.Need.BEGIN, now_s)
+    other = loans.ask("other", "coroutines", connection_loans.Need.BEGIN, now_s)
     for _ in range(3):
-        loans.give_back(quick, now_s := now_s + lending.STARVED_S / 2)
-        quick = loans.ask("quick", "plain", lending.Need.BEGIN, now_s)
-    assert (other.state, len(loans)) == (lending.State.LENT, 2)
+        loans.give_back(quick, now_s := now_s + connection_loans.STARVED_S / 2)
+        quick = loans.ask("quick", "plain", connection_loans.Need.BEGIN, now_s)
+    assert (other.state, len(loans)) == (connection_loans.State.LENT, 2)
 
 
 def paying(process: Process, call: Any, *, is_async: bool = False) -> Desk:
@@ -460,7 +460,7 @@ def test_a_call_counts_as_running_until_its_result_is_stored(process: Process, w
 
 def test_a_halted_coroutine_waits_for_no_connection(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
     """It could only delete its start marker, and a thousand that queue for that would outlast the stop."""
-    monkeypatch.setattr("bothends.worker.permit._HALTED_WAIT_S", 2 * HANG_S)
+    monkeypatch.setattr("bothends.worker.slot_permit._HALTED_WAIT_S", 2 * HANG_S)
     outside, gate = threading.Event(), process.gate()
     desk = paying(process, lambda: (outside.set(), gate.wait(HANG_S))[0], is_async=True)
     assert outside.wait(HANG_S)
@@ -476,7 +476,7 @@ def test_a_halted_coroutine_waits_for_no_connection(process: Process, waits: Wai
 
 @pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
 def test_a_result_outlasts_a_few_refused_connections(process: Process, monkeypatch: pytest.MonkeyPatch, is_async: bool) -> None:
-    monkeypatch.setattr("bothends.worker.borrower._FRESH_S", 0.0)
+    monkeypatch.setattr("bothends.worker.connection_borrower._FRESH_S", 0.0)
     refusals, method = list[StoreUnavailable](), "connect_async" if is_async else "connect"
     connect, made = getattr(process.store, method), threading.Event()
 
@@ -502,7 +502,7 @@ def test_a_result_outlasts_a_few_refused_connections(process: Process, monkeypat
 
 @pytest.mark.parametrize("lost", ["in its statement", "while the runner closes it"])
 def test_a_call_that_outlives_its_handler_keeps_no_loan(process: Process, monkeypatch: pytest.MonkeyPatch, lost: str) -> None:
-    monkeypatch.setattr("bothends.worker.borrower._FRESH_S", HANG_S)
+    monkeypatch.setattr("bothends.worker.connection_borrower._FRESH_S", HANG_S)
     tasks, calls, opened, close = list[Any](), asyncio.Event(), asyncio.Event(), PostgresqlAsyncConnection.close
 
     async def call(key: str) -> bool:
@@ -535,7 +535,7 @@ def test_a_call_that_outlives_its_handler_keeps_no_loan(process: Process, monkey
 
 def test_after_a_failover_results_are_stored_and_no_call_begins(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
     """The messages are read again. A new call would count as made then, although lost ones of its key are made after it."""
-    monkeypatch.setattr("bothends.worker.borrower._FRESH_S", 0.0)
+    monkeypatch.setattr("bothends.worker.connection_borrower._FRESH_S", 0.0)
     gates, waiting, calls, ended = {"0": process.gate(), "1": process.gate()}, list[str](), list[str](), list[str]()
 
     def handler(event: Any, ctx: Any) -> None:
@@ -714,7 +714,7 @@ def test_a_locked_table_ends_no_lease_in_another(process: Process, locked: str, 
 @pytest.fixture
 def limited(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     """Returns a function that makes a process whose role has a limit."""
-    monkeypatch.setattr(lending, "STARVED_S", 0.0)
+    monkeypatch.setattr(connection_loans, "STARVED_S", 0.0)
     role = f"role_{uuid.uuid4().hex}"
     with closing(pg_store.connect()) as admin, ExitStack() as stack:
         admin.driver.execute(f"create role {role} login in role pg_read_all_data, pg_write_all_data")

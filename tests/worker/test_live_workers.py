@@ -19,7 +19,7 @@ from bothends.errors import ConfigError
 from bothends.stores import Store
 from bothends.stores.steps import run
 from bothends.testing.conformance.members import publish
-from bothends.worker.identity import application_of
+from bothends.worker.application_identity import application_of
 from bothends.worker.in_flight import Phase
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed

@@ -9,9 +9,9 @@ import pytest
 
 from bothends import Retry
 from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch_sizer import Pace
 from bothends.handling.transactions.commands import Released
 from bothends.handling.transactions.key_retry import KeyRetry
-from bothends.handling.transactions.pace import Pace
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql

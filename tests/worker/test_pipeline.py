@@ -15,8 +15,8 @@ from bothends import ConfigError, Retry, Service
 from bothends.brokers import open_broker
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch_sizer import Pace
 from bothends.handling.transactions.commands import Control, Released
-from bothends.handling.transactions.pace import Pace
 from bothends.stores import Store
 from bothends.stores.postgresql.pipeline import UnsentCursor
 from tests.waiting import HANG_S, until

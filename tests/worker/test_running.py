@@ -22,7 +22,7 @@ from bothends.admin.running import runs
 from bothends.app import observed
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
-from bothends.core.running import Call
+from bothends.core.start_markers import Call
 from bothends.stores.common.running import Note
 from bothends.system import processes
 from bothends.system.processes import this_process
@@ -44,7 +44,7 @@ ELSEWHERE = "elsewhere/1:7:7"
 @pytest.fixture(autouse=True)
 def _at_once(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", desk.store.url)
-    monkeypatch.setattr("bothends.worker.pulse._TICK_S", 0.02)
+    monkeypatch.setattr("bothends.worker.heartbeat._TICK_S", 0.02)
     monkeypatch.setattr("bothends.worker.worker._IDLE_POLL_S", 0.03)
     monkeypatch.setattr(long_calls, "LONG_S", 0.0)
 

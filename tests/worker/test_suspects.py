@@ -8,7 +8,7 @@ from typing import Any
 from bothends import Retry
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.suspects import CrashSuspects
+from bothends.handling.transactions.crash_suspects import CrashSuspects
 from bothends.stores.inbox_types import OpenRun
 from bothends.system import processes
 from tests.worker.conftest import Desk

@@ -16,7 +16,7 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.handling.running.permit import Permit
 from bothends.handling.transactions.commands import Turn
 from bothends.stores import Store
-from bothends.worker.isolation import EXCLUSIVE_S, Isolation
+from bothends.worker.suspect_isolation import EXCLUSIVE_S, Isolation
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import Run, fast_time, lag, publish, working

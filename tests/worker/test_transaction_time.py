@@ -20,14 +20,14 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch_sizer import Pace
 from bothends.handling.transactions.commands import Command
 from bothends.handling.transactions.delivery import Delivery
-from bothends.handling.transactions.pace import Pace
 from bothends.message import Record
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
-from bothends.worker import place
-from bothends.worker.events import Delivered
+from bothends.worker import slot
+from bothends.worker.observations import Delivered
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.test_crashes import each_death
@@ -235,7 +235,7 @@ def test_a_worker_commits_what_a_slow_handler_has_done_before_the_next_one(desk:
 def test_a_handler_that_holds_the_sqlite_file_for_long_is_named(
     desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("bothends.worker.telling._HOLDS_S", 0.0)
+    monkeypatch.setattr("bothends.worker.outcome_reports._HOLDS_S", 0.0)
 
     def reserve(event: Placed, ctx: Any) -> None:
         desk.note(ctx)
@@ -294,7 +294,7 @@ def test_a_message_that_was_wrongly_expected_to_be_a_duplicate_runs(desk: Desk, 
         yield from ()
         return {one.name for one in envelopes}
 
-    monkeypatch.setattr(place.Place, "_in_inbox", all_are_known)
+    monkeypatch.setattr(slot.Place, "_in_inbox", all_are_known)
     assert sum(batch.get("processed", 0) for batch in replay(desk)) == 3
 
 

@@ -16,9 +16,9 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import PositionLost
 from bothends.worker import Worker
-from bothends.worker.crew import ABANDONED_MAX, EXIT_STUCK
-from bothends.worker.events import Failed
 from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.observations import Failed
+from bothends.worker.thread_pool import ABANDONED_MAX, EXIT_STUCK
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.looking import assigned, paused, unacknowledged
@@ -154,7 +154,7 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
 
 @real_time
 def test_with_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.worker.crew._ENDS_WITHIN_S", 0.1)
+    monkeypatch.setattr("bothends.worker.thread_pool._ENDS_WITHIN_S", 0.1)
     release = threading.Event()
     exits: list[int] = []
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
@@ -172,8 +172,8 @@ def test_many_timeouts_in_a_row_end_the_process_before_their_threads_count_as_st
     broker: Broker,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("bothends.worker.crew._ENDS_WITHIN_S", 1000.0)
-    monkeypatch.setattr("bothends.worker.crew._ENDING_MAX", 2)
+    monkeypatch.setattr("bothends.worker.thread_pool._ENDS_WITHIN_S", 1000.0)
+    monkeypatch.setattr("bothends.worker.thread_pool._ENDING_MAX", 2)
     release = threading.Event()
     exits: list[int] = []
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))

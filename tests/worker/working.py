@@ -15,9 +15,9 @@ from bothends.brokers.contract import Broker, Outgoing
 from bothends.explorer.world.clock import lend_to_sqlite
 from bothends.message import RecordPosition
 from bothends.worker import Worker
-from bothends.worker.crew import Crew
-from bothends.worker.isolation import Isolation
 from bothends.worker.maintenance import Maintenance
+from bothends.worker.suspect_isolation import Isolation
+from bothends.worker.thread_pool import Crew
 from tests.models.simulation import SimulatedStore
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk

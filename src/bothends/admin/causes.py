@@ -14,12 +14,12 @@ from typing import Any
 
 from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.core.display import users_line
-from bothends.core.naming import TASK_TYPE, is_cause_of
+from bothends.core.message_names import TASK_TYPE, is_cause_of
 from bothends.errors import ConfigError
 from bothends.repairs.audit import Actor, NotThere, audit, consumer_row, listed
 from bothends.repairs.dead_letters import Filter, conditions, is_old_copy
 from bothends.stores.contract import AdminSteps
-from bothends.stores.naming import name_in, of_task
+from bothends.stores.message_names import name_in, of_task
 from bothends.stores.steps import Steps
 
 __all__ = ["causes", "hold", "of_consumer", "release", "until_of"]

@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 from bothends.admin.console import Database
-from bothends.core.lending import OTHER_CONNECTIONS, THREADS, WITH_DJANGO, Budget, budget
+from bothends.core.connection_loans import OTHER_CONNECTIONS, THREADS, WITH_DJANGO, Budget, budget
 from bothends.core.risks import Risk
 from bothends.service import Consumer
 from bothends.stores.connection import is_pooled

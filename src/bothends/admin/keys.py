@@ -8,19 +8,19 @@ from bothends.admin.console import Console
 from bothends.admin.troubles import crashes_of
 from bothends.asking.reply_rows import reply_row
 from bothends.codecs.requests import REPLY_TO, failure
-from bothends.config.resolving import need_source
+from bothends.config.resolver import need_source
 from bothends.core.capped_counts import at_least, with_capped
+from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
-from bothends.core.hashing import content_hash
 from bothends.message import Record
 from bothends.repairs.audit import COUNT_MAX, Actor, NotThere, Refused, audit, consumer_row, counted, listed, named
 from bothends.repairs.dead_letters import INBOX, edit, go_on, holding, record_from, record_of
 from bothends.repairs.redrive import redrive
 from bothends.service import Consumer
-from bothends.stores.common.parking import KEY
+from bothends.stores.common.parked_messages import KEY
 from bothends.stores.common.sequences import Entity, SequenceSteps
 from bothends.stores.contract import AdminSteps, OutboxSteps
-from bothends.stores.naming import name_in, of_task
+from bothends.stores.message_names import name_in, of_task
 from bothends.stores.rows import queue_key, unpack_headers
 from bothends.stores.steps import Steps
 

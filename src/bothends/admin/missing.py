@@ -12,19 +12,19 @@ from bothends.admin.console import Console
 from bothends.codecs import manifests
 from bothends.core.display import amount
 from bothends.core.gaps import text_of
-from bothends.core.naming import TASK_TYPE
+from bothends.core.message_names import TASK_TYPE
 from bothends.core.times import believable, rfc3339
 from bothends.repairs.audit import Actor, audit, consumer_row
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import answered, verifying
+from bothends.stores import answered, received_manifests
 from bothends.stores.consumers import recorded, seen
 from bothends.stores.contract import AdminSteps
-from bothends.stores.kept import KeptTopic, attributes_of
-from bothends.stores.naming import name_in
+from bothends.stores.kept_events import KeptTopic, attributes_of
+from bothends.stores.message_names import name_in
+from bothends.stores.received_manifests import FORGOTTEN, Source
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
-from bothends.stores.verifying import FORGOTTEN, Source
 
 __all__ = [
     "SILENT_S",
@@ -49,7 +49,7 @@ def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: 
     found = yield admin.sql("select id, group_name from {s}.consumers where name = :name", name=name)
     number, group = found.rows[0] if found.rows else (0, name)
     families: dict[tuple[str, str, str], list[Source]] = {}
-    for one in (yield from verifying.sources(admin, number)):
+    for one in (yield from received_manifests.sources(admin, number)):
         if one.topic in topics:
             families.setdefault((one.topic, one.source, one.outbox), []).append(one)
     verified = []
@@ -222,11 +222,11 @@ def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | Non
 def events(admin: AdminSteps, name: str, limit: int) -> Steps[list[dict[str, Any]]]:
     """Returns the first missing events of a consumer."""
     row = yield from consumer_row(admin, name)
-    sources = {one.id: one for one in (yield from verifying.sources(admin, row.id))}
+    sources = {one.id: one for one in (yield from received_manifests.sources(admin, row.id))}
     found: list[dict[str, Any]] = []
     after = 0
     while len(found) < limit:
-        if not (some := (yield from verifying.open_manifests(admin, row.id, missing=True, after=after, most=20))):
+        if not (some := (yield from received_manifests.open_manifests(admin, row.id, missing=True, after=after, most=20))):
             break
         after = some[-1].id
         found += [
@@ -289,7 +289,7 @@ def dismiss(admin: AdminSteps, name: str, actor: Actor) -> Steps[dict[str, int]]
     )
     now_s = (yield admin.sql("select {unix}")).rows[0][0]
     counts = {"events": sum(count for _, count, _ in gone.rows), "manifests": 0, "silent_sources": 0}
-    for one in (yield from verifying.sources(admin, row.id)):
+    for one in (yield from received_manifests.sources(admin, row.id)):
         silent = not one.ended and now_s - one.quiet_since > SILENT_S
         counts["manifests"] += sum(gap.last - gap.first + 1 for gap in one.gaps)
         counts["silent_sources"] += silent
@@ -301,7 +301,7 @@ def dismiss(admin: AdminSteps, name: str, actor: Actor) -> Steps[dict[str, int]]
         )
         if one.gaps:  # their events are unknown, so their whole time is given up
             yield from answered.note_start(admin, row.id, one.topic, skipped=True, ahead_s=one.until - now_s)
-            yield from verifying.verify_from(admin, row.id, one, one.until)
+            yield from received_manifests.verify_from(admin, row.id, one, one.until)
         for pages in (pages for origin, _, pages in gone.rows if origin == one.id):  # so that no later resend runs them
             names = [(one.source, id) for _, _, id in _events(manifests.decode_pages(pages))]
             yield from answered.note_dropped(admin, row.id, names)

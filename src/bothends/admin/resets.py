@@ -24,8 +24,8 @@ from bothends.service import Consumer
 from bothends.stores import Store, answered
 from bothends.stores.carried_over import carried
 from bothends.stores.consumers import Recorded
+from bothends.stores.received_manifests import verify_from_now
 from bothends.stores.steps import Steps
-from bothends.stores.verifying import verify_from_now
 
 __all__ = ["LOOKED_AT_MAX", "Effect", "Move", "effect", "moves", "reset", "target"]
 

@@ -9,7 +9,7 @@ from typing import Any
 from bothends.admin.console import Console, Database
 from bothends.core.capped_counts import at_least, with_capped
 from bothends.core.display import amount, shown
-from bothends.core.running import LONG_S, goes_on
+from bothends.core.start_markers import LONG_S, goes_on
 from bothends.service import Consumer
 from bothends.stores.common.running import MARKERS_MAX, Begun
 from bothends.stores.consumers import Recorded, by_name

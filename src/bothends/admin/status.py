@@ -1,6 +1,6 @@
 """Reads the numbers of ``status`` from databases and brokers, so that they are known even if no relay or worker runs.
 
-Counts stop at a limit (see ``counts.py``), so that ``status`` stays fast with a large backlog. Those of dead letters are exact.
+Counts stop at a limit (see ``outcome_counts.py``), so that ``status`` stays fast with a large backlog. Those of dead letters are exact.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from bothends.events import queue_of
 from bothends.repairs.audit import COUNT_MAX, SCAN_MAX, counted, named
 from bothends.service import Consumer, Service
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import kept
+from bothends.stores import kept_events
 from bothends.stores.common.debezium import debezium_status
 from bothends.stores.consumers import (
     CONSUMERS_MAX,
@@ -235,7 +235,7 @@ def _add_unheard(
     if all(one.outbox_keep is None for one in console.app.services):
         return
     try:
-        sent = [topic for database in outboxes for topic in database.ask(kept.topics(database.store.admin))]
+        sent = [topic for database in outboxes for topic in database.ask(kept_events.topics(database.store.admin))]
         for consumer in consumers:
             declared, database = console.declared(consumer["consumer"]), databases[consumer["consumer"]]
             if declared is not None and not cannot_verify(declared):

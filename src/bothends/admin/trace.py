@@ -17,7 +17,7 @@ from bothends.admin.running import traced
 from bothends.admin.topics import readable
 from bothends.codecs.cloudevents import from_record
 from bothends.core.display import shown
-from bothends.core.naming import TASK_TYPE
+from bothends.core.message_names import TASK_TYPE
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.ids import derived_id
 from bothends.legacy.formats import as_carried
@@ -26,10 +26,10 @@ from bothends.repairs.audit import SCAN_MAX, consumer_row, listed, named
 from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Consumer
 from bothends.stores.carried_over import carried, id_name
-from bothends.stores.common.parking import KEY
+from bothends.stores.common.parked_messages import KEY
 from bothends.stores.consumers import Recorded, recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.naming import name_in, of_task
+from bothends.stores.message_names import name_in, of_task
 from bothends.stores.rows import queue_key, unpack_headers
 from bothends.stores.steps import Steps
 

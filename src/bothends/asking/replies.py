@@ -12,8 +12,8 @@ from bothends.events import event
 from bothends.foreign import ForeignJson
 from bothends.message import Message, Record
 from bothends.stores import open_store
+from bothends.stores.caller_transaction import join
 from bothends.stores.common.requests import record_reply
-from bothends.stores.joining import join
 from bothends.telemetry import logs
 
 __all__ = ["declare_replies"]

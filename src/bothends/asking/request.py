@@ -10,13 +10,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from bothends.codecs.casting import DROPPED, event_of
+from bothends.codecs.casts import DROPPED, event_of
 from bothends.codecs.json import codec_for
 from bothends.codecs.outbox_rows import check_text
 from bothends.codecs.requests import DEADLINE, FAILED, REPLY_TO, WAITING, Failed, Reply
 from bothends.contexts import RUNNING
 from bothends.core.command_texts import argument
-from bothends.core.hashing import content_hash
+from bothends.core.content_hash import content_hash
 from bothends.errors import ConfigError, EffectNotAllowed, InvalidEvent, ReplyTimeout, RequestFailed, Undecodable
 from bothends.events import describe
 from bothends.message import Message

@@ -18,8 +18,8 @@ from bothends.brokers.contract import DatabaseId, Features, Outgoing, Partition,
 from bothends.brokers.log.broker import LogBroker
 from bothends.brokers.log.log import Assignment, Claim, Member, Topic, first_offsets
 from bothends.brokers.log.refusing import check_claim, fenced, refusals
+from bothends.core.partition_shares import share
 from bothends.core.risks import Risk
-from bothends.core.sharing import share
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition
 

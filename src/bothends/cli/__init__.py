@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 
-from bothends.runtime.spawning import standing_by
+from bothends.runtime.child_link import standing_by
 
 __all__ = ["main", "run"]
 

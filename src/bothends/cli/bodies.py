@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from bothends.cli.output import WrongUse, note
-from bothends.core.relaying import BODY_MAX
+from bothends.core.relay_rules import BODY_MAX
 from bothends.message import Record
 from bothends.service import Consumer
 

@@ -77,10 +77,10 @@ def check(
     APP is a function as it is, such as tasks:charge_order, or an application whose cases are marked with
     @bothends.explorer.case. Exit 1 where something is found, 2 where there is no case.
     """
-    from bothends.config.resolving import app_name
-    from bothends.explorer.checking import code_named
+    from bothends.config.resolver import app_name
+    from bothends.explorer.check_targets import code_named
     from bothends.explorer.findings.reports import as_text
-    from bothends.explorer.world.interrupting import ending_at_once
+    from bothends.explorer.world.interrupts import ending_at_once
 
     name = app_name(app or app_option)
     options: dict[str, Any] = {"depth": depth, "budget": budget, "seed": seed, "ignore": ignore or []}
@@ -107,8 +107,8 @@ def check(
 
 def _of_cases(name: str, names: Sequence[str], options: dict[str, Any]) -> list[Callable[[], Report]]:
     from bothends.app import load
-    from bothends.explorer.checking import cases_of
-    from bothends.explorer.checking import check as explored
+    from bothends.explorer.check_targets import cases_of
+    from bothends.explorer.check_targets import check as explored
 
     services = load(name).services
     return [partial(next, explored(name, services, [one], **options)) for one in _chosen(cases_of(name, services), names)]
@@ -122,7 +122,7 @@ def _of_function(
     user: str | None,
     options: dict[str, Any],
 ) -> Callable[[], Report]:
-    from bothends.explorer.checking import code_named
+    from bothends.explorer.check_targets import code_named
     from bothends.explorer.exploration import explore
     from bothends.explorer.functions.samples import parsed
     from bothends.explorer.functions.servers import given_answers

@@ -16,7 +16,7 @@ import typer
 from bothends.cli.output import complain, copyable, only_json
 from bothends.core.command_texts import what_and_fix
 from bothends.errors import Blame, BothendsError, PublishError, hint
-from bothends.runtime.spawning import SpareProcess
+from bothends.runtime.child_link import SpareProcess
 
 __all__ = ["build", "execute"]
 

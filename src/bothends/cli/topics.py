@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from bothends.admin import recovering
+from bothends.admin import broker_recovery
 from bothends.admin import topics as operations
 from bothends.admin.console import Console, actor, console
 from bothends.admin.queues import UNREAD_FIX, check_no_relay, consumer_queues, manifest_queues, resources, unread
@@ -146,14 +146,14 @@ def recover_(
     outboxes to this broker, and let its consumers begin at the first record wherever their position is gone. Stop relays and
     workers first. `outbox resend --first` then brings back the events."""
     with console(app_) as found:
-        recovering.check_stopped(found, service)
+        broker_recovery.check_stopped(found, service)
         services = [one for one in found.app.chosen(service) if operations.needs_broker(one)]
         urls = sorted({mask(found.answering_broker(one).url) for one in services})
         ask(f"Go on with the broker {', '.join(urls)}?", yes)
         made, _ = _create(found, service)
         who = actor(by, reason)
-        moved = [one.name for one in services if recovering.adopt(found.database(one), found.answering_broker(one), who)]
-        reset = [name for one in services for name in recovering.restart_consumers(found, one, who)]
+        moved = [one.name for one in services if broker_recovery.adopt(found.database(one), found.answering_broker(one), who)]
+        reset = [name for one in services for name in broker_recovery.restart_consumers(found, one, who)]
     if json:
         as_json({"created": made, "moved": moved, "reset": reset})
         return

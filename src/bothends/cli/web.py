@@ -9,7 +9,7 @@ import typer
 from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json
 from bothends.cli.output import as_json
-from bothends.config.resolving import app_name
+from bothends.config.resolver import app_name
 from bothends.telemetry import logs
 
 __all__ = ["web"]
@@ -23,7 +23,7 @@ def web(
     json: Json = False,
 ) -> None:
     """Serve the dashboard and its JSON API, and print the link that opens it."""
-    from bothends.web.serving import serve
+    from bothends.web.server import serve
 
     loaded = load(app_name(app or app_option))
 

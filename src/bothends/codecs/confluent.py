@@ -21,8 +21,8 @@ from bothends.codecs.decoded import Need
 from bothends.codecs.json import codec_for
 from bothends.codecs.schemas import json_schema
 from bothends.core.compatibility import Schema, alternatives
+from bothends.core.content_hash import canonical
 from bothends.core.error_texts import describe_error, quote_error
-from bothends.core.hashing import canonical
 from bothends.errors import BothendsError, InvalidEvent, MissingExtra, Undecodable
 from bothends.events import EventType
 from bothends.message import Headers

@@ -16,8 +16,8 @@ from typing import Any, Protocol
 import msgspec
 
 from bothends.codecs.checks import Checks, Mismatch, as_base, check_plain, checker_for, find_unencodable
+from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import quote_error
-from bothends.core.hashing import content_hash
 from bothends.errors import BothendsError, ConfigError, InvalidEvent, Undecodable
 from bothends.events import EventType, is_pydantic
 

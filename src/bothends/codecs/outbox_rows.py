@@ -13,7 +13,7 @@ from uuid import UUID
 import msgspec
 
 from bothends.codecs.binary import mark_of, marked
-from bothends.codecs.casting import side_by_side
+from bothends.codecs.casts import side_by_side
 from bothends.codecs.cloudevents import ATTRIBUTE_MAX, is_text
 from bothends.codecs.confluent import framed
 from bothends.codecs.json import encode

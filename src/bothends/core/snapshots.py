@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, Self
 
 from bothends.core.lanes import LANES, lane
-from bothends.core.relaying import Stream
+from bothends.core.relay_rules import Stream
 
 __all__ = ["Snapshot", "covers"]
 

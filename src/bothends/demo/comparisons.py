@@ -9,7 +9,7 @@ from bothends.admin.status import consumer_status
 from bothends.demo import names
 from bothends.demo.deployment import Deployment
 from bothends.repairs.audit import consumer_row
-from bothends.stores import kept, verifying
+from bothends.stores import kept_events, received_manifests
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run
 
@@ -61,17 +61,17 @@ def compared(deployment: Deployment) -> dict[str, Compared]:
 
 def last_manifest(admin: AdminSteps) -> Steps[int | None]:
     """Returns the number of the outbox's last manifest, or None while published events wait for one."""
-    if (yield from kept.unlisted(admin, 1)):
+    if (yield from kept_events.unlisted(admin, 1)):
         return None
-    return max((topic.listed for topic in (yield from kept.topics(admin))), default=0)
+    return max((topic.listed for topic in (yield from kept_events.topics(admin))), default=0)
 
 
 def of_consumer(admin: AdminSteps, name: str, last: int | None) -> Steps[Compared]:
     """Reads in the order in which a manifest moves on, so that none slips through between two statements."""
     number = (yield from consumer_row(admin, name)).id
-    sources = yield from verifying.sources(admin, number)
-    waiting, _ = yield from verifying.pending(admin, number)
-    lacking = yield from verifying.open_manifests(admin, number, missing=True, after=0, most=_ROWS_MAX)
+    sources = yield from received_manifests.sources(admin, number)
+    waiting, _ = yield from received_manifests.pending(admin, number)
+    lacking = yield from received_manifests.open_manifests(admin, number, missing=True, after=0, most=_ROWS_MAX)
     letters = yield admin.sql(
         "select message_id, state from {s}.dead_letters where consumer = :consumer and reason = 'late'", consumer=number
     )

@@ -9,8 +9,8 @@ from pathlib import Path
 from bothends.demo import names
 from bothends.demo.comparisons import workers_alive
 from bothends.demo.deployment import Deployment
-from bothends.demo.losing import Dropped, read_dropped
-from bothends.demo.repairing import Operator
+from bothends.demo.lossy_relay import Dropped, read_dropped
+from bothends.demo.operator import Operator
 from bothends.demo.report import Display
 from bothends.demo.result import LossResult
 

@@ -15,20 +15,20 @@ from pathlib import Path
 
 from bothends.demo import names
 from bothends.demo.audit import LoggedEffect, audit
+from bothends.demo.backlog import Waiting, look
 from bothends.demo.deployment import Deployment, address_of
 from bothends.demo.export import write_export
 from bothends.demo.faults import Kind, lost_positions, plan
 from bothends.demo.gateway import read_charges
 from bothends.demo.losses import Losses, ledger_of
 from bothends.demo.names import APP
+from bothends.demo.operator import GaveUp, Operator
 from bothends.demo.orders import InvalidOrders, Order
 from bothends.demo.processes import Fleet, end_with_us
 from bothends.demo.producer import ProducerShare, Source
 from bothends.demo.proxies import Address, Proxies
-from bothends.demo.repairing import GaveUp, Operator
 from bothends.demo.report import Display
 from bothends.demo.result import DemoResult
-from bothends.demo.settling import Waiting, look
 from bothends.demo.shop import Connection
 from bothends.demo.tormentor import Tormentor
 
@@ -154,7 +154,7 @@ class _Run:
         relays = [["bothends", "relay", APP]] * 2
         if self._lost:
             relays = [
-                ["bothends.demo.losing", str(ledger_of(self._deployment)), *self._lost],
+                ["bothends.demo.lossy_relay", str(ledger_of(self._deployment)), *self._lost],
                 ["bothends", "relay", APP, "--service", "payments"],
             ]
         for n, command in enumerate(relays, 1):

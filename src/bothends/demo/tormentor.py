@@ -8,12 +8,12 @@ from collections.abc import Mapping, Sequence
 from bothends.demo.deployment import Deployment
 from bothends.demo.faults import PlannedFault
 from bothends.demo.forgetful import Forgetting
+from bothends.demo.lost_acks import Unsettling
 from bothends.demo.outages import CutOutage, LockOutage, Outage
+from bothends.demo.position_rewind import Rewinding
 from bothends.demo.processes import Fleet
 from bothends.demo.proxies import Proxies
 from bothends.demo.report import Display
-from bothends.demo.rewinding import Rewinding
-from bothends.demo.unsettling import Unsettling
 
 __all__ = ["Tormentor"]
 

@@ -20,7 +20,7 @@ class BothendsConfig(AppConfig):
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:
-        from bothends.django import checks, resetting, tasks
+        from bothends.django import checks, table_resets, tasks
         from bothends.django.conf import configured, project_service
         from bothends.django.hints import for_manage_py
 
@@ -32,6 +32,6 @@ class BothendsConfig(AppConfig):
         except ConfigError:
             return  # `collectstatic` must work with the settings of a build; the checks, and each use of the app, report it
         reword_hints(partial(for_manage_py, configured().service, configured().alias))
-        post_migrate.connect(resetting.create_without_migrations, sender=self)
+        post_migrate.connect(table_resets.create_without_migrations, sender=self)
         tasks.declare_queues()
         autodiscover_modules("handlers")

@@ -12,7 +12,7 @@ from django.apps import apps
 from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from bothends.config.resolving import resolve
+from bothends.config.resolver import resolve
 from bothends.django.orm import orm_for
 from bothends.errors import ConfigError
 from bothends.service import Service
@@ -87,7 +87,7 @@ class _ProjectService(Service):
 
     def _framework(self) -> object:
         """Serves the crash explorer."""
-        from bothends.django.exploring import ExploredProject
+        from bothends.django.crash_explorer import ExploredProject
 
         return ExploredProject(configured().alias)
 

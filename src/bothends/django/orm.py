@@ -19,8 +19,8 @@ from bothends.django.autocommit import new_connections
 from bothends.django.leftovers import Snapshot, changed_ones_replaced
 from bothends.errors import EffectNotAllowed
 from bothends.handling.running.django_writes import JUDGE, is_setting, is_write, warn
+from bothends.handling.running.handler_scope import HandlerScope
 from bothends.handling.running.orm import Orm
-from bothends.handling.running.scope import HandlerScope
 from bothends.service import Consumer, name_of
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.django_connections import forget_session, is_behind_pooler, lent, typed

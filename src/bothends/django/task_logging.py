@@ -21,7 +21,7 @@ from typing import NamedTuple
 from django.db import connections
 
 from bothends.core.consuming import Failure
-from bothends.core.naming import message_name
+from bothends.core.message_names import message_name
 from bothends.django.task_interface import signals
 from bothends.errors import hint
 from bothends.message import Message

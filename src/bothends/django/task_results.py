@@ -15,7 +15,7 @@ from django.conf import settings
 from django.db import connections, transaction
 from django.utils import timezone
 
-from bothends.core.running import goes_on
+from bothends.core.start_markers import goes_on
 from bothends.django import task_modules
 from bothends.django.conf import configured, project_service
 from bothends.django.orm import HANDLER, is_before_begin, within_transaction
@@ -23,10 +23,10 @@ from bothends.django.task_calls import SentCall
 from bothends.django.task_interface import Task, TaskError, TaskResult, TaskResultDoesNotExist, TaskResultStatus
 from bothends.outbox import AddOptions
 from bothends.stores import Store, open_store
+from bothends.stores.caller_transaction import join
 from bothends.stores.common import tasks
 from bothends.stores.common.running import Begun
 from bothends.stores.django_connections import dialect_of, in_transaction
-from bothends.stores.joining import join
 from bothends.stores.steps import Sql, Steps
 
 __all__ = [

@@ -26,7 +26,7 @@ from bothends.django.task_interface import Task, TaskContext, TaskError, TaskRes
 from bothends.django.task_options import TaskOptions
 from bothends.django.task_results import in_order, now_text, ready, worker_id
 from bothends.errors import Permanent
-from bothends.handling.running.scope import HandlerScope
+from bothends.handling.running.handler_scope import HandlerScope
 from bothends.stores.common import tasks
 from bothends.system.processes import this_process
 from bothends.telemetry import logs

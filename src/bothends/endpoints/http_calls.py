@@ -9,7 +9,7 @@ from datetime import timedelta
 from http import HTTPStatus
 from uuid import uuid4
 
-from bothends.core.hashing import content_hash
+from bothends.core.content_hash import content_hash
 from bothends.endpoints.calls import REPLAYED, Answer, Call, Refused
 from bothends.errors import InvalidEvent
 from bothends.inbox import Inbox

@@ -21,7 +21,7 @@ from bothends.explorer.simulations import Simulation
 from bothends.explorer.world.frameworks import framework_of
 from bothends.explorer.world.jobs import job_of
 from bothends.service import Service
-from bothends.testing.asking import RefusingCaller, asking_through
+from bothends.testing.callers import RefusingCaller, asking_through
 
 __all__ = ["BUDGET", "explore"]
 

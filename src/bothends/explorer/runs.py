@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from bothends.errors import ConfigError
 from bothends.explorer.databases import ExploredDatabase
 from bothends.explorer.databases.connections import Scene
-from bothends.explorer.databases.redriving import redrive_dead
+from bothends.explorer.databases.redrive import redrive_dead
 from bothends.explorer.databases.saved_states import ERRORS, SavedState, texts
 from bothends.explorer.loops.code import Calls, OwnCode, OwnRun
 from bothends.explorer.loops.loop import Loop
@@ -23,9 +23,9 @@ from bothends.explorer.world.jobs import Timetable
 from bothends.explorer.world.meetings import AFTERWARDS, Handling, InOrder, Meeting
 from bothends.explorer.world.memory import Memory
 from bothends.explorer.world.outside import OutsideWorld
-from bothends.explorer.world.recording import Recording, Runaway
+from bothends.explorer.world.recorder import Recording, Runaway
 from bothends.explorer.world.workers import ExploredIntake, Relaying, defined_at
-from bothends.handling.transactions.planning import plan as plan_job
+from bothends.handling.transactions.job_runs import plan as plan_job
 from bothends.service import Consumer, Service
 from bothends.stores import Store
 from bothends.testing.clock import seconds_to_next_retry

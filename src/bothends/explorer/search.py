@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from bothends.explorer.databases.saved_states import ERRORS, masks_of
+from bothends.explorer.fault_order import Candidate, pairs, singles
 from bothends.explorer.findings.calls import effect_of, is_effect
 from bothends.explorer.findings.causes import Cause, Evidence, cause_of
 from bothends.explorer.findings.found import OF_CALLS, Found
-from bothends.explorer.findings.judging import Verdict, judge, processed, wrongly_accepted
 from bothends.explorer.findings.notes import closing_notes, not_tried, notes
 from bothends.explorer.findings.own_causes import own_cause_of
 from bothends.explorer.findings.references import References
@@ -17,7 +17,7 @@ from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.findings.stories import describe, story_of
 from bothends.explorer.findings.undisturbed import failures, refused, wrong_calls
-from bothends.explorer.searching import Candidate, pairs, singles
+from bothends.explorer.findings.verdict import Verdict, judge, processed, wrongly_accepted
 from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, Ending, Simulation
 from bothends.explorer.world.boundaries import Boundary, Fault, Kind, Plan
 from bothends.explorer.world.meetings import GETS, Handling, InOrder, Meeting, early_tasks, meetings

@@ -31,7 +31,7 @@ from bothends.explorer.world.frameworks import Framework
 from bothends.explorer.world.invariants import Violation, violation_of
 from bothends.explorer.world.memory import Memory, modules_of
 from bothends.explorer.world.outside import OutsideWorld
-from bothends.explorer.world.recording import Recording, Runaway
+from bothends.explorer.world.recorder import Recording, Runaway
 from bothends.explorer.world.workers import is_outage
 from bothends.service import Consumer, Service
 from bothends.testing.clients import watched
@@ -40,7 +40,7 @@ from bothends.testing.guard import OutsideGuard, Where, is_users
 from bothends.testing.http import http_answered
 from bothends.testing.leftovers import remove
 from bothends.testing.opened import open_now
-from bothends.testing.replacing import replacing
+from bothends.testing.patches import replacing
 from bothends.testing.stand_ins import WATCHING
 
 __all__ = ["ANOTHER_DAY_S", "A_MOMENT_S", "Ending", "Simulation"]

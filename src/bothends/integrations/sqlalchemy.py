@@ -40,4 +40,4 @@ def _begin(connection: Connection) -> None:
     connection.exec_driver_sql("BEGIN")
 
 
-_begin.bothends_begins = True  # type: ignore[attr-defined]  # how stores/joining.py knows it
+_begin.bothends_begins = True  # type: ignore[attr-defined]  # how stores/caller_transaction.py knows it

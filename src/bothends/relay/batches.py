@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Literal
 
 from bothends.core.error_texts import uncut
 from bothends.core.lanes import lane
-from bothends.core.relaying import BODY_MAX, Hold
+from bothends.core.relay_rules import BODY_MAX, Hold
 from bothends.core.retry import Retry
 from bothends.errors import Blame, PublishError
 from bothends.relay.records import BODY, KEY, SEQ, TOPIC, Row

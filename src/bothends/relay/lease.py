@@ -12,19 +12,19 @@ from typing import TYPE_CHECKING
 
 from bothends.brokers.contract import Broker
 from bothends.core.backoff import Breaker
-from bothends.core.gathering import Gathering
-from bothends.core.relaying import fair_share, lanes_of, mask_of, surplus
+from bothends.core.linger import Gathering
+from bothends.core.relay_rules import fair_share, lanes_of, mask_of, surplus
 from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch
-from bothends.relay.events import BrokerPaused, BrokerResumed, LanesChanged, Observe, Published, Registered, Stopped
-from bothends.relay.frozen import FrozenWorkers
+from bothends.relay.broker_receipts import Receipts
+from bothends.relay.frozen_workers import FrozenWorkers
 from bothends.relay.hooks import RelayHooks
+from bothends.relay.observations import BrokerPaused, BrokerResumed, LanesChanged, Observe, Published, Registered, Stopped
 from bothends.relay.pipeline import FencedOff, Pipeline
-from bothends.relay.polling import Polling
-from bothends.relay.receipts import Receipts
 from bothends.relay.records import LANE, TOPIC
 from bothends.relay.retries import ASK_S, Retries
 from bothends.relay.settings import RelaySettings
+from bothends.relay.table_source import Polling
 from bothends.stores import Store
 from bothends.stores.common.leases import Survey
 from bothends.stores.connection import is_pooled
@@ -102,12 +102,12 @@ class RelayLease:
         self._pipeline.hooks = make_hooks(store, self._pipeline)
         self._source: Polling = Polling(self._pipeline)
         if replicate is not None:
-            from bothends.relay.wal.log import WalSource
+            from bothends.relay.wal.source import WalSource
 
             self._source = WalSource(self._pipeline, replicate, observe, pooled=is_pooled(executor))
         self._watch_leftover: Callable[[float], None] = lambda now: None
         if steps.dialect.has_log and settings.source != "wal":
-            from bothends.relay.wal.log import Leftover
+            from bothends.relay.wal.source import Leftover
 
             self._watch_leftover = Leftover(steps, self._run, settings.wal_budget_mb).watch
         self._renewed_at = time.monotonic()

@@ -15,17 +15,17 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 from bothends.brokers.contract import BatchReport, Broker, Checked, Publisher
 from bothends.core.backoff import Breaker
 from bothends.core.error_texts import uncut
-from bothends.core.relaying import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, Cursor, Segment, newest
+from bothends.core.relay_rules import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, Cursor, Segment, newest
 from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch, rejected, too_large, walk
-from bothends.relay.fetching import Blocked, Fetcher
+from bothends.relay.broker_receipts import Receipts
 from bothends.relay.hooks import RelayHooks
-from bothends.relay.receipts import Receipts
+from bothends.relay.page_fetcher import Blocked, Fetcher
 from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, Row, judged, outgoing
-from bothends.relay.registering import Registering
-from bothends.relay.restored import marked
+from bothends.relay.restored_events import marked
+from bothends.relay.schema_ids import Registering
 from bothends.relay.settings import Policies, RelaySettings
-from bothends.relay.tracing import Traced
+from bothends.relay.spans import Traced
 from bothends.stores.contract import AdminSteps, RelaySteps
 from bothends.stores.restores import Restore
 from bothends.stores.steps import Executor, Steps, begin, run

@@ -12,14 +12,14 @@ import msgspec
 
 from bothends.asking.reply_rows import is_over
 from bothends.codecs.requests import FAILED, REPLY_TO, Failed, Reply
+from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
-from bothends.core.hashing import content_hash
 from bothends.errors import ConfigError
 from bothends.message import Record, RecordPosition
 from bothends.repairs.audit import Actor, NotThere, Refused, audit, consumer_row, listed, named
-from bothends.stores.common.parking import KEY
+from bothends.stores.common.parked_messages import KEY
 from bothends.stores.contract import AdminSteps
-from bothends.stores.naming import is_named, name_in, of_task
+from bothends.stores.message_names import is_named, name_in, of_task
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 

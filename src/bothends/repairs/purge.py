@@ -23,16 +23,16 @@ from bothends.config.settings import Settings
 from bothends.core.retention import inbox_keep_s
 from bothends.repairs.retentions import Retention, record
 from bothends.service import Consumer
-from bothends.stores import answered, kept
+from bothends.stores import answered, kept_events
 from bothends.stores.carried_over import note_row
 from bothends.stores.common import tasks
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import Seen, by_name, recorded, seen_row
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.received_manifests import unsettled_s
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
-from bothends.stores.verifying import unsettled_s
 
 __all__ = [
     "Purged",
@@ -306,7 +306,7 @@ def purge_kept(connection: Connection, admin: AdminSteps, *, purged: Purged, kee
         purged.rows["kept pages"] += count
         return limit if count == most else 0
 
-    for source, keep in run(kept.keeps(admin), connection).items():
+    for source, keep in run(kept_events.keeps(admin), connection).items():
         _batches(connection, admin, "", Purged(), keep_going, partial(pages, source, keep.seconds))
 
 

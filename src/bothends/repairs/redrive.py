@@ -25,7 +25,7 @@ from bothends.message import Headers
 from bothends.repairs.audit import Actor, Refused, audit, consumer_row
 from bothends.repairs.dead_letters import INBOX, DeadLetter, is_held, let_key_go, locked, other_holds
 from bothends.repairs.topic_records import pages
-from bothends.stores.common.parking import KEY
+from bothends.stores.common.parked_messages import KEY
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import seen
 from bothends.stores.contract import AdminSteps

@@ -18,21 +18,21 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
 from bothends.brokers.database import DatabaseBroker
 from bothends.codecs.manifests import group_for
-from bothends.config.resolving import need_broker, need_database, need_source
+from bothends.config.resolver import need_broker, need_database, need_source
 from bothends.config.settings import Settings
 from bothends.config.urls import mask
 from bothends.core.capacity import Room
 from bothends.errors import ConfigError
 from bothends.registry import Registry
 from bothends.relay import Relay, RelaySettings
-from bothends.relay.events import TopicAway
+from bothends.relay.observations import TopicAway
 from bothends.repairs.retentions import retentions_beside
+from bothends.runtime.child_link import Report
 from bothends.runtime.counters import Counters
 from bothends.runtime.meter import Meter
 from bothends.runtime.probes import Probes
 from bothends.runtime.purger import Purger
 from bothends.runtime.replacement import Replacement
-from bothends.runtime.spawning import Report
 from bothends.runtime.threads import Component, ComponentThreads
 from bothends.runtime.topic_maker import TopicMaker
 from bothends.service import Consumer, Service
@@ -406,4 +406,4 @@ def prepare(app: App) -> None:
             _ = store.relay  # imports the driver
             store.guard_class(is_async=False)  # a worker connects with it before its first message
             if store.dialect.has_log:
-                import_module("bothends.relay.wal.log")
+                import_module("bothends.relay.wal.source")

@@ -21,14 +21,14 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from bothends.app import App, load
-from bothends.config.resolving import need_database
-from bothends.core.stopping import whole_stop_s
+from bothends.config.resolver import need_database
+from bothends.core.stop_times import whole_stop_s
 from bothends.errors import BothendsError, ConfigError
 from bothends.runtime.assembly import Assembly, prepare
+from bothends.runtime.child_link import CANNOT, DONE, IDLE, WORKS, Link
 from bothends.runtime.meter import Meter
 from bothends.runtime.probes import Probes
 from bothends.runtime.replacement import Limits, Replacement
-from bothends.runtime.spawning import CANNOT, DONE, IDLE, WORKS, Link
 from bothends.runtime.stand_in import Leased
 from bothends.runtime.supervisor import BEAT_S
 from bothends.system.processes import this_process

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
-from bothends.core.stopping import whole_stop_s
+from bothends.core.stop_times import whole_stop_s
 from bothends.errors import ConfigError
 from bothends.telemetry import logs
 

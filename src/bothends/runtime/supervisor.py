@@ -1,7 +1,7 @@
 """The parent process of ``relay``, ``work`` and ``run``. It starts children as fresh interpreters, restarts those that die,
 kills those that no longer respond, and stops all within a time limit. As process 1 it also reaps orphans.
 
-It is one loop over sockets, and knows nothing about events. ``spawning.py`` says what the sockets carry. A child that is
+It is one loop over sockets, and knows nothing about events. ``child_link.py`` says what the sockets carry. A child that is
 silent because a handler holds the interpreter's lock is left alone, and ``stand_in.py`` renews its leases meanwhile.
 
 A child that has reached a limit (``replacement.py``) gets a successor, and finishes its runs beside it. The successor may
@@ -20,8 +20,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from bothends.core.backoff import Backoff
-from bothends.core.stopping import whole_stop_s
-from bothends.runtime.spawning import DONE, MAY_RETIRE, RETIRES, Report, SpareProcess, spawn, split
+from bothends.core.stop_times import whole_stop_s
+from bothends.runtime.child_link import DONE, MAY_RETIRE, RETIRES, Report, SpareProcess, spawn, split
 from bothends.runtime.stand_in import Leased, StandIn
 from bothends.system.deadline import QUIET_S, Page
 from bothends.system.orphans import children, reap_orphans

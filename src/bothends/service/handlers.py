@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, get_origin, overload
 
 from bothends.core.retry import Retry
-from bothends.deprecated.blocking import runs_coroutines
+from bothends.deprecated.sync_wrappers import runs_coroutines
 from bothends.errors import ConfigError
 from bothends.events import EventType, describe
 from bothends.message import Message

@@ -7,7 +7,7 @@ from contextlib import AsyncContextDecorator, ContextDecorator
 from typing import Any
 
 from bothends.errors import ConfigError
-from bothends.stores.joining import handle_of_class
+from bothends.stores.caller_transaction import handle_of_class
 
 __all__ = ["Strict", "check_begin", "check_commits"]
 

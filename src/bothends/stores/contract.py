@@ -40,7 +40,7 @@ from bothends.stores.common.hosts import HostSteps
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.leases import LeaseSteps
 from bothends.stores.common.markers import MarkerSteps
-from bothends.stores.common.parking import ParkingSteps
+from bothends.stores.common.parked_messages import ParkingSteps
 from bothends.stores.common.running import RunningSteps
 from bothends.stores.common.sequences import SequenceSteps
 from bothends.stores.common.sessions import SessionSteps
@@ -50,7 +50,7 @@ from bothends.stores.groups import GroupRows
 
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow
-    from bothends.core.relaying import Hold, Page, Segment, Stream
+    from bothends.core.relay_rules import Hold, Page, Segment, Stream
     from bothends.stores.connection import AsyncConnection, Connection
     from bothends.stores.guard import Guard
     from bothends.stores.log_tables import LogTables

@@ -17,7 +17,7 @@ from functools import lru_cache
 from importlib.resources import files
 from typing import Any, NamedTuple, Self
 
-from bothends.core.sharing import share
+from bothends.core.partition_shares import share
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Sql, Steps
 

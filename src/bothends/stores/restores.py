@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from bothends.core.relaying import MESSAGE_SEQ
+from bothends.core.relay_rules import MESSAGE_SEQ
 from bothends.stores import dated_rows
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps

@@ -15,7 +15,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 from bothends.codecs.cloudevents import carrier_of
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.consuming import Failure, describe_error, plain, traceback_of
-from bothends.core.naming import task_from, task_of
+from bothends.core.message_names import task_from, task_of
 from bothends.message import Message
 from bothends.telemetry import logs
 

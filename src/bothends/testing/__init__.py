@@ -15,19 +15,19 @@ if TYPE_CHECKING:
     from bothends.deprecated.explorer_types import *  # noqa: F403  # pyright: ignore[reportMissingModuleSource]
     from bothends.testing.harness import Dead as Dead
     from bothends.testing.harness import Harness as Harness
-    from bothends.testing.recording import AsyncRecordingBatchContext as AsyncRecordingBatchContext
-    from bothends.testing.recording import AsyncRecordingContext as AsyncRecordingContext
-    from bothends.testing.recording import RecordingBatchContext as RecordingBatchContext
-    from bothends.testing.recording import RecordingContext as RecordingContext
-    from bothends.testing.recording import async_batch_context as async_batch_context
-    from bothends.testing.recording import async_context as async_context
-    from bothends.testing.recording import batch_context as batch_context
-    from bothends.testing.recording import context as context
     from bothends.testing.scenario import Scenario as Scenario
+    from bothends.testing.unit_contexts import AsyncRecordingBatchContext as AsyncRecordingBatchContext
+    from bothends.testing.unit_contexts import AsyncRecordingContext as AsyncRecordingContext
+    from bothends.testing.unit_contexts import RecordingBatchContext as RecordingBatchContext
+    from bothends.testing.unit_contexts import RecordingContext as RecordingContext
+    from bothends.testing.unit_contexts import async_batch_context as async_batch_context
+    from bothends.testing.unit_contexts import async_context as async_context
+    from bothends.testing.unit_contexts import batch_context as batch_context
+    from bothends.testing.unit_contexts import context as context
 
 _MODULES = {
     "harness": "Dead Harness",
-    "recording": "AsyncRecordingBatchContext AsyncRecordingContext RecordingBatchContext RecordingContext async_batch_context "
+    "unit_contexts": "AsyncRecordingBatchContext AsyncRecordingContext RecordingBatchContext RecordingContext async_batch_context "
     "async_context batch_context context",
     "scenario": "Scenario",
 }

@@ -19,7 +19,7 @@ from bothends.system import wakeup
 from bothends.testing.guard import Action, OutsideGuard, is_users
 from bothends.testing.leftovers import Job
 from bothends.testing.native import native_watched
-from bothends.testing.replacing import Put, replacing
+from bothends.testing.patches import Put, replacing
 
 __all__ = ["PSYCOPG_OPTIONS", "opened_client", "places", "replace_connect", "watched"]
 

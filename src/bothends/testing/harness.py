@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING, Any, Self
 from typing_extensions import TypeVar
 
 from bothends.brokers.contract import Broker
-from bothends.codecs.casting import DROPPED, event_of
+from bothends.codecs.casts import DROPPED, event_of
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import ConfigError
 from bothends.events import describe
 from bothends.service import Service
-from bothends.testing.asking import SettlingCaller
+from bothends.testing.callers import SettlingCaller
 from bothends.testing.databases import memory_url
 from bothends.testing.dead_letters import Dead
 from bothends.testing.http import Answering
-from bothends.testing.publishing import records_of
-from bothends.testing.settling import settling
+from bothends.testing.relay_driver import records_of
+from bothends.testing.scheduler import settling
 from bothends.testing.stage import Stage
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from bothends.errors import ConfigError
 from bothends.testing.guard import GUARDS
-from bothends.testing.replacing import Put, replacing
+from bothends.testing.patches import Put, replacing
 from bothends.testing.stand_ins import WATCHING, CallFailed, CallTimedOut, Effect, OutsideCall, RecordedPort
 
 __all__ = ["Answer", "Answering", "answering", "http_answered"]

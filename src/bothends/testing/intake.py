@@ -17,8 +17,8 @@ from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Commands
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, read
+from bothends.handling.transactions.job_runs import plan
 from bothends.handling.transactions.key_retry import KeyRetry
-from bothends.handling.transactions.planning import plan
 from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores.inbox_types import Lease

@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from bothends.testing.guard import Action, OutsideGuard
-from bothends.testing.replacing import Put
+from bothends.testing.patches import Put
 
 __all__ = ["native_watched"]
 

@@ -25,7 +25,7 @@ from bothends.testing.databases import memory_url
 from bothends.testing.dead_letters import Dead
 from bothends.testing.http import Answering
 from bothends.testing.intake import Intake
-from bothends.testing.publishing import added_ids, records_of
+from bothends.testing.relay_driver import added_ids, records_of
 from bothends.testing.stage import Stage
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.transactions.commands import Commands
 from bothends.service import Service, check_receivers
 from bothends.telemetry import logs
-from bothends.testing.asking import RefusingCaller, asking_through
+from bothends.testing.callers import RefusingCaller, asking_through
 from bothends.testing.clients import watched
 from bothends.testing.clock import VirtualClock, forget_expired
 from bothends.testing.databases import StageDatabase, memory_name
@@ -24,8 +24,8 @@ from bothends.testing.dead_letters import Dead, dead_of
 from bothends.testing.guard import Action, OutsideGuard
 from bothends.testing.http import Answering, http_answered
 from bothends.testing.intake import Intake
-from bothends.testing.publishing import Publishing
-from bothends.testing.replacing import replacing
+from bothends.testing.patches import replacing
+from bothends.testing.relay_driver import Publishing
 from bothends.testing.snapshots import Snapshot
 
 __all__ = ["Stage", "refuse_django"]

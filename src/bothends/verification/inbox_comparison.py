@@ -10,13 +10,13 @@ from functools import partial
 
 from bothends.codecs.manifests import Page, count_of
 from bothends.service import Consumer
-from bothends.stores import Store, verifying
+from bothends.stores import Store, received_manifests
 from bothends.stores.answered import NEVER, Answered, answered
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import is_paused, seen
+from bothends.stores.received_manifests import Open, Source
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
-from bothends.stores.verifying import Open, Source
 from bothends.telemetry import logs
 from bothends.verification.consumer_progress import CatchingUp
 
@@ -80,7 +80,7 @@ class Comparison:
 
     def round(self, connection: Connection, now: float) -> bool:
         """Looks at the oldest manifests. Returns whether it should be called again at once."""
-        count, newest = run(verifying.pending(self._admin, self._number), connection)
+        count, newest = run(received_manifests.pending(self._admin, self._number), connection)
         self._rounds += 1
         waiting = self._waiting
         seldom = self._rounds % _IGNORED_ROUNDS == 0 or (self._rested and not waiting.rests)
@@ -102,7 +102,7 @@ class Comparison:
         known, turns.first_left = False, math.inf
         while absent < _ABSENT_MAX and looked_at < _MANIFESTS_MAX:
             found = run(
-                verifying.open_manifests(
+                received_manifests.open_manifests(
                     self._admin,
                     self._number,
                     missing=turns.missing,
@@ -133,7 +133,7 @@ class Comparison:
 
     def _learn(self) -> Steps[None]:
         admin, number = self._admin, self._number
-        self._sources = {one.id: one for one in (yield from verifying.sources(admin, number))}
+        self._sources = {one.id: one for one in (yield from received_manifests.sources(admin, number))}
         record = yield from answered(admin, number)
         self._paused = yield from is_paused(admin, number)
         self._of_others = [
@@ -172,7 +172,9 @@ class Comparison:
         else:
             unverified = count_of(one.pages)
         if final or count_of(left) < count_of(one.pages):
-            settle = partial(verifying.settle, self._admin, one, left, missing=final or one.missing, unverified=unverified)
+            settle = partial(
+                received_manifests.settle, self._admin, one, left, missing=final or one.missing, unverified=unverified
+            )
             in_transaction(connection, settle)
         if final and left and source is not None:
             _log.error(
@@ -188,7 +190,9 @@ class Comparison:
 
     def _absent(self, connection: Connection, one: Open, source: Source, types: Container[str]) -> set[str]:
         wanted = [id for _, by_type in one.pages for type_, ids in by_type.items() if type_ in types for id in ids]
-        absent = run(verifying.absent(self._admin, self._number, source.source, wanted), connection) if wanted else set()
+        absent = (
+            run(received_manifests.absent(self._admin, self._number, source.source, wanted), connection) if wanted else set()
+        )
         if len(absent) < len(set(wanted)) and not one.missing:
             self._catching_up.arrived(one.id, whole=not absent)
         return absent

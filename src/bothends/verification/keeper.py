@@ -12,9 +12,9 @@ import msgspec
 
 from bothends.codecs import manifests
 from bothends.relay.records import BODY, ID, SOURCE, TOPIC, TYPE, Row
-from bothends.stores import kept
+from bothends.stores import kept_events
 from bothends.stores.contract import AdminSteps, HeldSteps
-from bothends.stores.kept import Keep, NewPage
+from bothends.stores.kept_events import Keep, NewPage
 from bothends.stores.steps import Steps
 
 __all__ = ["Keeper"]
@@ -44,12 +44,12 @@ class Keeper:
     def declare(self, own: Mapping[str, float | None], *, starts: bool = False) -> Steps[None]:
         """Stores for all relays how many seconds this application's sources keep their events, and reads what others have
         stored. None turns keeping off only when no relay has declared a time for a while: releases may run side by side."""
-        keeps = yield from kept.keeps(self._admin)
+        keeps = yield from kept_events.keeps(self._admin)
         if any(seconds is not None or source in keeps for source, seconds in own.items()):
-            now_s = yield from kept.now_s(self._admin)
+            now_s = yield from kept_events.now_s(self._admin)
             for source, seconds in own.items():
                 if (changed := _changed(keeps.get(source), seconds, now_s, starts=starts)) is not None:
-                    yield from kept.set_keep(self._admin, source, changed)
+                    yield from kept_events.set_keep(self._admin, source, changed)
                     keeps[source] = changed
         self.keeps, self.on = keeps, frozenset(source for source, one in keeps.items() if one.on)
 
@@ -95,7 +95,7 @@ class Keeper:
 
     def _send(self, pages: Sequence[NewPage]) -> None:
         self._wait()
-        self._storing = self._begin(kept.keep(self._admin, self._held, self._me, pages))
+        self._storing = self._begin(kept_events.keep(self._admin, self._held, self._me, pages))
 
     def _wait(self) -> None:
         """After a failed insert every call raises: its rows are gone from here, whichever caller has met the error first."""

@@ -12,7 +12,7 @@ from bothends.codecs import resent
 from bothends.codecs.cloudevents import pack_headers, unpack_headers
 from bothends.message import Headers
 from bothends.relay.records import HEADERS, ID, KEY, SEQ, SOURCE, STATE, TOPIC, TYPE, Row, is_resent
-from bothends.stores import kept
+from bothends.stores import kept_events
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
@@ -65,7 +65,7 @@ class Overtaking:
             place = (row[SOURCE], row[TOPIC], said.after)
             if len(row) > STATE and row[STATE] == "retrying":
                 # It may have been dead for long: other copies have outdated its probes, and later pages may be purged.
-                oldest = yield from kept.oldest(self._texts, row[SOURCE])
+                oldest = yield from kept_events.oldest(self._texts, row[SOURCE])
                 if said.probes or oldest is None or oldest > said.sent:
                     said = replace(said, overtaken=True)
             elif row[SEQ] < 0:  # put first and never refused: its key has waited for it
@@ -89,10 +89,10 @@ class Overtaking:
             del self._since[next(iter(self._since))]
         since = self._since.setdefault(place, _Since(place[2]))
         while since.count <= EVENTS_MAX:
-            heads, after = yield from kept.heads(self._texts, place[0], place[1], since.after)
+            heads, after = yield from kept_events.heads(self._texts, place[0], place[1], since.after)
             if after == since.after:
                 break
-            for events in (yield from kept.events_of(self._texts, [head.id for head in heads])).values():
+            for events in (yield from kept_events.events_of(self._texts, [head.id for head in heads])).values():
                 since.count += len(events)
                 for event in events:
                     if len(ids := since.ids.setdefault(event[KEY], [])) < _PER_KEY:

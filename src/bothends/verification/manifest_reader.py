@@ -11,7 +11,7 @@ from bothends.codecs import manifests
 from bothends.codecs.manifests import Manifest, Page
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition
-from bothends.stores import verifying, warnings
+from bothends.stores import received_manifests, warnings
 from bothends.stores.connection import Connection
 from bothends.stores.faults import is_refusal, sqlstate_of
 from bothends.stores.steps import Steps, run
@@ -146,9 +146,9 @@ class ManifestReader:
     def compare(self, connection: Connection, round_s: float) -> None:
         """Makes one round. The last one finds nothing open, which resets the comparison's pace."""
         self._connection, now, admin = connection, time.monotonic(), self._store.admin
-        self.has_open = run(verifying.has_open(admin, self.number), connection)
+        self.has_open = run(received_manifests.has_open(admin, self.number), connection)
         self._round_at = now if self._comparison.round(connection, now) else time.monotonic() + round_s
-        self.is_full = self.has_open and run(verifying.pending(admin, self.number), connection)[0] >= PENDING_MAX
+        self.is_full = self.has_open and run(received_manifests.pending(admin, self.number), connection)[0] >= PENDING_MAX
         if not self.has_open and not self.topics:
             self.close()
 
@@ -233,8 +233,10 @@ class ManifestReader:
                 received.append(self._decode(record))
             except ValueError as error:
                 unreadable.append((record, str(error)))
-        yield from self._store.admin.lock(verifying.lock_of(self.number))
-        yield from verifying.receive(self._store.admin, self.number, received, young_s=time.monotonic() - self._young_since)
+        yield from self._store.admin.lock(received_manifests.lock_of(self.number))
+        yield from received_manifests.receive(
+            self._store.admin, self.number, received, young_s=time.monotonic() - self._young_since
+        )
         for record, why in unreadable:
             yield from self._skip(record, why)
 

@@ -11,9 +11,9 @@ from hashlib import sha256
 
 from bothends.codecs import manifests
 from bothends.relay.pipeline import Pipeline
-from bothends.stores import Store, kept
+from bothends.stores import Store, kept_events
 from bothends.stores.common.leases import IDENTITY
-from bothends.stores.kept import Head, KeptTopic, NewPage
+from bothends.stores.kept_events import Head, KeptTopic, NewPage
 from bothends.stores.steps import Steps
 from bothends.verification.keeper import Keeper
 from bothends.verification.later_events import Overtaking
@@ -51,11 +51,11 @@ class Lister:
         if not self._keeper.keeps or not self._pipeline.fetcher.lanes & 1:
             return False
         self._keeper.flush()
-        now_s = self._run(kept.now_s(self._admin))
-        known = {(one.source, one.topic): one for one in self._run(kept.topics(self._admin))}
-        unlisted = self._run(kept.unlisted(self._admin, _PAGES_MAX))
+        now_s = self._run(kept_events.now_s(self._admin))
+        known = {(one.source, one.topic): one for one in self._run(kept_events.topics(self._admin))}
+        unlisted = self._run(kept_events.unlisted(self._admin, _PAGES_MAX))
         if len(unlisted) < _PAGES_MAX and self._add_heartbeats(known, unlisted, now_s):
-            unlisted = self._run(kept.unlisted(self._admin, _PAGES_MAX))
+            unlisted = self._run(kept_events.unlisted(self._admin, _PAGES_MAX))
         by_topic, whole = _in_manifests(unlisted)
         for place, pages in by_topic.items():
             known[place] = self._number(known.get(place), pages, now_s)
@@ -85,14 +85,14 @@ class Lister:
         keep = self._keeper.keeps.get(topic.source)
         ended = keep is None or not keep.on or now_s - busy_at > keep.seconds
         topic = topic._replace(listed=topic.listed + len(pages), listed_at=now_s, busy_at=busy_at, ended=ended)
-        self._pipeline.fenced(kept.list_pages(self._pipeline.steps.held, self._admin, self._pipeline.me, topic, pages))
+        self._pipeline.fenced(kept_events.list_pages(self._pipeline.steps.held, self._admin, self._pipeline.me, topic, pages))
         return topic
 
     def _add(self, topic: KeptTopic) -> None:
         last, epoch = min(topic.listed, topic.added + _MANIFESTS_MAX), self._run(epoch_of(self._store))
-        for row in self._run(kept.manifest_rows(self._admin, topic, topic.added + 1, last, epoch=epoch)).values():
+        for row in self._run(kept_events.manifest_rows(self._admin, topic, topic.added + 1, last, epoch=epoch)).values():
             self._run(self._store.outbox.add([row]))  # several would travel as text, which takes twice as long
-        self._run(kept.note_added(self._admin, topic, last))
+        self._run(kept_events.note_added(self._admin, topic, last))
 
 
 def _in_manifests(unlisted: Sequence[Head]) -> tuple[dict[tuple[str, str], list[list[Head]]], bool]:

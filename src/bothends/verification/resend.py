@@ -18,7 +18,7 @@ from bothends.codecs.resent import Resent
 from bothends.core.lanes import LANES
 from bothends.errors import ConfigError
 from bothends.repairs.audit import Actor, Refused, audit
-from bothends.stores import Store, dated_rows, kept
+from bothends.stores import Store, dated_rows, kept_events
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
@@ -70,7 +70,9 @@ def resend(
     """Adds the copies, and tells ``sent`` each number of events. After an interruption it may be run again, since inboxes drop
     what they have. Raises Refused while another resend runs, and with ``first`` while a relay does."""
     admin, ask, name = store.admin, partial(run, executor=connection), uuid.uuid4().hex[:16]
-    common = Resent(name, 0.0, ask(kept.now_s(admin)), None if sending.to is None else list(sending.to), after=chosen.after)
+    common = Resent(
+        name, 0.0, ask(kept_events.now_s(admin)), None if sending.to is None else list(sending.to), after=chosen.after
+    )
     in_transaction(connection, partial(_take_turn, store, name))
     me = None
     try:
@@ -132,7 +134,7 @@ def _add(store: Store, name: str, me: int | None, rows: Sequence[OutboxRow], *, 
     if me is None:
         yield from (store.messages if by_message else store.outbox).add(rows)
     elif (yield from store.relay.leases.renew(me, lease_s=_TURN_S, state="ok", detail="")):
-        yield from kept.put_first(store.admin, rows)
+        yield from kept_events.put_first(store.admin, rows)
     else:
         raise Refused("the command stood still for too long, and a relay has begun; run it again")
 

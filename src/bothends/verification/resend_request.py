@@ -9,14 +9,14 @@ from typing import Any, NamedTuple
 
 from bothends.admin.console import Console, Database
 from bothends.config.durations import seconds_of
-from bothends.config.resolving import need_source
+from bothends.config.resolver import need_source
 from bothends.core.display import parse
 from bothends.core.gaps import ranges_of
 from bothends.core.times import rfc3339
 from bothends.errors import ConfigError
 from bothends.repairs.audit import NotThere
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import kept
+from bothends.stores import kept_events
 from bothends.stores.steps import run
 from bothends.verification.resend import Sending
 from bothends.verification.resend_selection import Choice, Chosen, choose
@@ -87,7 +87,9 @@ def _choices(console: Console, wanted: Wanted) -> Iterator[tuple[Database, Choic
         if id.encode(errors="replace").decode() != id:
             raise ConfigError(f"the id {id[:100]!a} is no UTF-8; copy it from `bothends missing list`")
     places = list(dict.fromkeys((console.database(one), one.source) for one in services))
-    places = [(database, source) for database, source in places if source in database.ask(kept.keeps(database.store.admin))]
+    places = [
+        (database, source) for database, source in places if source in database.ask(kept_events.keeps(database.store.admin))
+    ]
     if not places:
         raise ConfigError(
             f"{', '.join(one.name for one in services)} has kept no published events; give the Service "
@@ -98,7 +100,7 @@ def _choices(console: Console, wanted: Wanted) -> Iterator[tuple[Database, Choic
             "each topic of each source and database numbers its own manifests; give --topic, and --source or --service"
         )
     for database, source in places:
-        now_s = database.ask(kept.now_s(database.store.admin))
+        now_s = database.ask(kept_events.now_s(database.store.admin))
         by_message = any(need_source(console.app.settings[one.name]) == "message" for one in services if one.source == source)
         yield (
             database,

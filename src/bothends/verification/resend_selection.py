@@ -6,10 +6,10 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from bothends.core.relaying import EVERY_LANE, Stream, merge
+from bothends.core.relay_rules import EVERY_LANE, Stream, merge
 from bothends.relay.records import ID, KEY, SOURCE, TOPIC, TYPE
-from bothends.stores import Store, kept
-from bothends.stores.kept import Head
+from bothends.stores import Store, kept_events
+from bothends.stores.kept_events import Head
 from bothends.stores.resend_plan import Planned, ResendPlan
 from bothends.stores.steps import Run
 
@@ -67,12 +67,14 @@ class Chosen:
 def choose(store: Store, run: Run, choice: Choice, searched: Callable[[int], object] = lambda _: None) -> Chosen:
     """Reads the kept pages from the first chosen one to the newest. ``searched`` is told each number of events read."""
     admin = store.admin
-    oldest = run(kept.oldest(admin, choice.source))
-    keep = run(kept.keeps(admin)).get(choice.source)
-    chosen = Chosen(choice, run(kept.newest(admin)), oldest, keep.whole_since if keep is not None and keep.on else math.inf)
+    oldest = run(kept_events.oldest(admin, choice.source))
+    keep = run(kept_events.keeps(admin)).get(choice.source)
+    chosen = Chosen(
+        choice, run(kept_events.newest(admin)), oldest, keep.whole_since if keep is not None and keep.on else math.inf
+    )
     try:
         number = choice.manifests[0][0] if choice.manifests else None
-        first = run(kept.first_page(admin, choice.source, choice.topic, since=choice.since, manifest=number))
+        first = run(kept_events.first_page(admin, choice.source, choice.topic, since=choice.since, manifest=number))
         if first is not None:
             _add_pages(store, run, chosen, first - 1, chosen.after, searched)
         chosen.not_kept += [f"event {id}" for id in sorted(choice.ids) if not chosen.plan.has(id)]
@@ -87,9 +89,9 @@ def _add_pages(store: Store, run: Run, chosen: Chosen, after: int, newest: int, 
     """Adds the events behind the page ``after`` to the plan. Those behind ``chosen.after`` count only as later ones."""
     choice = chosen.choice
     while after < newest:
-        heads, last = run(kept.heads(store.admin, choice.source, choice.topic, after))
+        heads, last = run(kept_events.heads(store.admin, choice.source, choice.topic, after))
         heads, after = [head for head in heads if head.id <= newest], newest if last == after else last
-        events = run(kept.events_of(store.admin, [head.id for head in heads]))
+        events = run(kept_events.events_of(store.admin, [head.id for head in heads]))
         for head in heads:
             wanted = head.id <= chosen.after and choice.has_page(head)
             names = [(one[KEY], one[ID].decode(errors="replace")) for one in events.get(head.id, ())]
@@ -102,8 +104,12 @@ def _add_pages(store: Store, run: Run, chosen: Chosen, after: int, newest: int, 
 
 def _add_manifests(store: Store, run: Run, chosen: Chosen) -> None:
     choice = chosen.choice
-    topics = [one for one in run(kept.topics(store.admin)) if one.source == choice.source and choice.topic in (None, one.topic)]
-    ranges = {one.topic: run(kept.manifests_of(store.admin, one, since=choice.since, until=choice.until)) for one in topics}
+    topics = [
+        one for one in run(kept_events.topics(store.admin)) if one.source == choice.source and choice.topic in (None, one.topic)
+    ]
+    ranges = {
+        one.topic: run(kept_events.manifests_of(store.admin, one, since=choice.since, until=choice.until)) for one in topics
+    }
     low, high = ranges.get(choice.topic or "") or (0, 0)
     for first, last in choice.manifests:
         gone = [(first, last)] if not low else [(first, min(last, low - 1)), (max(first, high + 1), last)]
@@ -127,8 +133,8 @@ def add_unsettled(store: Store, run: Run, chosen: Chosen) -> None:
             if type_ and source == chosen.choice.source
         )
 
-    _add_pages(store, run, chosen, chosen.after, run(kept.newest(store.admin)), lambda _: None)
-    add(run(kept.held_names(store.admin, _UNSETTLED_MAX)))
+    _add_pages(store, run, chosen, chosen.after, run(kept_events.newest(store.admin)), lambda _: None)
+    add(run(kept_events.held_names(store.admin, _UNSETTLED_MAX)))
     if chosen.choice.by_message:
         add(run(store.relay.log(messages=True).slots.waiting(_UNSETTLED_MAX)))
     cursors = run(store.relay.leases.cursors(EVERY_LANE))

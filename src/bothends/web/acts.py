@@ -15,7 +15,8 @@ from bothends.repairs.redrive import decision
 from bothends.repairs.redrive import redrive as redrive_letter
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.web import inputs, resending, views
+from bothends.web import inputs, views
+from bothends.web import resend as resending
 from bothends.web.backend import Visit
 from bothends.web.bodies import Edited, edited
 

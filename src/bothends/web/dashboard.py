@@ -22,11 +22,11 @@ from bothends.errors import Blame, BothendsError, MissingExtra, hint
 from bothends.repairs.audit import NotThere, Refused, TooSlow
 from bothends.stores.faults import StoreFault, fault_of, sqlstate_of
 from bothends.telemetry import logs
-from bothends.web import inputs, showing
+from bothends.web import formats, inputs
 from bothends.web.access import SESSION_S, Access, User, cookie_name, is_own
 from bothends.web.acts import Done
 from bothends.web.backend import Backend, Visit
-from bothends.web.resending import TooLarge
+from bothends.web.resend import TooLarge
 from bothends.web.routes import ROUTES, Route, document
 
 __all__ = ["Dashboard"]
@@ -129,7 +129,7 @@ class Dashboard:
     def _html(self, request: Request, template: str, code: int, **values: Any) -> Response:
         user, query = request.scope.get("bothends.user"), request.scope["query_string"].decode("latin-1")
         token = request.scope.get("bothends.csrf_token")
-        text = showing.render(
+        text = formats.render(
             template,
             _root(request),
             {
@@ -199,7 +199,7 @@ async def _alive(_: Request) -> Response:
 
 
 async def _static(request: Request) -> Response:
-    if (file := showing.static_files().get(request.path_params["name"])) is None:
+    if (file := formats.static_files().get(request.path_params["name"])) is None:
         raise HTTPException(404, "there is no such file; load the page again")
     return Response(file.content, media_type=file.type, headers={"cache-control": "max-age=86400"})
 
@@ -233,7 +233,7 @@ def _explained(error: Exception) -> tuple[int, str]:
 def _data(request: Request, route: Route, data: dict[str, Any]) -> Response:
     if route.format == "csv":
         return Response(
-            showing.as_csv(data["dead_letters"]),
+            formats.as_csv(data["dead_letters"]),
             media_type="text/csv",
             headers={"content-disposition": 'attachment; filename="dead-letters.csv"'},
         )

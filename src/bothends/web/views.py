@@ -16,13 +16,13 @@ from bothends.admin.console import Database
 from bothends.admin.consumers import workers
 from bothends.admin.redrive_preview import expired_requests, preview
 from bothends.admin.running import longest_first, runs, traced
-from bothends.config.resolving import shown, unknown_variables
+from bothends.config.resolver import shown, unknown_variables
 from bothends.core.display import parse
 from bothends.errors import ConfigError, hint
 from bothends.repairs import dead_letters, redrive_jobs
 from bothends.repairs.audit import NotThere, TooSlow, audit_rows
 from bothends.repairs.redrive import sorting
-from bothends.web import inputs, resending
+from bothends.web import inputs, resend
 from bothends.web.backend import Visit, missing_of
 from bothends.web.bodies import body_of, editable
 
@@ -317,7 +317,7 @@ def _missing_at(visit: Visit, row: Data, limit: int) -> Data:
         database, name = visit.consumer(row["consumer"])
         events = database.ask(admin_missing.events(database.store.admin, name, limit))
     verified = [
-        one | {"fix": one["repair"] and resending.repair(visit.console.app, one["source"], one["repair"])}
+        one | {"fix": one["repair"] and resend.repair(visit.console.app, one["source"], one["repair"])}
         for one in row["verified"]
     ]
     return {name: row[name] for name in ("consumer", "owner", "runbook", "has_effects", "not_verified")} | {
@@ -343,7 +343,7 @@ def resend_plan(visit: Visit, asked: inputs.Resend) -> Data:
 
     Name `consumers`, or set `all_consumers`. If it is too large for a request, `refused` says why: run `command` instead.
     """
-    return resending.plan(visit, asked)
+    return resend.plan(visit, asked)
 
 
 def resend_form(visit: Visit, asked: inputs.ResendForm) -> Data:
@@ -351,7 +351,7 @@ def resend_form(visit: Visit, asked: inputs.ResendForm) -> Data:
     found: Data = {"services": [one.name for one in visit.console.app.services], "keeping": _keeping(visit)}
     try:
         chosen = asked.dry_run or asked.consumers or asked.all_consumers
-        return found | {"plan": resending.plan(visit, asked) if chosen else None, "problem": None}
+        return found | {"plan": resend.plan(visit, asked) if chosen else None, "problem": None}
     except (ConfigError, NotThere) as error:
         return found | {"plan": None, "problem": hint(str(error))}
 

@@ -11,7 +11,7 @@ import math
 import time
 from collections.abc import Sequence
 
-from bothends.handling.transactions.suspects import names_of
+from bothends.handling.transactions.crash_suspects import names_of
 from bothends.stores.inbox_types import OpenRun
 from bothends.stores.steps import Steps
 from bothends.worker.shared_state import SharedState

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from itertools import chain, count, islice
 
 from bothends.brokers.contract import Partition
-from bothends.handling.transactions.suspects import Name
+from bothends.handling.transactions.crash_suspects import Name
 from bothends.stores.inbox_types import Lease
 from bothends.worker.work import DispatchKey, Item, Work
 

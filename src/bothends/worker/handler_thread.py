@@ -10,10 +10,10 @@ from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.commands import Abandoned, Commands
 from bothends.stores.steps import drive
 from bothends.telemetry import logs
-from bothends.worker.borrower import borrows
+from bothends.worker.connection_borrower import borrows
 from bothends.worker.in_flight import Phase
-from bothends.worker.place import Place, Wait
 from bothends.worker.shared_state import SharedState
+from bothends.worker.slot import Place, Wait
 from bothends.worker.work import TimedOut, Work
 
 __all__ = ["IDLE_S", "CrewThread", "HandlerThread"]

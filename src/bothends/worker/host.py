@@ -1,4 +1,4 @@
-"""Runs the pulse (``pulse.py``) and the chores (``chores.py``) for the workers of one process that use the same store."""
+"""Runs the pulse (``heartbeat.py``) and the chores (``maintenance_thread.py``) for the workers of one process that use the same store."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import threading
 import time
 
 from bothends.stores import Store
-from bothends.worker.chores import Chores
 from bothends.worker.host_state import HostState
 from bothends.worker.maintenance import Maintenance
+from bothends.worker.maintenance_thread import Chores
 
 __all__ = ["Host"]
 

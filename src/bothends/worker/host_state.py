@@ -10,9 +10,9 @@ from typing import Protocol
 from bothends.stores import Store
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
+from bothends.worker.connection_lender import Lender
 from bothends.worker.database_clock import DatabaseClock
 from bothends.worker.host_connections import HostConnections, Rank
-from bothends.worker.lender import Lender
 
 __all__ = ["HostState", "Pool"]
 

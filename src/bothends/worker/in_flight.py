@@ -1,5 +1,5 @@
 """Decides which thread has which message, and whether it may commit it. This is a pure state machine: it has no lock, reads
-no clock and never waits. ``monitor.py`` puts the lock around it.
+no clock and never waits. ``in_flight_lock.py`` puts the lock around it.
 
     poll thread      assign ─▶ take_in ─┐                                     time_out ─▶ a new thread       ┌─▶ acknowledge
                                         ▼                                        ▲                           │
@@ -25,18 +25,18 @@ from operator import attrgetter
 from typing import Literal
 
 from bothends.brokers.contract import Partition
+from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import Delivery
-from bothends.handling.transactions.suspects import Name
 from bothends.message import Record, RecordPosition
 from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import EffectKey, OrderingKey
-from bothends.worker.bands import BandedDispatcher
-from bothends.worker.counts import OutcomeCounts
-from bothends.worker.demand import Demand
+from bothends.worker.adaptive_concurrency import SOON_S, Width
 from bothends.worker.dispatcher import Dispatcher
-from bothends.worker.fetched import FetchedRecords, size_of
-from bothends.worker.width import SOON_S, Width
+from bothends.worker.fetch_limits import FetchedRecords, size_of
+from bothends.worker.outcome_counts import OutcomeCounts
+from bothends.worker.priority_bands import BandedDispatcher
+from bothends.worker.queue_prefetch import Demand
 from bothends.worker.work import DispatchKey, Duties, Item, Stall, TimedOut, Work
 
 __all__ = ["InFlight", "Phase"]

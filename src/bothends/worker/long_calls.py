@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bothends.core.running import LONG_S
-from bothends.handling.transactions.calls import OpenCall, call_of
+from bothends.core.start_markers import LONG_S
+from bothends.handling.transactions.marker_calls import OpenCall, call_of
 from bothends.stores import Store
 from bothends.stores.common.running import Note
 from bothends.stores.common.sessions import Session

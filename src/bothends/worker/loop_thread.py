@@ -20,8 +20,8 @@ from bothends.handling.transactions.commands import Commands, Released
 from bothends.worker import handler_thread
 from bothends.worker.handler_thread import CrewThread
 from bothends.worker.in_flight import InFlight, Phase
-from bothends.worker.place import Place, Wait, Waits
 from bothends.worker.shared_state import SharedState
+from bothends.worker.slot import Place, Wait, Waits
 from bothends.worker.work import Work
 
 __all__ = ["LoopThread"]

@@ -1,4 +1,4 @@
-"""Lists the regular duties of one consumer in the database. The chores thread (``chores.py``) does them.
+"""Lists the regular duties of one consumer in the database. The chores thread (``maintenance_thread.py``) does them.
 
 They read the start markers of dead workers after each assignment, lease keys whose retry is due, and report counts. While the
 consumer is idle, none of them may send a statement: what must be asked regularly is asked for all consumers, by ``Chores``.
@@ -19,7 +19,7 @@ from bothends.core.capacity import Room
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.states import Outcome
 from bothends.errors import ConfigError
-from bothends.handling.transactions.planning import plan
+from bothends.handling.transactions.job_runs import plan
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import schema
 from bothends.stores.answered import note_no_inbox
@@ -30,12 +30,12 @@ from bothends.stores.consumers import one_of_each_name
 from bothends.stores.faults import StoreFault, fault_of, is_refusal
 from bothends.stores.steps import Result, Sql, Steps, drive, run
 from bothends.telemetry import logs, outages
+from bothends.worker.application_identity import application_of
 from bothends.worker.claims import Claims
 from bothends.worker.connection_waits import ConnectionWaits
-from bothends.worker.identity import application_of
-from bothends.worker.patience import Patience
+from bothends.worker.gap_patience import Patience
 from bothends.worker.shared_state import SharedState
-from bothends.worker.troubles import TroubleReport
+from bothends.worker.stall_detector import TroubleReport
 
 __all__ = ["Maintenance", "pause_until_look_s", "process_name"]
 

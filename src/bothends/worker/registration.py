@@ -28,15 +28,15 @@ from bothends.stores.common.hosts import Connect
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.consumers import recorded
 from bothends.stores.inbox_types import RegisteredConsumer
+from bothends.stores.received_manifests import has_open
 from bothends.stores.steps import Steps, run
-from bothends.stores.verifying import has_open
 from bothends.telemetry import logs
-from bothends.worker.beginnings import Beginnings, former_types
+from bothends.worker.handler_periods import Beginnings, former_types
 from bothends.worker.hooks import Inherited, MakeUpgrade
 from bothends.worker.maintenance import process_name
 from bothends.worker.moved_handlers import check_moves, handler_names
-from bothends.worker.renaming import row_of
-from bothends.worker.troubles import note_start
+from bothends.worker.renamed_consumers import row_of
+from bothends.worker.stall_detector import note_start
 
 __all__ = ["Registration", "check", "claim", "register"]
 

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.worker.database_clock import DatabaseClock
-from bothends.worker.deadlocks import Deadlocks
+from bothends.worker.deadlock_rate import Deadlocks
 from bothends.worker.host_state import HostState
-from bothends.worker.isolation import Isolation
-from bothends.worker.monitor import Monitor
+from bothends.worker.in_flight_lock import Monitor
+from bothends.worker.suspect_isolation import Isolation
 
 __all__ = ["SharedState"]
 

@@ -11,9 +11,9 @@ from msgspec import Struct
 
 from bothends.brokers.contract import Partition
 from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.key_retry import KeyRetry
-from bothends.handling.transactions.suspects import Name
 from bothends.message import Record
 from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import Lease

@@ -25,15 +25,15 @@ from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.core.capacity import Room
-from bothends.core.lending import THREADS
-from bothends.core.stopping import rollback_s
+from bothends.core.connection_loans import THREADS
+from bothends.core.stop_times import rollback_s
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError, StoreUnavailable
 from bothends.events import queue_of
 from bothends.handling.running.middleware import check_middleware
+from bothends.handling.transactions.batch_sizer import Pace
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import read_envelope
-from bothends.handling.transactions.pace import Pace
-from bothends.handling.transactions.schemas import without_schema
+from bothends.handling.transactions.writer_schemas import without_schema
 from bothends.message import Record
 from bothends.registry import Registry
 from bothends.service import Consumer
@@ -45,16 +45,16 @@ from bothends.stores.troubles import note_stop
 from bothends.system.processes import this_process
 from bothends.telemetry import logs, outages
 from bothends.versions import chain
-from bothends.worker.crew import Crew
-from bothends.worker.demand import SOON_S
 from bothends.worker.hooks import MakeUpgrade
 from bothends.worker.host import Host
 from bothends.worker.in_flight import InFlight, Phase
-from bothends.worker.isolation import PROCESS, Isolation
+from bothends.worker.in_flight_lock import Monitor
 from bothends.worker.maintenance import Maintenance
-from bothends.worker.monitor import Monitor
+from bothends.worker.queue_prefetch import SOON_S
 from bothends.worker.registration import Registration, check, claim, register
 from bothends.worker.shared_state import SharedState
+from bothends.worker.suspect_isolation import PROCESS, Isolation
+from bothends.worker.thread_pool import Crew
 from bothends.worker.work import DispatchKey
 
 __all__ = ["Worker"]
@@ -85,7 +85,7 @@ class Worker:
     """Consumes the messages of one consumer.
 
     ``loop`` runs coroutine handlers. ``member`` is this worker's name for brokers with static membership. ``observe``
-    gets the records of ``worker/events.py``. With ``by_message`` emitted events go into PostgreSQL's write-ahead log
+    gets the records of ``worker/observations.py``. With ``by_message`` emitted events go into PostgreSQL's write-ahead log
     alone. With ``adopt`` the worker takes over a consumer group that is recorded for another database. ``room`` limits
     the parked messages. ``services`` names those of the application, so that a renamed one is noticed.
     ``host`` is shared with the process's other workers on this store; without it the worker has one of its own.
@@ -170,7 +170,7 @@ class Worker:
 
     def run(self, stop: threading.Event, ready: threading.Event, *, stop_timeout_s: float = 20.0) -> None:
         """Consumes until ``stop`` is set. Runs that have begun then have ``stop_timeout_s`` seconds to finish. Those that do
-        not are rolled back after that (``core/stopping.py``).
+        not are rolled back after that (``core/stop_times.py``).
 
         Raises ConfigError for a configuration that can never work, PositionLost if the topic no longer has the stored
         position. Stores any error for ``health`` before it raises it.

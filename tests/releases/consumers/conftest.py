@@ -9,7 +9,7 @@ import pytest
 from bothends.admin.status import consumer_status
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
-from bothends.core.hashing import content_hash
+from bothends.core.content_hash import content_hash
 from bothends.message import RecordPosition
 from bothends.stores.carried_over import note_row
 from bothends.stores.inbox_types import Entry

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from bothends.brokers import open_broker
-from bothends.core.hashing import content_hash
+from bothends.core.content_hash import content_hash
 from bothends.message import RecordPosition
 from bothends.stores.carried_over import note_row
 from bothends.stores.steps import run

@@ -23,7 +23,7 @@ from bothends.web.access import Access, User
 from bothends.web.backend import Backend
 from bothends.web.dashboard import Dashboard
 from bothends.web.routes import ROUTES
-from bothends.worker.pulse import Pulse
+from bothends.worker.heartbeat import Pulse
 from tests.verifying.ends import QUICK
 from tests.waiting import HANG_S, until
 

@@ -15,7 +15,7 @@ from bothends.brokers.log.refusing import ends_member
 from bothends.brokers.log.seat import Seat
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.config.urls import mask
-from bothends.core.ordering import OffsetTracker
+from bothends.core.positions import OffsetTracker
 from bothends.errors import Blame, PositionLost, PublishError, StoreUnavailable
 from bothends.message import Record, RecordPosition
 from bothends.telemetry import logs, outages

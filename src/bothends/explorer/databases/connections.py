@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from bothends.explorer.world.boundaries import Crash, Fault, Kind
 from bothends.explorer.world.clock import Clock
-from bothends.explorer.world.recording import Recording
+from bothends.explorer.world.recorder import Recording
 from bothends.explorer.world.statements import kind_of, writes
 from bothends.stores.steps import Result, Sql
 from bothends.testing.guard import OutsideGuard

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import Undecodable
-from bothends.explorer.databases.varying import Column, change, is_steady
+from bothends.explorer.databases.unstable_values import Column, change, is_steady
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from bothends.explorer.world.boundaries import Boundary, Kind
 from bothends.explorer.world.meetings import AFTERWARDS
-from bothends.explorer.world.recording import Recording
+from bothends.explorer.world.recorder import Recording
 from bothends.explorer.world.statements import said, writes
 from bothends.testing.stand_ins import Role
 

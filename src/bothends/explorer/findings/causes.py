@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from bothends.explorer.databases.saved_states import DEAD, KEY, MASKED, NO_KEY, Difference, Masks
 from bothends.explorer.findings.calls import effect_of, is_effect, same_keys, too_early
-from bothends.explorer.findings.judging import Verdict, processed
+from bothends.explorer.findings.verdict import Verdict, processed
 from bothends.explorer.simulations import Ending
 from bothends.explorer.world.boundaries import RELAY, Boundary, Fault, Kind, Plan
 from bothends.explorer.world.meetings import Meeting

@@ -13,7 +13,7 @@ from bothends.explorer.findings.stories import describe, line_at, story_of
 from bothends.explorer.loops.code import OwnCode
 from bothends.explorer.world.boundaries import Fault, Kind
 from bothends.explorer.world.meetings import kind_of_message
-from bothends.explorer.world.recording import Recording
+from bothends.explorer.world.recorder import Recording
 from bothends.explorer.world.statements import said
 from bothends.explorer.world.workers import defined_at
 from bothends.testing.guard import Where

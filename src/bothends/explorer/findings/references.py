@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 from bothends.explorer.databases.saved_states import Difference, Masks, said_by
-from bothends.explorer.findings.judging import Verdict, judge, processed
+from bothends.explorer.findings.verdict import Verdict, judge, processed
 from bothends.explorer.simulations import Ending
 from bothends.explorer.world.boundaries import Fault, Plan
 from bothends.explorer.world.meetings import Handling, InOrder, kind_of_message

@@ -10,8 +10,8 @@ from pathlib import Path
 from bothends.explorer.databases.saved_states import MASKED, Difference, Row
 from bothends.explorer.world.boundaries import RELAY, Boundary, Fault, Kind, Plan
 from bothends.explorer.world.meetings import Meeting
-from bothends.explorer.world.recording import Occurrence, Recording
-from bothends.explorer.world.showing import shown
+from bothends.explorer.world.recorder import Occurrence, Recording
+from bothends.explorer.world.report_values import shown
 from bothends.explorer.world.statements import said
 from bothends.testing.guard import Where
 

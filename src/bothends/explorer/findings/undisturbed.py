@@ -13,7 +13,7 @@ from bothends.explorer.findings.stories import Line, line_at, story_of
 from bothends.explorer.loops.code import OwnCode
 from bothends.explorer.simulations import Ending
 from bothends.explorer.world.boundaries import Boundary
-from bothends.explorer.world.recording import Recording
+from bothends.explorer.world.recorder import Recording
 from bothends.testing.guard import Action, OutsideGuard
 from bothends.testing.stand_ins import Role
 

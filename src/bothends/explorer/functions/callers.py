@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from bothends.errors import ConfigError, Permanent
-from bothends.explorer.functions.calling import Caller
+from bothends.explorer.functions.plain_caller import Caller
 from bothends.explorer.functions.samples import Arguments, Request, sample_of
 from bothends.explorer.functions.subscribers import Subscriber
 from bothends.explorer.functions.web import DjangoView, Route, app_of, has_django

@@ -24,7 +24,7 @@ from bothends.explorer.functions.drivers import with_psycopg
 from bothends.explorer.functions.moved import Moved
 from bothends.explorer.functions.sources import Sources, has_class
 from bothends.explorer.functions.web import has_django
-from bothends.testing.replacing import Put, replacing
+from bothends.testing.patches import Put, replacing
 
 __all__ = ["Holders"]
 

@@ -24,15 +24,15 @@ from bothends.config.urls import mask
 from bothends.explorer.databases import ExploredDatabase
 from bothends.explorer.databases.connections import Scene
 from bothends.explorer.databases.snapshots import Snapshot
-from bothends.explorer.functions.calling import Caller
 from bothends.explorer.functions.holders import Holders
+from bothends.explorer.functions.plain_caller import Caller
 from bothends.explorer.functions.samples import Arguments
-from bothends.explorer.functions.sealing import Sealed
+from bothends.explorer.functions.sealed_connections import Sealed
 from bothends.explorer.functions.servers import Servers
 from bothends.explorer.functions.sources import Sources
 from bothends.explorer.functions.web import has_django
-from bothends.explorer.world.recording import Recording
-from bothends.explorer.world.showing import shown
+from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.report_values import shown
 from bothends.service import Service
 from bothends.testing.guard import Action, Where, is_users
 from bothends.testing.stand_ins import Effect

@@ -12,7 +12,7 @@ from typing import Any
 
 from bothends.errors import ConfigError
 from bothends.testing.http import Answer, Answering
-from bothends.testing.replacing import replacing
+from bothends.testing.patches import replacing
 
 __all__ = ["Servers", "given_answers"]
 

@@ -16,7 +16,7 @@ from bothends.explorer.databases.snapshots import Snapshot
 from bothends.explorer.databases.sqlite.snapshots import read as read_sqlite
 from bothends.testing.clients import PSYCOPG_OPTIONS, places, replace_connect
 from bothends.testing.guard import sqlite_file
-from bothends.testing.replacing import replacing
+from bothends.testing.patches import replacing
 
 __all__ = ["Sources", "has_class"]
 

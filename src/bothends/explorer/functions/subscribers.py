@@ -15,7 +15,7 @@ from typing import Any
 
 from bothends.codecs.json import encode
 from bothends.errors import ConfigError
-from bothends.explorer.functions.calling import Caller
+from bothends.explorer.functions.plain_caller import Caller
 from bothends.explorer.functions.samples import Arguments
 
 __all__ = ["Subscriber"]

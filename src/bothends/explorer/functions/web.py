@@ -10,10 +10,10 @@ from importlib import import_module
 from typing import Any
 from urllib.parse import unquote
 
-from bothends.explorer.functions.calling import Caller
+from bothends.explorer.functions.plain_caller import Caller
 from bothends.explorer.functions.samples import Request
 from bothends.explorer.loops.code import Rejected
-from bothends.testing.replacing import Put, replacing
+from bothends.testing.patches import Put, replacing
 
 __all__ = ["DjangoView", "Route", "app_of", "has_django"]
 

@@ -20,7 +20,7 @@ from bothends.explorer.databases.connections import Scene
 from bothends.explorer.databases.saved_states import SavedState, texts
 from bothends.explorer.world.boundaries import Crash, Fault, Kind
 from bothends.explorer.world.meetings import COPY
-from bothends.explorer.world.recording import Runaway
+from bothends.explorer.world.recorder import Runaway
 from bothends.explorer.world.workers import DELIVERING_S, defined_at
 from bothends.testing.guard import Where
 

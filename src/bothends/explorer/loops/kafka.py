@@ -22,7 +22,7 @@ from bothends.explorer.world.boundaries import Fault, Kind
 from bothends.explorer.world.clock import EPOCH_S
 from bothends.testing.clients import opened_client
 from bothends.testing.guard import Action, OutsideGuard
-from bothends.testing.replacing import replacing
+from bothends.testing.patches import replacing
 
 __all__ = ["standing_in"]
 

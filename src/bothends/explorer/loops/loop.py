@@ -14,7 +14,7 @@ from bothends.explorer.loops.code import OwnCode, OwnRun
 from bothends.explorer.world.boundaries import Crash, Fault, Kind
 from bothends.explorer.world.brokers import ExploredBroker, name_of
 from bothends.testing.guard import is_users
-from bothends.testing.replacing import replacing
+from bothends.testing.patches import replacing
 
 __all__ = ["Entry", "Loop"]
 

@@ -10,13 +10,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from bothends.config.resolving import resolve
+from bothends.config.resolver import resolve
 from bothends.errors import ConfigError
 from bothends.explorer.databases.connections import Scene
 from bothends.service import Service
 from bothends.stores.sqlite.connection import location
 from bothends.testing.guard import sqlite_file
-from bothends.testing.replacing import replacing
+from bothends.testing.patches import replacing
 
 __all__ = ["OwnSqlite", "files_of"]
 

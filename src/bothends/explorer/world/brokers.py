@@ -11,7 +11,7 @@ from bothends.brokers.memory import MemoryLog
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import Blame, PublishError, Undecodable
 from bothends.explorer.world.boundaries import Fault, Kind
-from bothends.explorer.world.recording import Recording
+from bothends.explorer.world.recorder import Recording
 from bothends.message import Record, RecordPosition
 
 __all__ = ["ExploredBroker", "ExploredLog", "name_of"]

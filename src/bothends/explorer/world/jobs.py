@@ -10,7 +10,7 @@ from datetime import timedelta
 from bothends.core.schedule import Schedule
 from bothends.explorer.world.boundaries import Fault, Kind
 from bothends.explorer.world.clock import Clock
-from bothends.explorer.world.recording import Recording
+from bothends.explorer.world.recorder import Recording
 from bothends.service import Consumer, Service
 
 __all__ = ["Timetable", "job_of"]

@@ -15,8 +15,8 @@ from contextlib import contextmanager
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from bothends.explorer.world.recording import Recording, Runaway
-from bothends.testing.replacing import Put, replacing
+from bothends.explorer.world.recorder import Recording, Runaway
+from bothends.testing.patches import Put, replacing
 from bothends.testing.stand_ins import WATCHING, CallFailed, Effect, OutsideCall, Role
 
 __all__ = ["standing_in"]

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
 from bothends.explorer.world.boundaries import Boundary, Fault, Kind
-from bothends.explorer.world.recording import Recording
+from bothends.explorer.world.recorder import Recording
 from bothends.explorer.world.statements import writes
 
 __all__ = ["AFTERWARDS", "COPY", "GETS", "Handling", "InOrder", "Meeting", "early_tasks", "kind_of_message", "meetings"]

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Any
 
 from bothends.explorer.world.boundaries import Fault, Kind
-from bothends.explorer.world.recording import Recording
-from bothends.explorer.world.showing import shown
+from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.report_values import shown
 from bothends.testing.stand_ins import CallFailed, CallTimedOut, Effect, OutsideCall
 
 __all__ = ["OutsideWorld"]

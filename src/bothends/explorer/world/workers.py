@@ -25,7 +25,7 @@ from bothends.explorer.world.boundaries import Crash, Fault, Kind
 from bothends.explorer.world.brokers import ExploredBroker, name_of
 from bothends.explorer.world.clock import Clock
 from bothends.explorer.world.frameworks import framework_of
-from bothends.explorer.world.recording import GivenUp, Recording, Runaway
+from bothends.explorer.world.recorder import GivenUp, Recording, Runaway
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch

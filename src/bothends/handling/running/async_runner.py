@@ -13,11 +13,11 @@ from typing import Any, cast
 from bothends.contexts import AsyncBatchContext
 from bothends.core.consuming import HandlerTimeout
 from bothends.errors import Permanent, RetryAfter, Transient
-from bothends.handling.running.forks import end_if_forked
+from bothends.handling.running.context_variables import context_for
+from bothends.handling.running.forked_children import end_if_forked
+from bothends.handling.running.missing_awaits import WatchedContext
 from bothends.handling.running.orm import Orm
-from bothends.handling.running.run_context import context_for
 from bothends.handling.running.runner_core import RunnerCore
-from bothends.handling.running.unawaited import WatchedContext
 from bothends.handling.transactions.commands import Command, Commands, HandlerCall, Released
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import AsyncConnection, TransactionIs

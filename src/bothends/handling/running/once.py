@@ -2,7 +2,7 @@
 
 "In progress" is committed before the call, and "completed" with the result after it. A later run of the message gets the
 stored result and makes no call. If the process dies in between, the outcome is *unknown*, and ``if_unknown`` says what to
-do. ``core/effecting.py`` makes that decision.
+do. ``core/effect_states.py`` makes that decision.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any, Literal
 
 from bothends.codecs.json import Codec, codec_for
 from bothends.core.consuming import OutcomeUnknown, describe_error
-from bothends.core.effecting import EffectMove, EffectState, next_move, pause_s
+from bothends.core.effect_states import EffectMove, EffectState, next_move, pause_s
 from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, NotSent, Permanent, StoreUnavailable, Undecodable
 from bothends.events import NotDone
 from bothends.handling.transactions.commands import Pause

@@ -8,9 +8,9 @@ from operator import call as make
 from typing import Any
 
 from bothends.contexts import BatchContext, Context
-from bothends.handling.running.forks import end_if_forked
+from bothends.handling.running.context_variables import context_for
+from bothends.handling.running.forked_children import end_if_forked
 from bothends.handling.running.orm import Orm
-from bothends.handling.running.run_context import context_for
 from bothends.handling.running.runner_core import RunnerCore
 from bothends.handling.transactions.commands import Abandoned, Command, Commands, HandlerCall, Released
 from bothends.handling.transactions.delivery import Delivery

@@ -14,14 +14,14 @@ from typing import Any, ClassVar, TypeVar
 
 from bothends.contexts import RUNNING
 from bothends.handling.running import django_writes
-from bothends.handling.running.links import Borrower, Link, LinkOwner
+from bothends.handling.running.handler_scope import BatchHandlerScope, EffectsScope, HandlerScope
 from bothends.handling.running.middleware import surrounded
+from bothends.handling.running.missing_awaits import forgotten, watch_dropped
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.permit import Permit
-from bothends.handling.running.scope import BatchHandlerScope, EffectsScope, HandlerScope
+from bothends.handling.running.runner_connections import Borrower, Link, LinkOwner
+from bothends.handling.running.spans import traced_call
 from bothends.handling.running.sqlalchemy_orm import listen
-from bothends.handling.running.tracing import traced_call
-from bothends.handling.running.unawaited import forgotten, watch_dropped
 from bothends.handling.transactions.commands import (
     Begin,
     Command,

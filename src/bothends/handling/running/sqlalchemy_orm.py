@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from bothends.contexts import RUNNING
 from bothends.errors import ConfigError, MissingExtra
+from bothends.handling.running.missing_awaits import watch
 from bothends.handling.running.orm import Orm
-from bothends.handling.running.unawaited import watch
 from bothends.stores.dialect import Dialect
 from bothends.stores.guard import guard_of, too_late
 

@@ -19,15 +19,15 @@ from bothends.errors import StoreUnavailable, Undecodable
 from bothends.events import queue_of
 from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.dead_topics import redriven
+from bothends.handling.transactions.crash_suspects import Name
+from bothends.handling.transactions.dead_letter_topic import redriven
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
-from bothends.handling.transactions.resent import mark_former_types, mark_recovered, objection, pass_over, record_probes
-from bothends.handling.transactions.schemas import fetch_schemas
+from bothends.handling.transactions.old_copies import mark_former_types, mark_recovered, objection, pass_over, record_probes
+from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.sequences import out_of_turn
-from bothends.handling.transactions.suspects import Name
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.handling.transactions.verdict import Contended
-from bothends.handling.transactions.writes import PendingWrites
+from bothends.handling.transactions.writer_schemas import fetch_schemas
 from bothends.stores.answered import answered
 from bothends.stores.inbox_types import Entry, Known
 from bothends.stores.rows import BlockedKey, OrderingKey

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from bothends.core.retry import Retry
-from bothends.handling.transactions.pace import Pace
-from bothends.handling.transactions.suspects import CrashSuspects
+from bothends.handling.transactions.batch_sizer import Pace
+from bothends.handling.transactions.crash_suspects import CrashSuspects
 from bothends.handling.transactions.verdict import Silence
 from bothends.registry import Registry
 from bothends.stores import Store

@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from bothends.codecs.casting import DROPPED, event_of, readings
+from bothends.codecs.casts import DROPPED, event_of, readings
 from bothends.codecs.cloudevents import from_record
 from bothends.codecs.debezium import unpacked
 from bothends.codecs.outbox_rows import sequence_of
 from bothends.codecs.resent import Resent, find, hidden
 from bothends.core.consuming import Failure, OutcomeUnknown, describe_error, fingerprint_of_reason
+from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import quote_error, text_of
-from bothends.core.hashing import content_hash
-from bothends.core.naming import cause_of_task, task_of
+from bothends.core.message_names import cause_of_task, task_of
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.core.states import Outcome
 from bothends.errors import Undecodable

@@ -17,12 +17,12 @@ from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure, read_stored
-from bothends.handling.transactions.namesakes import namesakes
-from bothends.handling.transactions.schemas import fetch_schemas
+from bothends.handling.transactions.pending_writes import PendingWrites
+from bothends.handling.transactions.reused_ids import namesakes
 from bothends.handling.transactions.sequences import out_of_turn
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.handling.transactions.verdict import Contended
-from bothends.handling.transactions.writes import PendingWrites
+from bothends.handling.transactions.writer_schemas import fetch_schemas
 from bothends.stores.inbox_types import Entry, Lease
 from bothends.stores.rows import StoredMessage
 

@@ -13,12 +13,11 @@ from typing import Any, ClassVar, TypeVar
 import msgspec
 
 from bothends.core.backoff import Backoff
+from bothends.core.batch_calls import grouped
 from bothends.core.consuming import SwallowedError, describe_error, judge, judge_crash
-from bothends.core.grouping import grouped
-from bothends.core.naming import task_of
+from bothends.core.message_names import task_of
 from bothends.core.states import Outcome
 from bothends.errors import StoreUnavailable, Undecodable
-from bothends.handling.transactions.calls import OpenCall, call_of
 from bothends.handling.transactions.commands import (
     Commands,
     Control,
@@ -35,11 +34,13 @@ from bothends.handling.transactions.commands import (
     commit_with,
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.crash_suspects import CrashSuspect, names_of
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.handling.transactions.discards import DEADLOCK, Discards
+from bothends.handling.transactions.discarded_runs import DEADLOCK, Discards
+from bothends.handling.transactions.marker_calls import OpenCall, call_of
+from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.replies import expire, expire_unless_begun
 from bothends.handling.transactions.sequences import out_of_turn
-from bothends.handling.transactions.suspects import CrashSuspect, names_of
 from bothends.handling.transactions.verdict import (
     Contended,
     HandlerFailed,
@@ -54,7 +55,6 @@ from bothends.handling.transactions.verdict import (
     verdict_at_commit,
     verdict_at_end,
 )
-from bothends.handling.transactions.writes import PendingWrites
 from bothends.stores.connection import CommitRefused, PipelineGivenUp
 from bothends.stores.faults import StoreFault, fault_of, sqlstate_of, within
 from bothends.stores.inbox_types import LAPSES_MAX, StartMarkerGone

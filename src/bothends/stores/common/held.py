@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple
 
-from bothends.core.relaying import BLOCKED, BODY_MAX, TOO_LARGE, HeldWork, Row, mask_of, signed
+from bothends.core.relay_rules import BLOCKED, BODY_MAX, TOO_LARGE, HeldWork, Row, mask_of, signed
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Sql, Steps
 

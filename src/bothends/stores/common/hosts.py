@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import ClassVar, NamedTuple, Protocol
 
 from bothends.codecs.manifests import Manifest
-from bothends.stores import verifying
+from bothends.stores import received_manifests
 from bothends.stores.common.effects import EffectSteps
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.sequences import JOB
@@ -120,7 +120,7 @@ class HostSteps:
     def checked(self, topics: Mapping[int, Sequence[str]], *, listens: bool) -> Steps[None]:
         """Does what ``verifying.checked`` does, for the topics of these consumers."""
         for consumer, some in topics.items():
-            yield from verifying.checked(self._texts, consumer, some, listens=listens)
+            yield from received_manifests.checked(self._texts, consumer, some, listens=listens)
 
     def with_open_manifests(self, consumers: Sequence[int]) -> Steps[set[int]]:
         """Returns those consumers for which ``verifying.has_open`` is true."""

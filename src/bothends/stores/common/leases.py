@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple
 
-from bothends.core.relaying import Cursor
+from bothends.core.relay_rules import Cursor
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Sql, Steps
 

@@ -8,15 +8,15 @@ from collections.abc import Mapping, Sequence
 
 from bothends.codecs.manifests import Manifest
 from bothends.core.times import unix_of
-from bothends.stores import verifying
+from bothends.stores import received_manifests
 from bothends.stores.common.hosts import HostSteps, Report
 from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S, seen_row
 from bothends.stores.inbox_types import Lease
 from bothends.stores.meta_names import BEGINS, beginning
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
+from bothends.stores.received_manifests import Source
 from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Steps
-from bothends.stores.verifying import Source
 
 __all__ = ["PostgresqlHosts"]
 
@@ -114,11 +114,11 @@ class PostgresqlHosts(HostSteps):
             consumers=texts(str(consumer) for consumer, _ in rows),
             topics=texts(topic for _, topic in rows),
             listens=listens,
-            away_s=verifying.AWAY_S,
+            away_s=received_manifests.AWAY_S,
         )
 
     def receive_heartbeats(self, received: Mapping[int, Sequence[Manifest]]) -> Steps[set[int]]:
-        names = {verifying.lock_of(consumer): consumer for consumer in received}
+        names = {received_manifests.lock_of(consumer): consumer for consumer in received}
         locked = yield self._texts.sql(_LOCK, names=texts(names), schema=self._texts.quoted)
         found = yield self._texts.sql(
             f"select consumer, {', '.join(Source._fields)}, {{unix}} from {{s}}.sources where consumer {{any:consumers}} "
@@ -129,8 +129,10 @@ class PostgresqlHosts(HostSteps):
             return set()
         known, now_s = defaultdict(list), found.rows[0][-1]
         for consumer, *row, _ in found.rows:
-            known[consumer].append(verifying.source_of(Source(*row), now_s))
-        later = {consumer: verifying.after_heartbeats(some, received[consumer], now_s) for consumer, some in known.items()}
+            known[consumer].append(received_manifests.source_of(Source(*row), now_s))
+        later = {
+            consumer: received_manifests.after_heartbeats(some, received[consumer], now_s) for consumer, some in known.items()
+        }
         if rows := [one._asdict() | {"gaps": json.dumps(one.gaps)} for some in later.values() for one in some or ()]:
             yield self._texts.change(_ADVANCED, later=json.dumps(rows))
         return {consumer for consumer, some in later.items() if some is not None}

@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Any
 
 from bothends.stores.common.inbox import InboxSteps
-from bothends.stores.common.parking import LETTER, MESSAGE, PARKED, message_values
+from bothends.stores.common.parked_messages import LETTER, MESSAGE, PARKED, message_values
 from bothends.stores.faults import sqlstate_of
 from bothends.stores.inbox_types import WAITING_MAX, Admitted, Consumed, Entry, Lease, StartMarkerGone
 from bothends.stores.postgresql.dialect import PostgresqlAdmin, booleans, byteas, put_right, texts, wrong_settings

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from bothends.core.relaying import EVERY_LANE, MESSAGE_SEQ, signed
+from bothends.core.relay_rules import EVERY_LANE, MESSAGE_SEQ, signed
 from bothends.errors import ConfigError
 from bothends.stores.common.held import FIELDS
 from bothends.stores.postgresql import sequences

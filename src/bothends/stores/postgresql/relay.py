@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from bothends.core.relaying import Cursor, lanes_of
+from bothends.core.relay_rules import Cursor, lanes_of
 from bothends.stores import restores
 from bothends.stores.common.held import HeldSteps
 from bothends.stores.common.leases import IDENTITY, OTHERS_MAX, LeaseSteps, Survey

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from bothends.core.relaying import (
+from bothends.core.relay_rules import (
     DELAYED,
     EVERY_LANE,
     PAGE_BYTES,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bothends.core.running import Call
+from bothends.core.start_markers import Call
 from bothends.stores.common.running import Begun, Note, RunningSteps
 from bothends.stores.postgresql.dialect import texts
 from bothends.stores.postgresql.inbox import WORKER_LIVES

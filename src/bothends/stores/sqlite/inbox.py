@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from bothends.stores.common.inbox import InboxSteps
-from bothends.stores.common.parking import KEY, LETTER, MESSAGE, PARKED, key_values, message_values
+from bothends.stores.common.parked_messages import KEY, LETTER, MESSAGE, PARKED, key_values, message_values
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.inbox_types import WAITING_MAX, Admitted, Consumed, Entry, Lease, StartMarkerGone
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage

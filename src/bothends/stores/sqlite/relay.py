@@ -11,7 +11,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar
 
-from bothends.core.relaying import (
+from bothends.core.relay_rules import (
     DELAYED,
     EVERY_LANE,
     PAGE_BYTES,

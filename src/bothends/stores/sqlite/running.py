@@ -12,7 +12,7 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
-from bothends.core.running import Call
+from bothends.core.start_markers import Call
 from bothends.stores.common.running import Begun, Note, RunningSteps
 from bothends.stores.steps import Sql, Steps
 

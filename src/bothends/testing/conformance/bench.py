@@ -13,7 +13,7 @@ import pytest
 
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row
 from bothends.core.lanes import LANES
-from bothends.core.relaying import Hold, Page, Segment, Stream, lanes_of, mask_of, merge
+from bothends.core.relay_rules import Hold, Page, Segment, Stream, lanes_of, mask_of, merge
 from bothends.deprecated import moved, warn
 from bothends.stores import Store
 from bothends.stores.common.leases import Survey

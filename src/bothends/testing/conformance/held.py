@@ -10,7 +10,7 @@ import pytest
 
 from bothends.admin import outbox
 from bothends.core.lanes import lane
-from bothends.core.relaying import BLOCKED, EVERY_LANE, HeldWork, Hold
+from bothends.core.relay_rules import BLOCKED, EVERY_LANE, HeldWork, Hold
 from bothends.relay.records import ATTEMPTS, FLAG, LANE, SEQ, STATE
 from bothends.repairs.audit import Actor
 from bothends.stores.common.held import Change

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from bothends.core.running import Call
+from bothends.core.start_markers import Call
 from bothends.stores.common.hosts import News
 from bothends.stores.rows import EffectKey
 from bothends.testing.conformance.bench import LEASE_S, OTHER, Bench, Work, message

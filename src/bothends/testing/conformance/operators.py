@@ -10,7 +10,7 @@ import pytest
 
 from bothends.admin import causes, consumers, keys, status, trace
 from bothends.codecs.requests import Reply
-from bothends.core.relaying import Hold
+from bothends.core.relay_rules import Hold
 from bothends.errors import DuplicateEventId
 from bothends.relay.records import SEQ
 from bothends.repairs import dead_letters, purge, redrive

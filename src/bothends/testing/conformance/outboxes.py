@@ -8,7 +8,7 @@ import pytest
 
 from bothends.codecs.outbox_rows import outbox_row
 from bothends.core.lanes import LANES, lane
-from bothends.core.relaying import Stream
+from bothends.core.relay_rules import Stream
 from bothends.errors import DuplicateEventId
 from bothends.events import Tombstone
 from bothends.relay.records import KEY

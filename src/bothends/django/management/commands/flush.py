@@ -7,7 +7,7 @@ from typing import Any
 from django.core.management.commands import flush
 from django.db import connections, transaction
 
-from bothends.django.resetting import empty
+from bothends.django.table_resets import empty
 
 
 class Command(flush.Command):

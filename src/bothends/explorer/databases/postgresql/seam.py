@@ -29,7 +29,7 @@ from bothends.explorer.world.statements import kind_of, may_write
 from bothends.explorer.world.turns import Statement
 from bothends.testing.clients import PSYCOPG_OPTIONS, places, replace_connect
 from bothends.testing.guard import Action
-from bothends.testing.replacing import replacing
+from bothends.testing.patches import replacing
 
 __all__ = ["ConnectionState", "Seam", "link_of", "lost"]
 

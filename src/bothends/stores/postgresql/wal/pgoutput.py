@@ -9,7 +9,7 @@ from collections.abc import Callable
 from struct import Struct
 from typing import NamedTuple
 
-from bothends.core.relaying import BODY_MAX, DELAYED, MESSAGE_SEQ, PAGE_BYTES, TOO_LARGE, UNREADABLE, Cursor
+from bothends.core.relay_rules import BODY_MAX, DELAYED, MESSAGE_SEQ, PAGE_BYTES, TOO_LARGE, UNREADABLE, Cursor
 from bothends.stores.postgresql.wal.inserts import COLUMNS, HEADER, LogUnreadable, Row, inserts
 from bothends.stores.postgresql.wal.messages import unpack
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from bothends.core.relaying import EVERY_LANE, Cursor, Hold, signed
+from bothends.core.relay_rules import EVERY_LANE, Cursor, Hold, signed
 from bothends.stores.common.held import FIELDS
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.postgresql.wal.messages import prefix

@@ -10,8 +10,8 @@ import math
 import time
 from collections.abc import Callable, Container, Iterable, Sequence
 
+from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.handling.transactions.suspects import Name
 
 __all__ = ["Pace"]
 

@@ -13,7 +13,7 @@ from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import answered, verifying
+from bothends.stores import answered, received_manifests
 from bothends.stores.answered import Answered
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
@@ -74,7 +74,7 @@ def record_probes(config: ConsumerConfig, part: Sequence[Delivery], fresh: Colle
         if resent is not None and resent.probe and key is not None and _is_for(config, resent):
             come = yield from _come(config, delivery, part, fresh)
             newest = max((place for id, place in zip(resent.later, resent.places, strict=False) if id in come), default=0)
-            yield from verifying.record_probe(
+            yield from received_manifests.record_probe(
                 config.store.admin,
                 config.number,
                 resent.resend,
@@ -108,7 +108,7 @@ def objection(
         return LATE, f"it was resent, and later events of its key came before it; {_LATE_FIX}"
     probes = newest = 0
     if resent.probes:
-        probes, newest = yield from verifying.probed(
+        probes, newest = yield from received_manifests.probed(
             config.store.admin, config.number, resent.resend, delivery.record.origin.topic, queue_key(key)
         )
     if newest > resent.place:

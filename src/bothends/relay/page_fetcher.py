@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from bothends.core.lanes import lane
-from bothends.core.relaying import BLOCKED, Cursor, Page, Stream, merge
+from bothends.core.relay_rules import BLOCKED, Cursor, Page, Stream, merge
 from bothends.relay.records import FLAG, KEY, TOPIC, Row
 from bothends.relay.settings import RelaySettings
 from bothends.stores.contract import RelaySteps

@@ -15,12 +15,12 @@ from functools import partial
 from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 from bothends.errors import StoreUnavailable
+from bothends.handling.running.missing_awaits import watch
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.permit import Permit
 from bothends.handling.running.sqlalchemy_orm import orm_of
-from bothends.handling.running.unawaited import watch
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.writes import add_emitted
+from bothends.handling.transactions.pending_writes import add_emitted
 from bothends.stores.connection import AsyncConnection, Connection, TransactionIs
 from bothends.stores.guard import NOBODY, Guard, Phase, guard_of
 from bothends.stores.steps import Calls, Executor, Steps

@@ -6,16 +6,16 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 
-from bothends.core.naming import task_of
+from bothends.core.message_names import task_of
 from bothends.core.states import Outcome
-from bothends.handling.running.run_context import report_dead
-from bothends.handling.running.tracing import trace_outcomes
+from bothends.handling.running.context_variables import report_dead
+from bothends.handling.running.spans import trace_outcomes
 from bothends.handling.transactions.delivery import Delivery, log_fields
-from bothends.handling.transactions.discards import DEADLOCK
+from bothends.handling.transactions.discarded_runs import DEADLOCK
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.service import name_of
 from bothends.telemetry import logs, sentry, traces
-from bothends.worker.events import Delivered, failed_of, failed_together, failure_of
+from bothends.worker.observations import Delivered, failed_of, failed_together, failure_of
 from bothends.worker.shared_state import SharedState
 
 __all__ = ["tell", "tell_discards"]

@@ -10,11 +10,11 @@ import time
 from collections.abc import Callable, Sequence
 from contextvars import copy_context
 
-from bothends.core.lending import WITH_DJANGO
+from bothends.core.connection_loans import WITH_DJANGO
 from bothends.handling.transactions.delivery import log_fields
 from bothends.system import deadline
 from bothends.telemetry import logs
-from bothends.worker.borrower import kind_of
+from bothends.worker.connection_borrower import kind_of
 from bothends.worker.handler_thread import CrewThread, HandlerThread
 from bothends.worker.in_flight import InFlight, Phase
 from bothends.worker.loop_thread import LoopThread

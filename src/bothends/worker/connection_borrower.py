@@ -12,17 +12,17 @@ from contextlib import AbstractContextManager
 from functools import partial
 
 from bothends.core.backoff import Backoff
-from bothends.core.lending import Loan, Need, State
+from bothends.core.connection_loans import Loan, Need, State
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.links import Opened
+from bothends.handling.running.runner_connections import Opened
 from bothends.handling.running.sqlalchemy_orm import orm_kind
 from bothends.service import Consumer
 from bothends.stores.connection import is_pooled
 from bothends.stores.connection_limit import ConnectionLimit
 from bothends.stores.steps import Steps
-from bothends.worker.lender import Pooled
-from bothends.worker.permit import ThreadPermit
+from bothends.worker.connection_lender import Pooled
 from bothends.worker.shared_state import SharedState
+from bothends.worker.slot_permit import ThreadPermit
 
 __all__ = ["PlaceBorrower", "borrows", "kind_of"]
 

@@ -12,14 +12,14 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from bothends.core.relaying import EVERY_LANE
+from bothends.core.relay_rules import EVERY_LANE
 from bothends.core.snapshots import Snapshot, covers
 from bothends.core.sources import AGAIN, BEGINS, LEAD, POOLED, SEAM, STANDS_BY, TAKES_OVER, Facts, Plan, over_budget, plan
 from bothends.errors import ConfigError
-from bothends.relay.events import Observe, SourceChanged
+from bothends.relay.observations import Observe, SourceChanged
 from bothends.relay.pipeline import FencedOff, Pipeline
-from bothends.relay.polling import Polling
-from bothends.relay.wal.reading import Reading
+from bothends.relay.table_source import Polling
+from bothends.relay.wal.reader import Reading
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.wal.inserts import LogUnreadable

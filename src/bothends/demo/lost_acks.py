@@ -1,6 +1,6 @@
 """Makes a consumer of a queue lose acknowledgements: a worker handles messages, settles none, and dies.
 
-    python -m bothends.demo.unsettling CONSUMER
+    python -m bothends.demo.lost_acks CONSUMER
 
 It is the real worker with a changed subscription. It prints how many settlements it has dropped, and their leases run out.
 """
@@ -67,7 +67,7 @@ class Unsettling:
 
     def ended(self) -> bool:
         if self._process is None and self._workers.has_stopped():
-            self._process = start_doomed("unsettling", self._consumer, self._environ, self._folder)
+            self._process = start_doomed("lost_acks", self._consumer, self._environ, self._folder)
             self._until = time.monotonic() + PATIENCE_S
         if (self._process is None or self._process.poll() is None) and time.monotonic() < self._until:
             return False
@@ -91,7 +91,7 @@ def main() -> None:
     from bothends import wiring
     from bothends.app import load
     from bothends.brokers import open_broker
-    from bothends.config.resolving import need_broker, need_database
+    from bothends.config.resolver import need_broker, need_database
     from bothends.stores import open_store
     from bothends.worker import Worker
 

@@ -12,13 +12,13 @@ from bothends.message import Record
 from bothends.repairs.topic_records import pages
 from bothends.service import Consumer, name_of
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import answered, verifying
+from bothends.stores import answered, received_manifests
 from bothends.stores.answered import NEVER, Answered, Reading, Stretch
 from bothends.stores.consumers import Recorded, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Run, Steps
 from bothends.telemetry import logs
-from bothends.worker.handovers import Handovers
+from bothends.worker.inherited_handlers import Handovers
 
 __all__ = ["Beginnings", "former_types"]
 
@@ -87,7 +87,7 @@ class Beginnings:
                 yield from answered.note_dropped(admin, number, self._tails[topic].names)
             waited_for_position = topic in was.topics and not self._on_queues
             if not waited_for_position and not all(self._goes_on(was, topic, type_, had) for type_ in functions):
-                yield from verifying.verify_from_now(admin, number, topic)
+                yield from received_manifests.verify_from_now(admin, number, topic)
 
     def _has_read(self, topic: str) -> bool:
         return self._own is not None and topic in self._own.topics

@@ -1,6 +1,6 @@
 """The relay of the orders, with a broker that confirms some records and loses them.
 
-    python -m bothends.demo.losing LEDGER INVOICE...
+    python -m bothends.demo.lossy_relay LEDGER INVOICE...
 
 It loses the events of these invoices, and the first manifest. It notes each in the file LEDGER, which no relay, worker or
 command reads. What an operator sends again gets through.
@@ -79,7 +79,7 @@ def main() -> None:
     from bothends import wiring
     from bothends.app import load
     from bothends.brokers import open_broker
-    from bothends.config.resolving import need_broker
+    from bothends.config.resolver import need_broker
     from bothends.relay import Relay, RelaySettings
     from bothends.stores import open_store
     from bothends.telemetry import logs

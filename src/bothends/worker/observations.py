@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from bothends.core.consuming import Failure, describe_error, fingerprint
-from bothends.core.naming import task_of
+from bothends.core.message_names import task_of
 from bothends.handling.transactions.delivery import Delivery, hide_all, problem_failure
 
 __all__ = ["Delivered", "Failed", "failed_of", "failed_together", "failure_of"]

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from bothends.codecs import manifests, resent
 from bothends.codecs.cloudevents import pack_headers, unpack_headers
 from bothends.relay.records import HEADERS, SEQ, TYPE, Row, added_at
-from bothends.stores import kept, restores
+from bothends.stores import kept_events, restores
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.restores import Restore
 from bothends.stores.steps import Steps
@@ -22,7 +22,7 @@ def marked(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]) -> St
     if not seqs:
         return rows
     due = yield from restores.due_times(texts, sorted(seqs))
-    now_s = yield from kept.now_s(texts)
+    now_s = yield from kept_events.now_s(texts)
     return [_marked(row, known, due.get(row[SEQ], 0.0), now_s) if row[SEQ] in seqs else row for row in rows]
 
 

@@ -14,7 +14,7 @@ from bothends.service import Service
 from bothends.stores.common.requests import ended_requests
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import StageDatabase
-from bothends.testing.replacing import replacing
+from bothends.testing.patches import replacing
 
 __all__ = ["RefusingCaller", "SettlingCaller", "asking_through"]
 

@@ -16,8 +16,8 @@ from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Steps
 from bothends.system import deadline
 from bothends.worker.in_flight import Phase
-from bothends.worker.isolation import Isolation
 from bothends.worker.shared_state import SharedState
+from bothends.worker.suspect_isolation import Isolation
 from bothends.worker.work import Work
 
 __all__ = ["ThreadPermit"]

@@ -16,10 +16,10 @@ from bothends.codecs.outbox_rows import OutboxRow, outbox_row, reply_row
 from bothends.contexts import RUNNING, Causes, not_allowed, second_reply
 from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.errors import EffectNotAllowed, StoreUnavailable
-from bothends.handling.running.links import Link
 from bothends.handling.running.once import Effects, RunIsVoid
 from bothends.handling.running.permit import Permit
-from bothends.handling.running.tracing import traced_once
+from bothends.handling.running.runner_connections import Link
+from bothends.handling.running.spans import traced_once
 from bothends.handling.transactions.commands import Pause, Superseded
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery

@@ -6,7 +6,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from itertools import chain, groupby, islice
 
-from bothends.handling.transactions.suspects import Name
+from bothends.handling.transactions.crash_suspects import Name
 from bothends.stores.inbox_types import Lease
 from bothends.worker.dispatcher import RETRIES_S, Dispatcher
 from bothends.worker.work import Item, Work

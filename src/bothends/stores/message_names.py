@@ -1,4 +1,4 @@
-"""Reads and compares the names of stored messages (``core/naming.py``).
+"""Reads and compares the names of stored messages (``core/message_names.py``).
 
 No column holds a name. A task's is among the ``headers`` of a parked call or a dead letter, and among the ``attributes`` of
 an event in the outbox, whichever release has written the row.
@@ -11,7 +11,7 @@ from typing import Any, Literal
 import msgspec
 
 from bothends.codecs.cloudevents import unpack_attributes
-from bothends.core.naming import TASK_TYPE, name_from
+from bothends.core.message_names import TASK_TYPE, name_from
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.rows import unpack_headers
 

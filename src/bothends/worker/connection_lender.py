@@ -11,8 +11,8 @@ from collections.abc import Callable, Hashable, Sequence
 from contextvars import Context
 from dataclasses import dataclass
 
-from bothends.core.lending import Budget, Lending, Loan, Need, State, budget
-from bothends.handling.running.links import Opened
+from bothends.core.connection_loans import Budget, Lending, Loan, Need, State, budget
+from bothends.handling.running.runner_connections import Opened
 from bothends.stores.common.sessions import Session
 from bothends.telemetry import logs
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from bothends.codecs import resent
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.core.hashing import content_hash
+from bothends.core.content_hash import content_hash
 from bothends.core.states import InboxState, Outcome
 from bothends.handling.transactions.delivery import Delivery
 from bothends.ids import uuid7

@@ -14,7 +14,7 @@ from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.states import KeyState, Outcome
 from bothends.errors import DuplicateEventId
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.dead_topics import copy_of
+from bothends.handling.transactions.dead_letter_topic import copy_of
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.replies import send_replies, store_replies
 from bothends.handling.transactions.sequences import OutOfTurn, record_versions

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from bothends.core.relaying import pause_s
+from bothends.core.relay_rules import pause_s
 from bothends.relay.pipeline import Pipeline
 from bothends.system.wakeup import WakeUp
 

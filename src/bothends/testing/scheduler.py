@@ -8,7 +8,7 @@ from typing import NamedTuple, TypeAlias
 from bothends.handling.transactions.commands import Commands
 from bothends.message import Record
 from bothends.testing.intake import Intake
-from bothends.testing.publishing import records_of
+from bothends.testing.relay_driver import records_of
 from bothends.testing.snapshots import Snapshot, difference
 from bothends.testing.stage import Stage
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from bothends.core.naming import message_name
-from bothends.core.running import Call
+from bothends.core.message_names import message_name
+from bothends.core.start_markers import Call
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.rows import queue_key
 

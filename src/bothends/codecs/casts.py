@@ -13,8 +13,8 @@ from typing import Final
 from bothends.codecs.binary import read
 from bothends.codecs.confluent import as_json
 from bothends.codecs.json import codec_for, decode, encode, roughly
+from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import quote_error
-from bothends.core.hashing import content_hash
 from bothends.core.redaction import VERSION_HEADER
 from bothends.deprecated.upcasters import reads_older_as_is
 from bothends.errors import InvalidEvent, Undecodable

@@ -19,7 +19,7 @@ from bothends.explorer.databases.sqlite.drivers import probed_sqlite
 from bothends.explorer.functions.sources import has_class
 from bothends.stores.guard import Guard
 from bothends.testing.guard import OutsideRefused
-from bothends.testing.replacing import replacing
+from bothends.testing.patches import replacing
 
 __all__ = ["Sealed"]
 

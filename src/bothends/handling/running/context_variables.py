@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextvars import Context, copy_context
 from functools import partial
 
-from bothends.core.naming import TASK_TYPE, message_name
+from bothends.core.message_names import TASK_TYPE, message_name
 from bothends.core.states import Outcome
 from bothends.handling.transactions.delivery import Delivery, hide_all, log_fields
 from bothends.service import name_of

@@ -14,11 +14,11 @@ from contextlib import closing
 from bothends.stores import schema
 from bothends.stores.common.hosts import Look
 from bothends.stores.steps import run
+from bothends.worker.heartbeat import Pulse
 from bothends.worker.host_connections import ANSWER_S, Rank
 from bothends.worker.host_state import HostState
 from bothends.worker.maintenance import Maintenance, pause_until_look_s, process_name
-from bothends.worker.pulse import Pulse
-from bothends.worker.redriving import Redriver
+from bothends.worker.redrive_thread import Redriver
 
 __all__ = ["Chores"]
 

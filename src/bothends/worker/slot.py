@@ -19,19 +19,19 @@ from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Commands, Released
+from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import Delivery, read_envelope, with_body
 from bothends.handling.transactions.key_retry import KeyRetry
-from bothends.handling.transactions.schemas import without_schema
-from bothends.handling.transactions.suspects import Name
+from bothends.handling.transactions.writer_schemas import without_schema
 from bothends.stores import schema
 from bothends.stores.common.sessions import Session
 from bothends.stores.faults import StoreFault, fault_within
 from bothends.telemetry import logs, outages
-from bothends.worker.borrower import PlaceBorrower, borrows
+from bothends.worker.connection_borrower import PlaceBorrower, borrows
 from bothends.worker.in_flight import Phase
-from bothends.worker.permit import ThreadPermit
+from bothends.worker.outcome_reports import tell, tell_discards
 from bothends.worker.shared_state import SharedState
-from bothends.worker.telling import tell, tell_discards
+from bothends.worker.slot_permit import ThreadPermit
 from bothends.worker.work import Item, Stall, TimedOut, Work
 
 __all__ = ["Place", "Wait", "Waits"]
