@@ -116,7 +116,10 @@ class _OfOne(_Shared[D]):
     message: Message
 
     def __init__(self, scope: Scope, *, message: Message, attempt: int = 1, resources: Any = None) -> None:
-        self._scope, self.message, self.attempt, self.resources = scope, message, attempt, resources
+        self._scope = scope
+        self.message = message
+        self.attempt = attempt
+        self.resources = resources
 
     def emit(self, event: object, *, key: str | Unset | None = UNSET, topic: str | None = None) -> EventId:
         """Adds an event, which is written just before this run's transaction commits. No I/O.
@@ -211,7 +214,10 @@ class _OfSeveral(_Shared[D]):
     messages: list[Message]
 
     def __init__(self, scope: Scope, *, messages: list[Message], attempt: int = 1, resources: Any = None) -> None:
-        self._scope, self.messages, self.attempt, self.resources = scope, messages, attempt, resources
+        self._scope = scope
+        self.messages = messages
+        self.attempt = attempt
+        self.resources = resources
 
     def emit(self, event: object, *, cause: object, key: str | Unset | None = UNSET, topic: str | None = None) -> EventId:
         """Adds an event that ``cause`` has caused, as ``Context.emit`` does.

@@ -180,7 +180,8 @@ class RequestFailed(BothendsError):
 
     def __init__(self, message: str, id: str = "", reason: str = "") -> None:
         super().__init__(message)
-        self.id, self.reason = id, reason
+        self.id = id
+        self.reason = reason
 
 
 class InvalidWebhook(BothendsError):

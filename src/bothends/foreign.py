@@ -94,8 +94,16 @@ class ForeignJson:
             )
         if time_unit not in (None, *_UNITS):
             raise ConfigError(f"ForeignJson: time_unit is 'ms' or 's', not {time_unit!r}")
-        self.id, self.version, self.key, self.time, self.time_unit, self.data = id, version, key, time, time_unit, data
-        self.type, self.type_field, self.source, self.source_field = type, type_field, source, source_field
+        self.id = id
+        self.version = version
+        self.key = key
+        self.time = time
+        self.time_unit = time_unit
+        self.data = data
+        self.type = type
+        self.type_field = type_field
+        self.source = source
+        self.source_field = source_field
 
     # Reading
 

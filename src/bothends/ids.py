@@ -57,8 +57,10 @@ def uuid7() -> str:
             if clock.counter >> _COUNTER_BITS:
                 clock.ms += 1
                 clock.counter = clock.bits(_SEED_BITS)
-        ms, counter = clock.ms, clock.counter
-    high, low = counter >> 62, counter & 0x3FFF_FFFF_FFFF_FFFF
+        ms = clock.ms
+        counter = clock.counter
+    high = counter >> 62
+    low = counter & 0x3FFF_FFFF_FFFF_FFFF
     digits = (ms << 80 | high << 64 | low | _VERSION_AND_VARIANT).to_bytes(16).hex()
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 

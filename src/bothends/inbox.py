@@ -47,7 +47,8 @@ class Inbox:
     """
 
     def __init__(self, service: Configured, schema: str) -> None:
-        self._service, self._schema = service, schema
+        self._service = service
+        self._schema = schema
         self._markers: dict[Dialect, MarkerSteps] = {}
         self._former: dict[str, tuple[str, ...]] = {}
         self._store: Store | None = None
@@ -296,7 +297,8 @@ def _adding(key: MarkerKey, body: object, result: object, keep: timedelta | None
             f"{key.consumer}: the worker has recorded {key.id!r} before it called this handler, so inbox.add would take "
             f"each message for a copy; remove the call, then redrive"
         )
-    hash, stored = body_hash(body), None if result is UNSET else _stored(result)
+    hash = body_hash(body)
+    stored = None if result is UNSET else _stored(result)
 
     def steps(markers: MarkerSteps) -> Steps[bool]:
         known = yield from markers.add(key, hash, stored, keep_s=keep_s, wait=wait)

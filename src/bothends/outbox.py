@@ -355,11 +355,13 @@ class Outbox:
 
         Options that ``relay_source="message"`` refuses are still refused.
         """
-        self._kept, self._groups = self._kept + 1, {}
+        self._kept = self._kept + 1
+        self._groups = {}
         try:
             yield
         finally:
-            self._kept, self._groups = self._kept - 1, {}
+            self._kept = self._kept - 1
+            self._groups = {}
 
     def _plain(self, made: OutboxRow) -> Sql | None:
         """Returns the single statement that adds an event to PostgreSQL, if one is enough."""

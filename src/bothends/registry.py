@@ -36,7 +36,8 @@ class Registry:
 
     def register(self, subject: str, kind: str, text: str, *, wait_s: float) -> int | None:
         """Returns the schema's id, or None if the call is still running after ``wait_s``. Raises RegistryError."""
-        path, request = f"/subjects/{quote(subject, safe='')}/versions", {"schemaType": kind, "schema": text}
+        path = f"/subjects/{quote(subject, safe='')}/versions"
+        request = {"schemaType": kind, "schema": text}
         return self._cached((subject, text), lambda: int(self._call(path, "id", request)), wait_s)
 
     def schema(self, id: int | UUID, fingerprint: bytes | None) -> bytes | None:
@@ -64,7 +65,8 @@ class Registry:
 
     def verdict(self, subject: str, kind: str, text: str) -> tuple[bool, str]:
         """Returns whether the registry would accept a schema, and its mode for the subject. Registers nothing."""
-        name, request = quote(subject, safe=""), {"schemaType": kind, "schema": text}
+        name = quote(subject, safe="")
+        request = {"schemaType": kind, "schema": text}
         mode = self._call(f"/config/{name}?defaultToGlobal=true", "compatibilityLevel", missing=(_NO_SUBJECT,)) or self._call(
             "/config", "compatibilityLevel"
         )

@@ -52,7 +52,8 @@ class Alerts:
     """
 
     def __init__(self, app: App, service: str | None = None, clock: Callable[[], float] = time.monotonic) -> None:
-        self._app, self._clock = app, clock
+        self._app = app
+        self._clock = clock
         self._services = [app.settings[one.name] for one in app.chosen(service)]
         self._webhooks = {url: Webhook(url) for one in self._services if (url := one.alert_webhook_url)}
         self._began: dict[str, float] = {}
@@ -61,7 +62,8 @@ class Alerts:
 
     def look(self, numbers: Mapping[str, Any]) -> None:
         """Finds the alerts that begin or end with these numbers of ``status.read``. Logs them, and queues them for ``send``."""
-        now, firing = self._clock(), dict(self._firing)
+        now = self._clock()
+        firing = dict(self._firing)
         found = {alert.id: alert for alert in self._found(numbers)}
         self._began = {id_: self._began.get(id_, now) for id_ in found}
         for id_, alert in found.items():
@@ -156,7 +158,8 @@ def _of_outbox(outbox: Mapping[str, Any], settings: Settings) -> Iterator[_Alert
 
 
 def _of_consumer(one: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]:
-    name, whose = one["consumer"], (one["owner"], one["runbook"] or "")
+    name = one["consumer"]
+    whose = (one["owner"], one["runbook"] or "")
     for cause in one["causes"]:
         if not cause["on_hold"]:
             task = "" if cause["name"] == cause["type"] else f" in {cause['name']}"

@@ -50,7 +50,8 @@ def starving(broker: Broker, group: str, declared: Consumer, waited_s: Callable[
     """Finds lower bands of a log whose next call has used half of the retention. Workers get on, so nothing else tells
     until its loss stops them. ``waited_s`` returns the age of the next record. Raises as ``Broker.read`` does."""
     _, middle, low = declared.bands
-    lags, found = broker.lag(group, declared.bands), []
+    lags = broker.lag(group, declared.bands)
+    found = []
     for topic in (middle, low) if any(lag.high for lag in lags if lag.topic != middle) else ():
         if (age_s := waited_s([lag for lag in lags if lag.topic == topic])) > _YOUNG_S:
             window = broker.window(topic)

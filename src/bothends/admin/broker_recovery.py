@@ -50,7 +50,8 @@ def restart_consumers(console: Console, service: Service, actor: Actor) -> list[
     unless the consumer has no inbox to tell them from its backlog."""
     found = []
     for consumer in service.consumers.values():
-        row, broker = console.recorded(service, *console.names(consumer)), console.answering_broker(service)
+        row = console.recorded(service, *console.names(consumer))
+        broker = console.answering_broker(service)
         # A topic that is new in this release has lost no position, and a reset would pass for the move of its handler.
         if row is None or not (topics := [topic for topic in consumer.topics if topic in row.topics]):
             continue

@@ -87,7 +87,8 @@ def _example(admin: AdminSteps, cause: dict[str, Any], within: Filter) -> Steps[
         return {}
     *example, headers = found.rows[0]
     id_, reason, type_, error, history, oldest, oldest_age_s, newest, newest_age_s, note, by, until, attempts = example
-    runs, name = json.loads(history), name_in(type_, headers)
+    runs = json.loads(history)
+    name = name_in(type_, headers)
     if name != type_ and not is_cause_of(cause["fingerprint"], name):  # stored by an earlier release, or skipped
         some = yield admin.sql(f"select type, {of_task('headers')} {rows} limit {_COMPARED_MAX + 1}", **(params | cause))
         if len(some.rows) > _COMPARED_MAX or any(name_in(*row) != name for row in some.rows):

@@ -84,7 +84,8 @@ class Database:
 
 class Console:
     def __init__(self, app: App, limit_s: float = _LIMIT_S) -> None:
-        self.app, self._limit_s = app, limit_s
+        self.app = app
+        self._limit_s = limit_s
         self._store = cache(open_store)
         self._databases: dict[tuple[str, str], Database] = {}
         self._stored_names: dict[Database, dict[Consumer, str]] = {}

@@ -213,7 +213,8 @@ def _of_renamed_service(console: Console, name: str) -> tuple[Service, Recorded]
     has started in its place."""
     ours = {one.name for one in console.app.services}
     for service in console.app.services:
-        row, database = console.recorded(service, name), console.database(service)
+        row = console.recorded(service, name)
+        database = console.database(service)
         if row is None or row.loop or not row.service or row.service in ours:
             continue
         if console.declares(database, name):

@@ -79,7 +79,8 @@ def _schema(event: EventType) -> Schema:
 
 def _ask(registry: Registry, contract: Contract, event: EventType, topic: str) -> None:
     """Adds the registry's verdict. Registries differ in their rules, so only asking is sure."""
-    format, subject = format_of(event), subject_of(event, topic)
+    format = format_of(event)
+    subject = subject_of(event, topic)
     accepted, mode = registry.verdict(subject, format.kind, format.text)
     if not accepted:
         contract.breaks.append(

@@ -33,13 +33,16 @@ class _Matcher(SequenceMatcher[str]):
 
     def __init__(self, old: list[str], new: list[str]) -> None:
         super().__init__(None, old, new)
-        self._old, self._new = old, new
+        self._old = old
+        self._new = new
 
     def get_matching_blocks(self) -> list[Match]:
         head = _common(self._old, self._new, 0, 0)
-        old, new = self._old[head:], self._new[head:]
+        old = self._old[head:]
+        new = self._new[head:]
         tail = _common(old[::-1], new[::-1], 0, 0)
-        old, new = old[: len(old) - tail], new[: len(new) - tail]
+        old = old[: len(old) - tail]
+        new = new[: len(new) - tail]
         small = max(len(old), len(new)) <= _EXACT_MAX
         between = SequenceMatcher(None, old, new).get_matching_blocks() if small else _nearest_matches(old, new)
         return [
@@ -60,7 +63,8 @@ def _nearest_matches(old: list[str], new: list[str]) -> Iterator[Match]:
     while (found := _next_equal(old, new, i, j)) is not None:
         size = _common(old, new, *found)
         yield Match(*found, size)
-        i, j = found[0] + size, found[1] + size
+        i = found[0] + size
+        j = found[1] + size
 
 
 def _next_equal(old: list[str], new: list[str], i: int, j: int) -> tuple[int, int] | None:
@@ -69,7 +73,8 @@ def _next_equal(old: list[str], new: list[str], i: int, j: int) -> tuple[int, in
     in_old: dict[tuple[str, ...], int] = {}
     in_new: dict[tuple[str, ...], int] = {}
     for n in range(max(len(old) - i, len(new) - j)):
-        left, right = tuple(old[i + n : i + n + 3]), tuple(new[j + n : j + n + 3])
+        left = tuple(old[i + n : i + n + 3])
+        right = tuple(new[j + n : j + n + 3])
         if left == right:
             return i + n, j + n
         if left in in_new:

@@ -195,7 +195,8 @@ def _polls(name: str, relay: Mapping[str, Any]) -> list[HealthFinding]:
 
 def _slot(name: str, slot: Mapping[str, Any], relays: Sequence[Mapping[str, Any]]) -> list[HealthFinding]:
     """Finds a slot that the server is about to drop, or that retains log which none of the live ``relays`` reads."""
-    which, retained = slot["slot"], slot["retained_bytes"] or 0
+    which = slot["slot"]
+    retained = slot["retained_bytes"] or 0
     if slot["wal_status"] == "missing" or slot["temporary"]:
         return []  # a missing slot retains nothing; a temporary one ends with its relay
     messages = slot["carries"] == "messages"
@@ -257,7 +258,8 @@ def of_consumer(status: Mapping[str, Any]) -> list[HealthFinding]:
     if "job" in status:
         found += _of_job(name, status)
     elif waiting and not status["worker_alive"]:
-        waits, seen_age_s = amount(waiting, "message waits", "messages wait"), status["worker_seen_age_s"]
+        waits = amount(waiting, "message waits", "messages wait")
+        seen_age_s = status["worker_seen_age_s"]
         found.append(
             HealthFinding(name, f"{waits}, and it has never been started", "start `bothends work`", "no_worker")
             if seen_age_s is None
@@ -376,7 +378,8 @@ def of_consumer(status: Mapping[str, Any]) -> list[HealthFinding]:
 
 def _stalled(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
     """Finds workers that are alive and get nowhere."""
-    error, since_s = status.get("stalled_by"), status.get("stalled_s")
+    error = status.get("stalled_by")
+    since_s = status.get("stalled_s")
     if error:
         return [
             HealthFinding(
@@ -471,9 +474,11 @@ def _alike(one: str, other: str) -> bool:
     versions, not slips."""
     one, other = ("".join(filter(str.isalnum, name.casefold())) for name in (one, other))
     while one and one[0] == other[:1]:
-        one, other = one[1:], other[1:]
+        one = one[1:]
+        other = other[1:]
     while one and one[-1] == other[-1:]:
-        one, other = one[:-1], other[:-1]
+        one = one[:-1]
+        other = other[:-1]
     slip = max(len(one), len(other)) <= 1 or (len(one) == 2 and one == other[::-1])
     return slip and not any(map(str.isdigit, one + other))
 
@@ -484,7 +489,8 @@ def _duplicates(name: str, hours: Sequence[Mapping[str, int]]) -> list[HealthFin
     recent = [hour for hour in hours if hour["hour"] >= hours[0]["hour"] - 1]
     before = hours[len(recent) :]
     for kind, what, fix in _DUPLICATES:
-        count, share = sum(hour[kind] for hour in recent), _share(recent, kind)
+        count = sum(hour[kind] for hour in recent)
+        share = _share(recent, kind)
         if count >= DUPLICATES_MIN and share >= DUPLICATES_SHARE and share >= 2 * _share(before, kind):
             found.append(HealthFinding(name, f"{share:.0%} of the latest messages were duplicates: {what}", fix, kind))
     return found

@@ -176,7 +176,8 @@ def receiver_of(console: Console, consumer: str) -> Receiver | None:
     """Returns what ``skip`` needs to answer a request. None if the application does not declare the consumer."""
     if (declared := console.declared(consumer)) is None:
         return None
-    store, settings = console.database(declared.service).store, console.app.settings[declared.service.name]
+    store = console.database(declared.service).store
+    settings = console.app.settings[declared.service.name]
     return Receiver(declared, store.messages if need_source(settings) == "message" else store.outbox)
 
 
@@ -236,7 +237,8 @@ def _answer(admin: AdminSteps, letter: int, receiver: Receiver | None) -> Steps[
         return "its caller gets no reply, since this application does not declare the consumer"
     if type_ not in receiver.declared.commands:
         return ""
-    source, allowed = receiver.declared.service.source, receiver.declared.reply_to
+    source = receiver.declared.service.source
+    allowed = receiver.declared.reply_to
     if (row := reply_row(id_, headers, _SKIPPED, source=source, allowed=allowed, now=now)) is None:
         return "its caller's address gets no replies"
     yield from receiver.outbox.add([row])
@@ -258,7 +260,8 @@ def _void(admin: AdminSteps, runs: list[int]) -> Steps[None]:
 
 def _give_up(admin: AdminSteps, queue: dict[str, Any], head: _Head) -> Steps[int]:
     """Makes the first message of a key a dead letter, and returns its number. That of a redriven message opens again."""
-    place, letter = {**queue, "position": head.position}, head.dead_letter
+    place = {**queue, "position": head.position}
+    letter = head.dead_letter
     if letter is not None:
         yield admin.sql(
             "update {s}.dead_letters set state = 'open', reason = 'skipped', changed_at = {now} where id = :id", id=letter
@@ -339,7 +342,8 @@ def replace(
 
 def advance(admin: AdminSteps, consumer: str, key: bytes, version: int, actor: Actor, *, topic: str | None) -> Steps[int]:
     """Counts an entity's versions up to ``version`` as handled. Returns the version that it had reached."""
-    row, sequences = (yield from consumer_row(admin, consumer)), SequenceSteps(admin)
+    row = yield from consumer_row(admin, consumer)
+    sequences = SequenceSteps(admin)
     topics = [one for one in row.topics if topic in (None, one)]
     if len(topics) != 1:
         raise Refused(f"{consumer} reads {', '.join(row.topics) or 'no topic'}; give one of its topics with --topic")

@@ -27,11 +27,14 @@ def left_behind(
 ) -> Steps[tuple[list[HealthFinding], list[HealthFinding]]]:
     """Returns findings and warnings about the consumers ``others``. One that looks like a ``declared`` consumer under another
     service or group prefix is a finding. The rest may be another application's, and are warnings."""
-    findings, warnings, by_id = list[HealthFinding](), list[HealthFinding](), {one.id: one for one in others}
+    findings = list[HealthFinding]()
+    warnings = list[HealthFinding]()
+    by_id = {one.id: one for one in others}
     if not others:
         return findings, warnings
     for number, owner, age_s, started_s in (yield from _idle(admin, by_id)):
-        row, letters = by_id[number], (yield from causes.of_consumer(admin, number))
+        row = by_id[number]
+        letters = yield from causes.of_consumer(admin, number)
         dead = letters["dead"] - letters["dead_on_hold"]
         parked = yield from counted(admin, "{s}.parked where consumer = :consumer", consumer=number)
         if dead or parked:

@@ -41,7 +41,9 @@ class DatabaseMetrics:
     """Reads an application's gauges for any number of threads, but one reading at a time, and only when asked."""
 
     def __init__(self, app: App, service: str | None = None, clock: Callable[[], float] = time.monotonic) -> None:
-        self._app, self._service, self._clock = app, service, clock
+        self._app = app
+        self._service = service
+        self._clock = clock
         self._down: Values = {("database_up", one.name): [0] for one in app.chosen(service)}
         self._values: Values = self._down
         self._numbers: Mapping[str, Any] = {}
@@ -76,7 +78,8 @@ class DatabaseMetrics:
         try:
             with closing(Console(self._app)) as console:
                 numbers = status.read(console, self._service)
-                self._values, self._numbers = gauges(console, numbers), numbers
+                self._values = gauges(console, numbers)
+                self._numbers = numbers
             if numbers["problems"]:
                 _log.warning("metrics_incomplete", problems=numbers["problems"])
         except Exception as error:
@@ -126,7 +129,8 @@ def _of_outbox(outbox: Mapping[str, Any]) -> dict[Series, float]:
 
 
 def _of_consumer(one: Mapping[str, Any]) -> dict[Series, float]:
-    name, job = one["consumer"], one.get("job")
+    name = one["consumer"]
+    job = one.get("job")
     plain = {
         "consumer_alive": one["worker_alive"],
         "consumer_paused": one["paused"],
@@ -183,7 +187,8 @@ def _work(one: Mapping[str, Any], waiting: int, shares: int) -> dict[str, int]:
 def _more(admin: AdminSteps, group: str, timeout_s: float) -> Steps[dict[str, Any]]:
     """Reads the numbers of a consumer that only gauges need."""
     row = next((one for one in (yield from recorded(admin.table)) if one.group == group), None)
-    mine, number = "consumer = :consumer", 0 if row is None else row.id
+    mine = "consumer = :consumer"
+    number = 0 if row is None else row.id
     keys = f"{{s}}.blocked_keys where {mine} and state <> 'held' and next_at <= {{ago:ago_s}} order by next_at"
     due_keys = yield from counted(admin, keys, consumer=number, ago_s=-SOON_S)
     due = yield from counted(

@@ -71,7 +71,8 @@ def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: 
 
 
 def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[Source]) -> Steps[dict[str, Any]]:
-    latest, origins = max(family, key=lambda one: one.until), admin.values(one.id for one in family)
+    latest = max(family, key=lambda one: one.until)
+    origins = admin.values(one.id for one in family)
     rows = "from {s}.manifests where consumer = :consumer and origin {any:origins}"
     totals = yield admin.sql(
         "select {unix}, min(since), min(case when missing then since end), "
@@ -84,7 +85,8 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
     open_since, missing_since = (None if at is None else believable(at, now_s) for at in (open_since, missing_since))
     gaps = [gap for one in family for gap in one.gaps]
     until = min(time for time in (latest.until, open_since, *(gap.since for gap in gaps)) if time is not None)
-    numbers, ids = [gap[:2] for gap in gaps], list[str]()
+    numbers = [gap[:2] for gap in gaps]
+    ids = list[str]()
     if missing > forgotten:
         few = missing - forgotten <= _IDS_SHOWN and not gaps
         found = yield admin.sql(
@@ -162,9 +164,11 @@ def unheard(admin: AdminSteps, consumer: Mapping[str, Any], sent: Iterable[KeptT
 
 def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | None]]:
     """Returns what, fix, kind and age of each finding about one consumer's ``verified``."""
-    name, found = status["consumer"], list[tuple[str, str, str, float | None]]()
+    name = status["consumer"]
+    found = list[tuple[str, str, str, float | None]]()
     for one in status.get("verified", ()):
-        of, there = f"of {one['source']} in topic {one['topic']}", f"where {one['source']} runs"
+        of = f"of {one['source']} in topic {one['topic']}"
+        there = f"where {one['source']} runs"
         if one["missing"]:
             state = "overdue" if one["overdue"] else "lost"  # a queue cannot prove that a message will never come
             once = "; if this database was restored, its records of ctx.once are gone too" if status.get("has_effects") else ""
@@ -263,7 +267,8 @@ def overview(console: Console, consumer: str | None, service: str | None, limit:
     found: list[dict[str, Any]] = []
     verified: list[dict[str, Any]] = []
     for database, name in console.places(consumer, service):
-        admin, prefixes = database.store.admin, console.prefixes(database, service)
+        admin = database.store.admin
+        prefixes = console.prefixes(database, service)
         for row in database.ask(recorded(admin.table)):
             if row.topics and (name in row.names if name else row.name.startswith(prefixes) or console.declared(row.name)):
                 state = database.ask(verification(admin, row.name, row.topics, console.declared(row.name)))

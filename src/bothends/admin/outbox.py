@@ -58,7 +58,8 @@ def dead(
     which += " and reason = :reason" * bool(reason) + " and held_at < {ago:older}" * bool(older_than_s)
     if name is not None:
         has_name, of_name = is_named(admin, name, "attributes")
-        which, params = f"{which} and {has_name}", params | of_name
+        which = f"{which} and {has_name}"
+        params = params | of_name
     which += "" if discarded else " and coalesce(owner_request, '') <> 'discard'"
     return (yield from _held(admin, which, limit, **params, reason=reason, older=older_than_s))
 

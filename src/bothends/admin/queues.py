@@ -122,7 +122,8 @@ def left_behind(console: Console, service: Service, row: Recorded, *, adopt: boo
         return {}
     if console.has_positions(service):
         return None if not adopt and has_foreign_positions(console, service, row) else {}
-    broker, database = console.answering_broker(service), console.database(service)
+    broker = console.answering_broker(service)
+    database = console.database(service)
     own = database.ask(database.store.inbox.database())
     states = [
         state

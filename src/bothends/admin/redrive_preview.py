@@ -45,8 +45,12 @@ def preview(
            from {s}.dead_letters d where id {any:ids}""",
         ids=admin.values(letter.id for letter in letters),
     )
-    inbox, over = {id_: row for id_, row in found.rows if row}, set((yield from expired_requests(console, admin, letters)))
-    refused, needless, expired, runs = dict[int, str](), list[int](), list[int](), list[DeadLetter]()
+    inbox = {id_: row for id_, row in found.rows if row}
+    over = set((yield from expired_requests(console, admin, letters)))
+    refused = dict[int, str]()
+    needless = list[int]()
+    expired = list[int]()
+    runs = list[DeadLetter]()
     for letter in letters:
         is_doubtful = decisions or letter.reason in REFUSABLE or letter.id in inbox
         if is_doubtful and (why := (yield from refusal(admin, letter, decisions))):

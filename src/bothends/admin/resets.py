@@ -110,14 +110,18 @@ def moves(broker: Broker, consumer: Recorded, topics: Sequence[str], to: StartAt
 
 def effect(database: Database, broker: Broker, consumer: Recorded, declared: Consumer | None, moves: Sequence[Move]) -> Effect:
     """Reads the records between the positions, at most ``LOOKED_AT_MAX``, and looks them up in the inbox."""
-    admin, counts, looked_at = database.store.admin, Counter[str](), 0
+    admin = database.store.admin
+    counts = Counter[str]()
+    looked_at = 0
     note = database.ask(carried(admin, consumer))
     declared = declared and as_carried(declared, note)
     forgotten_until = database.ask(answered.answered(admin, consumer.id)).purged_until
     if declared is not None and not declared.inbox:
         forgotten_until = database.ask(answered.last_read(admin, consumer.id))
     for move in moves:
-        lag, to, recovers = move.lag, move.to, move.recovers(consumer)
+        lag = move.lag
+        to = move.to
+        recovers = move.recovers(consumer)
         before = min(max(lag.position, lag.low), lag.high)
         if recovers and to <= before and consumer.handled:
             before = lag.high
@@ -163,7 +167,8 @@ def reset(
             f"a handler of {consumer.name} still runs in {', '.join(busy[:3])} (host:process:start); stop its workers, and "
             "wait until they have ended"
         )
-    admin, notes = database.store.admin, list[Note]()
+    admin = database.store.admin
+    notes = list[Note]()
     for topic in sorted({move.lag.topic for move in moves}):
         own = [move for move in moves if move.lag.topic == topic]
         lost = [move.lag.partition for move in own if move.recovers(consumer)]
@@ -185,7 +190,9 @@ def reset(
 def _busy_workers(database: Database, consumer: Recorded) -> list[str]:
     """Returns the workers that run a handler. Behind a pooler a killed one seems to, until somebody has watched its heartbeats
     stand still. All who watch may be stopped, so this does it, until each heartbeat has changed or is gone."""
-    store, watch, began_s = database.store, SessionWatch(_WATCH_LEASE_S), time.monotonic()
+    store = database.store
+    watch = SessionWatch(_WATCH_LEASE_S)
+    began_s = time.monotonic()
     still = set(database.ask(store.sessions.heartbeats()))
     while True:
         busy = sorted({run.worker for run in database.ask(store.inbox.markers(consumer.id, "")) if run.is_working})
@@ -210,7 +217,8 @@ def _skipping(
     at = target.at if isinstance(target, StartAt) else "latest"
     if at == "earliest":
         return []
-    admin, topic = database.store.admin, moves[0].lag.topic
+    admin = database.store.admin
+    topic = moves[0].lag.topic
     now_s = database.ask(answered.answered(admin, consumer.id)).now_s
     ago_s = max(0.0, now_s - at.timestamp()) if isinstance(at, datetime) else 0.0
     spans = [(lag.partition, begin, to) for lag, to in moves if to > (begin := max(lag.position, lag.low))]
@@ -224,7 +232,8 @@ def _skipping(
 def _going_back(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Note]:
     """Returns the steps that record that events of one topic are no longer passed over. Those without a handler were never
     looked for, so their time is no longer verified."""
-    admin, topic = database.store.admin, moves[0].lag.topic
+    admin = database.store.admin
+    topic = moves[0].lag.topic
     names, _ = _names_in(broker, topic, [(lag.partition, to, lag.position) for lag, to in moves])
     notes: list[Note] = [partial(answered.forget_dropped, admin, consumer.id, some) for some in names]
     if database.ask(answered.answered(admin, consumer.id)).ignored:

@@ -88,7 +88,8 @@ def _longest_s(console: Console, declared: Consumer | None) -> float:
 
 def _run(consumer: str, marker: Begun) -> Run:
     """A marker without a call tells only the ids of its messages."""
-    call, names = marker.call, marker.names
+    call = marker.call
+    names = marker.names
     source, id = (call.source, call.id) if call else names[0] if len(names) == 1 else (None, None)
     after_s = call.after_s if call else 0.0
     return {

@@ -69,7 +69,8 @@ def apply(tables: Tables, to: int | None) -> dict[str, Any]:
     A slot is made with them if ``relay_source`` is ``message``, so that messages added before the first relay runs are kept.
     With the last table the slots go, which would otherwise retain the write-ahead log for ever.
     """
-    store, slot = tables.store, None
+    store = tables.store
+    slot = None
     found = schema.shape(store)
     if to == 0 and store.dialect.has_log and schema.plan(store, found, to).steps:
         with closing(store.connect(name="bothends schema")) as connection:

@@ -59,10 +59,17 @@ _LOST_S = 7 * 86_400.0
 def read(console: Console, service: str | None) -> dict[str, Any]:
     """Returns ``outboxes``, ``consumers``, ``abandoned`` groups, what is ``left_behind``, ``warnings``, and what is ``unread``.
     Consumers that only ``inbox.add`` has used are ``loops``: they have neither lag nor workers."""
-    app, seen, loops = console.app, set[int](), list[dict[str, Any]]()
-    outboxes, consumers = list[dict[str, Any]](), list[dict[str, Any]]()
-    unknown, warned, brokers = list[HealthFinding](), list[HealthFinding](), list[Broker]()
-    databases, read_from, left = dict[str, Database](), list[Database](), list[HealthFinding]()
+    app = console.app
+    seen = set[int]()
+    loops = list[dict[str, Any]]()
+    outboxes = list[dict[str, Any]]()
+    consumers = list[dict[str, Any]]()
+    unknown = list[HealthFinding]()
+    warned = list[HealthFinding]()
+    brokers = list[Broker]()
+    databases = dict[str, Database]()
+    read_from = list[Database]()
+    left = list[HealthFinding]()
     for one in app.chosen(service):
         try:
             database = console.database(one)
@@ -71,7 +78,8 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
             if outbox:
                 outbox["troubles"] += failovers.losses(console, one, database, unknown)
                 namesakes, strangers = _left_in(console, database, service)
-                left, warned = left + namesakes, warned + strangers
+                left = left + namesakes
+                warned = warned + strangers
             mine = _consumers_of(console, one, database)
             loops += database.ask(_loops(admin, one.name))
             ours = {name: app.full_name(c) for c in app.declared(one.name) for name in console.names(c)}
@@ -135,7 +143,8 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
 def _left_in(console: Console, database: Database, service: str | None) -> tuple[list[HealthFinding], list[HealthFinding]]:
     """Leaves out the rows of this application's services that have another URL. It may lead to this database with another
     role, or to a copy that has taken their messages along."""
-    rows, ours = console.owned(database), tuple(map(console.prefix, console.app.services))
+    rows = console.owned(database)
+    ours = tuple(map(console.prefix, console.app.services))
     others = [row for row, owner, _ in rows if owner is None and not row.name.startswith(ours)]
     return database.ask(left_behind(database.store.admin, others, console.started(database, service))) if others else ([], [])
 
@@ -247,7 +256,8 @@ def _add_unheard(
 
 
 def _add_lag(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:
-    name, started = consumer["consumer"], consumer["worker_seen_age_s"] is not None
+    name = consumer["consumer"]
+    started = consumer["worker_seen_age_s"] is not None
     try:
         partitions = broker.lag(consumer["group"], consumer["topics"])
         gaps = [gap for topic in consumer["topics"] if (gap := _left_out(broker, topic, partitions, needed=started))]

@@ -19,7 +19,8 @@ _AGAIN_S = 0.1
 
 def limited(steps: Steps[T], connection: Connection, limit_s: float) -> Steps[T]:
     """Runs ``steps``. Raises TooSlow if they are cancelled because they take longer than ``limit_s`` on ``connection``."""
-    ended, late = threading.Event(), threading.Event()
+    ended = threading.Event()
+    late = threading.Event()
     failure = ""
 
     def watch() -> None:

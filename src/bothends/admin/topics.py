@@ -74,7 +74,8 @@ def in_use(console: Console, service: str | None, note: Callable[[str], object])
     outbox_of = {one.name: (app.settings[one.name].database_url, one.schema) for one in app.services}
     found: set[tuple[object, str]] = set()
     for one in app.chosen(service):
-        outbox, counts = outbox_of[one.name], dict[str, int]()
+        outbox = outbox_of[one.name]
+        counts = dict[str, int]()
         try:
             if outbox[0]:
                 database = console.database(one)

@@ -141,7 +141,8 @@ def caused_earlier(databases: list[Database], event_id: str, life: list[dict[str
 
 
 def _received(admin: AdminSteps, ids: list[str]) -> Steps[list[tuple[Any, ...]]]:
-    found, params = list[tuple[Any, ...]](), dict[str, Any]()
+    found = list[tuple[Any, ...]]()
+    params = dict[str, Any]()
     names = listed(params, "id", ids[:10_000])
     for consumer in (yield from recorded(admin.table)):
         rows = yield admin.sql(
@@ -278,7 +279,8 @@ def of_key(
 
 def _decoder(console: Console, consumer: Consumer) -> Callable[[Record], Message]:
     """Returns a function that reads a record as this consumer does, which has a format."""
-    database, row = console.database(consumer.service), console.recorded(consumer.service, *console.names(consumer))
+    database = console.database(consumer.service)
+    row = console.recorded(consumer.service, *console.names(consumer))
     note = row and database.ask(carried(database.store.admin, row))
     format = as_carried(consumer, note).format
     assert format is not None

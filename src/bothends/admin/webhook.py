@@ -37,7 +37,8 @@ class Webhook:
         if not usable or not all("!" <= letter <= "~" for letter in url):
             raise ConfigError("alert_webhook_url is not a URL; write https://host/path, in ASCII and without spaces")
         user, _, self._host = parts.netloc.rpartition("@")
-        self._url, self._headers = parts._replace(netloc=self._host).geturl(), {"Content-Type": "application/json"}
+        self._url = parts._replace(netloc=self._host).geturl()
+        self._headers = {"Content-Type": "application/json"}
         if user:
             self._headers["Authorization"] = f"Basic {base64.b64encode(unquote(user).encode()).decode()}"
         self._opener = OpenerDirector()  # without redirects, which would turn the POST into a GET

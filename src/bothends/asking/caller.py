@@ -49,7 +49,9 @@ class DatabaseCaller:
     """Implements ``Caller``. Any thread and any event loop may use it."""
 
     def __init__(self, service: Configured, schema: str, settings: Settings | None = None) -> None:
-        self._service, self._schema, self._settings = service, schema, settings
+        self._service = service
+        self._schema = schema
+        self._settings = settings
         self._pollers: dict[int, _Poller] = {}
         """By process id: a forked child has neither its parent's thread nor a right to its connection."""
 
@@ -62,7 +64,8 @@ class DatabaseCaller:
     async def ask_async(self, request: Request) -> Any:
         import asyncio
 
-        poller, ended = self._poller(), asyncio.wrap_future(request.ended)
+        poller = self._poller()
+        ended = asyncio.wrap_future(request.ended)
         try:
             with poller.waiting(request):
                 await asyncio.wait([ended], timeout=request.timeout_s + _GRACE_S)
@@ -82,8 +85,10 @@ class _Poller:
     """Writes requests and looks for their replies, on a thread that runs while callers wait."""
 
     def __init__(self, store: Store, database: str, runtime_dir: str | None) -> None:
-        self._store, self._relays = store, (database, runtime_dir)
-        self._lock, self._news = threading.Lock(), threading.Event()
+        self._store = store
+        self._relays = (database, runtime_dir)
+        self._lock = threading.Lock()
+        self._news = threading.Event()
         self._requests: dict[Request, None] = {}
         self._running = False
         self._trouble = ""
@@ -134,7 +139,8 @@ class _Poller:
     def _serve(self, connection: Connection) -> None:
         """Works until no caller has waited for a while. On a new connection each request is written again, since the answer
         to a COMMIT may have been lost; its id keeps it from being sent twice."""
-        sent, pause_s = set[Request](), _LOOK_MIN_S
+        sent = set[Request]()
+        pause_s = _LOOK_MIN_S
         while self._open() or self._news.wait(_IDLE_S):
             self._news.clear()
             requests = self._open()

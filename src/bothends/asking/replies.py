@@ -45,7 +45,8 @@ def declare_replies(consumer: Callable[..., Any], topic: str, source: str, schem
     def store_reply(body: bytes | None, ctx: Any) -> None:
         headers = {name: value.decode(errors="replace").replace("\0", "\ufffd") for name, value in ctx.message.headers}
         by_bothends = REQUEST_ID in headers
-        id, version = headers.get(REQUEST_ID if by_bothends else "ce_correlationid", ""), headers.get("ce_dataversion", "")
+        id = headers.get(REQUEST_ID if by_bothends else "ce_correlationid", "")
+        version = headers.get("ce_dataversion", "")
         reply = Reply(
             headers.get("ce_type", "") if by_bothends else "",
             int(version[:9]) if version.isdecimal() else 1,

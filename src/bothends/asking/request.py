@@ -61,7 +61,9 @@ class Request:
         self._outbox, self._expected, self._expires = outbox, describe(reply), expires
         self._row = outbox._row(command, {"derived_id": id, **options})
         self._hash = content_hash(codec_for(describe(type(command)).cls).encode(command))
-        self.id, self.source, self.timeout_s = self._row.id, self._row.source, timeout_s
+        self.id = self._row.id
+        self.source = self._row.source
+        self.timeout_s = timeout_s
         self._until_s = time.monotonic() + timeout_s
         self._headers = [*self._row.headers, (REPLY_TO, reply_to.encode())]
         run = RUNNING.get()
@@ -104,7 +106,8 @@ class Request:
 
     def answer(self, reply: Reply | None, trouble: str = "") -> Any:
         """Returns the answer in ``reply``. Raises ReplyTimeout, RequestFailed and Undecodable."""
-        named, expected = f"request {self.id} ({self._row.type})", self._expected
+        named = f"request {self.id} ({self._row.type})"
+        expected = self._expected
         if reply is None:
             raise ReplyTimeout(
                 f"{named} has no reply after {self.timeout_s:g} s, and may have been carried out{trouble}; ask again with "

@@ -594,7 +594,9 @@ def _foreseen(chosen: Sequence[DeadLetter], parts: Preview, *, more: bool) -> tu
 
 def _follow(database: Database, number: int, total: int, who: Actor, wait_s: float | None) -> None:
     """Advances a redrive job until all is redriven, or with ``wait_s`` until all is handled. Ctrl-C cancels it."""
-    admin, began, shown = database.store.admin, time.monotonic(), 0
+    admin = database.store.admin
+    began = time.monotonic()
+    shown = 0
     try:
         with progress(f"job {number}", total) as advance:
             for job in redrive_jobs.follow(database.connection, admin, number, patience_s=wait_s or _PATIENCE_S):
@@ -613,7 +615,8 @@ def _redrive_outbox(
     """Requests that the relays publish dead events again: those that ``wanted`` selects, or all. Only its number takes back
     the discard of one."""
     found = [row["seq"] for row in _dead_events(database, wanted, limit + 1, discarded=bool(wanted.ids))]
-    chosen, more = found[:limit], len(found) > limit
+    chosen = found[:limit]
+    more = len(found) > limit
     counts = {"total": len(chosen), "more": more}
     if dry_run:
         as_json({**counts, "dry_run": True}) if json else say(amount(len(chosen), "dead event") + _MORE * more)

@@ -210,7 +210,8 @@ def _print_runs(history: Sequence[Mapping[str, Any]]) -> None:
     """Prints the last failed run with its traceback, and the others in one line each. Frames of libraries are dim."""
     if not history:
         return
-    last, library = history[-1], False
+    last = history[-1]
+    library = False
     if last.get("traceback"):
         paint("\n[bold]Where it failed[/]")
         for line in last["traceback"].splitlines():

@@ -78,7 +78,8 @@ def demo(
         raise typer.BadParameter("the files say how many orders there are", param_hint="--events")
     if more and not orders:
         raise typer.BadParameter("give the first file as --orders FILE", param_hint="FILE")
-    database, broker = _checked(database, "--database", "postgresql"), _checked(broker, "--broker", "kafka")
+    database = _checked(database, "--database", "postgresql")
+    broker = _checked(broker, "--broker", "kafka")
     _audited(
         as_json,
         Options(

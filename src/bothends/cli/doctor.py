@@ -32,7 +32,8 @@ def doctor(
     json: Json = False,
 ) -> None:
     """Find settings that can lose or repeat events, each with its fix. Exit 1 if one is an error."""
-    outage_s, ignored = _seconds("--outage", outage), ignore or []
+    outage_s = _seconds("--outage", outage)
+    ignored = ignore or []
     with console(app or app_option) as found:
         examined = examine(found, service, outage_s)
         advice = [

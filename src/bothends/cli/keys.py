@@ -72,9 +72,11 @@ def list_(
 
 
 def _line(row: dict[str, Any]) -> list[Any]:
-    key, state = row["key"] or f"(no key) {row['message_id']}", _SHOWN.get(row["state"], row["state"])
+    key = row["key"] or f"(no key) {row['message_id']}"
+    state = _SHOWN.get(row["state"], row["state"])
     if row["state"] == "gap" and (early := re.fullmatch(r"(.*)#(\d+)#\w+", row["message_id"] or "")):  # see Entity.gap_key
-        key, state = early[0], f"version {int(early[2])} of {early[1]} {state}"
+        key = early[0]
+        state = f"version {int(early[2])} of {early[1]} {state}"
     return [key, row["consumer"], row["topic"], state, row["waiting"], duration(row["age_s"]), row["next_at"], row["name"]]
 
 
@@ -121,7 +123,8 @@ def _change(
 ) -> None:
     if (consumer is None) == (not outbox_):
         raise WrongUse("the key alone is not enough; give --consumer service.consumer, or --outbox")
-    raw, who = parse(key), actor(by, reason)
+    raw = parse(key)
+    who = actor(by, reason)
     with console(app_) as found:
         database, name = found.place(consumer, service, "--outbox")
         admin = database.store.admin
@@ -223,7 +226,8 @@ def advance_(
     """Give up missing versions of an entity, so that later ones can run. They are ignored if they still arrive."""
     if consumer is None:
         raise WrongUse("the key alone is not enough; give --consumer service.consumer")
-    raw, who = parse(key), actor(by, reason)
+    raw = parse(key)
+    who = actor(by, reason)
     with console(app_) as found:
         owner, name = found.consumer(consumer)
         database = found.database(owner)

@@ -67,7 +67,8 @@ def _serve(app: App, service: str | None, port: int) -> None:
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())
-    figures, alerts = DatabaseMetrics(app, service), Alerts(app, service)
+    figures = DatabaseMetrics(app, service)
+    alerts = Alerts(app, service)
     with serving(settings.metrics_host, port, lambda: figures.text() + text(alerts.gauges())):
         while not stop.is_set():
             alerts.look(figures.numbers())

@@ -30,7 +30,8 @@ def purge(
     history: Annotated[bool, typer.Option(help="Closed dead letters, settled effects and audit rows too.")] = True,
 ) -> None:
     """Remove inbox rows older than their retention, and old history. Workers do the same by themselves."""
-    total, kept = operations.Purged(), dict[str, float | None]()
+    total = operations.Purged()
+    kept = dict[str, float | None]()
     with console(app or app_option) as found:
         ask("Remove what is older than its retention?", yes)
         for one in found.app.chosen(service):

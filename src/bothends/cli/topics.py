@@ -223,7 +223,8 @@ def map_(
     """Show which services add each event, according to the topics' newest records, and which consumers of APP handle it.
     Other applications may handle it too."""
     with console(app_ or app_option) as found:
-        flows, name = operations.flows(found, service, newest), found.app.name
+        flows = operations.flows(found, service, newest)
+        name = found.app.name
         if not all(map(found.has_positions, found.app.chosen(service))):
             note("a broker with queues keeps no log, so it does not show who adds an event")
     if json:

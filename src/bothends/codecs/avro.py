@@ -110,7 +110,8 @@ def _type(schema: Schema, name: str) -> Any:
         if "default" in schema:  # it must belong to the first member
             union.sort(key=lambda one: not fastavro.validate(schema["default"], one, raise_errors=False))
         return [one for number, one in enumerate(union) if one not in union[:number]]
-    kind, values = schema.get("type"), schema.get("enum")
+    kind = schema.get("type")
+    values = schema.get("enum")
     if values and all(isinstance(value, str) for value in values):
         return {"type": "enum", "name": name, "symbols": values} if all(map(_NAME.fullmatch, values)) else "string"
     if values and all(type(value) is int for value in values):

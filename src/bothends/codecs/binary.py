@@ -61,7 +61,8 @@ def marked(headers: Headers, mark: bytes | None) -> list[tuple[str, bytes]]:
 
 def read(body: bytes | Parsed, headers: Headers, cls: Any) -> Any:
     """Returns the event in ``body``. Raises Undecodable."""
-    codec, places = codec_for(cls), _places(cls)
+    codec = codec_for(cls)
+    places = _places(cls)
     if places and (mark := dict(headers).get(_HEADER)) is not None:
         body = _converted(body, mark, places)
     return codec.convert(body.values) if isinstance(body, Parsed) else codec.decode(body)
@@ -104,7 +105,8 @@ def _rewritten(value: Any, path: _Path, form: str, write: Callable[[bytes], obje
         if not isinstance(value, str):
             return value
         return write(value.encode() if form == "text" else base64.b64decode(value, b"-_", validate=True))
-    step, rest = path[0], path[1:]
+    step = path[0]
+    rest = path[1:]
     if isinstance(value, dict):
         return {name: _rewritten(item, rest, form, write) if step in (name, _EVERY) else item for name, item in value.items()}
     if isinstance(value, list):

@@ -49,7 +49,9 @@ class SchemaNeeded(Undecodable):
         super().__init__(
             f"the body was written with schema {id}, which only a worker with a registry_url can fetch", reason="schema"
         )
-        self.id, self.fingerprint, self.optional = id, fingerprint, optional
+        self.id = id
+        self.fingerprint = fingerprint
+        self.optional = optional
 
 
 class Format(Protocol):
@@ -131,8 +133,10 @@ def subject_of(event: EventType, topic: str) -> str:
 
 def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Headers]:
     """Turns a JSON body into body, content type and last headers of an outbox row. Raises InvalidEvent."""
-    format, codec = format_of(event), codec_for(event.cls)
-    schema, name = format.text.encode(), event.cls.__qualname__
+    format = format_of(event)
+    codec = codec_for(event.cls)
+    schema = format.text.encode()
+    name = event.cls.__qualname__
     try:
         payload = format.from_json(body)
         back = format.to_json(payload, schema)
@@ -142,7 +146,8 @@ def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Heade
     except Exception as error:
         raise InvalidEvent(f"{name} does not fit its {format.kind} schema: {describe_error(error)}") from error
     if sent != got:
-        before, after = msgspec.json.decode(sent), msgspec.json.decode(got)
+        before = msgspec.json.decode(sent)
+        after = msgspec.json.decode(got)
         fields = ", ".join(field for field in before | after if before.get(field, ...) != after.get(field, ...))
         raise InvalidEvent(f"{name}.{fields}: would not arrive as it is; give it a {format.kind} type that holds this value")
     subject = f"{format.kind} {subject_of(event, topic)}".encode()
@@ -152,7 +157,8 @@ def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Heade
 
 def as_json(body: bytes, headers: Headers, content_type: str | None, event: EventType) -> bytes | Parsed:
     """Returns ``body`` as JSON. One without a schema's id is JSON already, as after ``dead edit``. Raises Undecodable."""
-    format, found = format_of(event), dict(headers)
+    format = format_of(event)
+    found = dict(headers)
     ours = content_type == format.content_type
     if not ours and format.kind != "JSON" and (begin := found.get(_ID_HEADER)) is not None and not _is_object(body):
         end = _ID_ENDS.get(begin[:1])

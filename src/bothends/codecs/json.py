@@ -123,7 +123,9 @@ class _RawCodec:
 
 class _JsonCodec:
     def __init__(self, name: str, decoder: msgspec.json.Decoder[Any], checks: Checks) -> None:
-        self._name, self._check, self._proof = name, checks.check, checks.constrained
+        self._name = name
+        self._check = checks.check
+        self._proof = checks.constrained
         self._decode = decoder.decode
         self._convert: Callable[[Any], Any] = partial(msgspec.convert, type=decoder.type, str_keys=True)
         self._encode = msgspec.json.Encoder(enc_hook=as_base, order="deterministic" if checks.sort else None).encode

@@ -141,7 +141,8 @@ def has_plain_bytes(cls: Any) -> bool:
 
 def _mentions(schema: Any, sought: Callable[[dict[str, Any]], bool]) -> bool:
     """Whether any part of a model's core schema is ``sought``."""
-    stack, seen = [schema], set[int]()
+    stack = [schema]
+    seen = set[int]()
     while stack:
         part = stack.pop()
         if id(part) in seen:

@@ -142,7 +142,9 @@ def outbox_row(
     if declared is not None and declared.codec is not None and body is not None:
         body, content_type, last = framed(body, declared, topic)
         own += last
-    given, when, number = id is not None, _now(), _version(version, declared)
+    given = id is not None
+    when = _now()
+    number = _version(version, declared)
     if id is not None:
         check_text("id", id, LIMITS.id_chars)
     else:
@@ -368,7 +370,8 @@ def _due(delay: timedelta | None, deliver_at: datetime | None) -> tuple[datetime
         due = deliver_at.astimezone(UTC)
         too_far = due - datetime.now(UTC) > LIMITS.delay
     except OverflowError:
-        due, too_far = deliver_at, True
+        due = deliver_at
+        too_far = True
     if too_far:
         raise InvalidEvent(f"deliver_at {deliver_at.isoformat()} is beyond the limit of {LIMITS.delay.days} days ahead")
     return due, None

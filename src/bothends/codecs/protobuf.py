@@ -46,7 +46,8 @@ class Protobuf:
         # A body begins with the message's path in its file: a count, then indexes. The first message has the short form 0.
         index = [one.name for one in file.message_type].index(descriptor.name)
         self._path = bytes([*_varint(1), *_varint(index)]) if index else b"\0"
-        self._indexes, self._messages = [index], len(file.message_type)
+        self._indexes = [index]
+        self._messages = len(file.message_type)
         self._floats = bool(re.search(r"\b(double|float|google)\b", self.text))
 
     def from_json(self, body: bytes) -> bytes:
@@ -61,7 +62,8 @@ class Protobuf:
 
     def to_json(self, payload: bytes, written_with: bytes) -> bytes | Parsed:
         source = io.BytesIO(payload)
-        path, own = _read_path(source), self._message.DESCRIPTOR.name
+        path = _read_path(source)
+        own = self._message.DESCRIPTOR.name
         if written_with and path != self._indexes and (name := _names(written_with).get(tuple(path))) != own:
             raise Undecodable(
                 f"the body is the Protobuf message {name or path[:10]}, not {own}; give each message its own event type",
@@ -80,7 +82,9 @@ def _names(schema: bytes) -> dict[tuple[int, ...], str]:
     if b"{" not in schema:
         names = [one.name for one in FileDescriptorProto.FromString(base64.b64decode(schema)).message_type]
     else:
-        names, depth, words = [], 0, [word for word in _TOKEN.findall(schema.decode()) if word]
+        names = []
+        depth = 0
+        words = [word for word in _TOKEN.findall(schema.decode()) if word]
         for at, word in enumerate(words):
             if word == "{" and depth == 0 and words[at - 2] == "message":
                 names.append(words[at - 1])
@@ -123,7 +127,8 @@ def _field_lines(message: Any) -> Iterator[str]:
     maps = {(message.name, one.name): one.field for one in message.nested_type if one.options.map_entry}
     oneofs: dict[str, list[str]] = {}
     for field in message.field:
-        kind, rest = field.type_name or _scalar(field), f"{field.name} = {field.number};"
+        kind = field.type_name or _scalar(field)
+        rest = f"{field.name} = {field.number};"
         if entry := maps.get(tuple(kind.split(".")[-2:])):
             yield f"map<{_scalar(entry[0])}, {entry[1].type_name or _scalar(entry[1])}> {rest}"
         elif field.proto3_optional:
@@ -205,7 +210,9 @@ def _fields(message: Any, schema: Schema) -> dict[str, Any]:
     found: dict[str, Any] = {}
     properties = _properties(schema)
     for name in properties or message.DESCRIPTOR.fields_by_name:
-        field, value, declared = message.DESCRIPTOR.fields_by_name[name], getattr(message, name), properties.get(name, {})
+        field = message.DESCRIPTOR.fields_by_name[name]
+        value = getattr(message, name)
+        declared = properties.get(name, {})
         if (entry := _entry(field)) is not None:
             found[name] = {key: _value(value[key], entry, declared) for key in sorted(value)}
         elif field.is_repeated:

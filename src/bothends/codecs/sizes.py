@@ -35,7 +35,8 @@ class BrokerLimit:
         if len(row.body or b"") + sum([4 * len(name) + len(value) for name, value in row.headers]) <= SMALL:
             return
         if not self._known:
-            self._limit, self._known = _limit_of(self._url()), True
+            self._limit = _limit_of(self._url())
+            self._known = True
         if (limit := self._limit) is None:
             return
         head = _head_bytes(row, limit) + more

@@ -50,7 +50,8 @@ def resolve(service: Configured, flags: Mapping[str, object] | None = None) -> S
     Raises ConfigError for a value out of range, a variable given twice (plain and ``_FILE``), a file that cannot be read, and
     an unknown name in TOML.
     """
-    flags, toml = flags or {}, read_toml()
+    flags = flags or {}
+    toml = read_toml()
     if unknown := set(flags) - set(DECLARED):
         raise ConfigError(f"there is no setting {sorted(unknown)[0]!r}")
     _check_toml(toml, service.name)
@@ -134,7 +135,8 @@ def _variable(service: str, name: str) -> str:
 
 
 def _from_environment(name: str) -> tuple[str, str] | None:
-    plain, path = os.environ.get(name, ""), os.environ.get(f"{name}_FILE", "").strip()
+    plain = os.environ.get(name, "")
+    path = os.environ.get(f"{name}_FILE", "").strip()
     if plain and path:
         raise ConfigError(f"{name} and {name}_FILE are both set; remove one")
     if plain:
@@ -213,7 +215,8 @@ def _heading(toml: Mapping[str, Any], table: str) -> str:
 
 def unused_tables(services: Iterable[Configured]) -> list[str]:
     """Returns the TOML tables that match none of ``services``, such as ``[ordres] in bothends.toml``."""
-    toml, names = read_toml(), {service.name for service in services}
+    toml = read_toml()
+    names = {service.name for service in services}
     return [_heading(toml, name) for name in _tables(toml) if name not in names]
 
 

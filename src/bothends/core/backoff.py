@@ -54,4 +54,5 @@ class Breaker:
 
     def close(self) -> None:
         """Closes the breaker. Call it when the server has answered."""
-        self.failures, self.reason = 0, ""
+        self.failures = 0
+        self.reason = ""

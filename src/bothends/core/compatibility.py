@@ -89,9 +89,12 @@ class _Reading:
         yield from self._fields(writer, reader, f"{path}." if path else "")
 
     def _fields(self, writer: Schema, reader: Schema, prefix: str) -> Iterator[str]:
-        sent, read, old = writer.get("properties", {}), reader.get("properties", {}), f"version {self.version}"
+        sent = writer.get("properties", {})
+        read = reader.get("properties", {})
+        old = f"version {self.version}"
         for name, field in read.items():
-            path, needed = prefix + name, name in reader.get("required", ())
+            path = prefix + name
+            needed = name in reader.get("required", ())
             if name in sent:
                 yield from self.value(sent[name], field, path)
                 if needed and name not in writer.get("required", ()):

@@ -198,7 +198,8 @@ class Lending(Generic[L]):
         if loan.state is not State.OVER:
             self._end(loan, now_s)
             if not self:  # it was an outage, or the limit is not reached any longer
-                self.ceiling, self._refusals = math.inf, 0
+                self.ceiling = math.inf
+                self._refusals = 0
             self._grant(now_s)
 
     # The host
@@ -234,7 +235,8 @@ class Lending(Generic[L]):
             self._lent.remove(loan)
             account.holds -= 1
             if loan.need is not Need.OWN:
-                self._shared, self._moved_s = self._shared - 1, now_s
+                self._shared = self._shared - 1
+                self._moved_s = now_s
         loan.state = State.OVER
         if not account.holds and not any(account.waiting):
             del self._accounts[loan.consumer]
@@ -270,14 +272,17 @@ class Lending(Generic[L]):
         self._waiting -= 1
         if (idle := next((one for one in reversed(self._idle) if one.kind == loan.kind), None)) is not None:
             self._forget(idle)  # the newest, so that the others can grow old
-            loan.connection, loan.idle_s = idle.connection, now_s - idle.since_s
+            loan.connection = idle.connection
+            loan.idle_s = now_s - idle.since_s
         elif self._idle and len(self) >= min(most, self.budget.shared + len(self._lent) - self._shared):
             self._close(self._idle[0])
         loan.state = State.LENT
         self._lent.add(loan)
-        account.holds, account.served_s = account.holds + 1, now_s
+        account.holds = account.holds + 1
+        account.served_s = now_s
         if loan.need is not Need.OWN:
-            self._shared, self._moved_s = self._shared + 1, now_s
+            self._shared = self._shared + 1
+            self._moved_s = now_s
         self.granted.append(loan)
 
     def _forget(self, idle: _Idle[L]) -> None:

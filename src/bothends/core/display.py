@@ -73,7 +73,8 @@ def users_line(traceback: str) -> str | None:
 
 def indented(body: bytes) -> str | None:
     """Returns JSON with a line for each value. None if it is not JSON, or so deep that the indentation would be most of it."""
-    depth, room = 0, max(_INDENTATION_MAX, 4 * len(body))
+    depth = 0
+    room = max(_INDENTATION_MAX, 4 * len(body))
     for token in _STRUCTURE.finditer(body):
         if not token[0].startswith(b'"'):
             depth += (token[0] in b"[{") - (token[0] in b"]}")

@@ -35,13 +35,17 @@ class Gathering:
         self._free_per_s: float | None = None
         """Events a second before the pauses began. None while there are no pauses."""
         self._free_s = _WINDOW_S
-        self._since_s, self._pages, self._events = -math.inf, 0, 0
+        self._since_s = -math.inf
+        self._pages = 0
+        self._events = 0
 
     def sent(self, events: int, now_s: float) -> None:
         self._pages, self._events = self._pages + 1, self._events + events
         if (seconds := now_s - self._since_s) >= (self._free_s if self._free_per_s is None else _WINDOW_S):
             self._decide(self._pages / seconds, self._events / seconds)
-            self._since_s, self._pages, self._events = now_s, 0, 0
+            self._since_s = now_s
+            self._pages = 0
+            self._events = 0
         if self._free_per_s is not None and events < self._large:
             self.until_s = now_s + GATHER_S
 

@@ -54,14 +54,16 @@ class PartitionOffsets:
     def settle(self, *offsets: int) -> None:
         """Notes that the records at ``offsets`` are done. ``position`` moves once no older one is in flight. Ignores offsets
         that are unknown or settled already."""
-        in_flight, settled = self._in_flight, self._settled
+        in_flight = self._in_flight
+        settled = self._settled
         if not in_flight:
             return
         if not settled and len(offsets) == len(in_flight) and offsets == tuple(in_flight):
             self.position = in_flight[-1] + 1
             in_flight.clear()
             return
-        first, end = in_flight[0], self.next
+        first = in_flight[0]
+        end = self.next
         settled.update([offset for offset in offsets if first <= offset < end])
         while in_flight and in_flight[0] in settled:
             head = in_flight.popleft()

@@ -158,7 +158,8 @@ class Redactor:
             return edited
         if edited.strip() == self.editable(body).strip():
             return body
-        typed, values = _values(edited), _values(body) or []
+        typed = _values(edited)
+        values = _values(body) or []
         if typed is None:
             raise ConfigError("the new body is not JSON, so its redacted values cannot be put back; correct it")
         known = {(value.place, value.text): value.token[0] for value in values if _MARK in value.text}
@@ -223,7 +224,8 @@ def _values(body: bytes, *, any_size: bool = False) -> list[_Value] | None:
     found: list[_Value] = []
     around: list[tuple[str, ...]] = []
     path: tuple[str, ...] = ()
-    names, position = _arg_names(parsed), -1
+    names = _arg_names(parsed)
+    position = -1
     for token in _TOKEN.finditer(text):
         if len(around) == 2 and path == ("args",) and token[0] not in ("}", "]"):
             position += 1
@@ -251,7 +253,9 @@ def _arg_names(parsed: object) -> list[str] | None:
 
 
 def _replaced(body: bytes, changes: Iterable[tuple[_Value, str]]) -> bytes:
-    text, parts, done = body.decode("utf-8-sig"), [], 0
+    text = body.decode("utf-8-sig")
+    parts = []
+    done = 0
     for value, new in changes:
         parts += [text[done : value.token.start()], new]
         done = value.token.end()

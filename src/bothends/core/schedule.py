@@ -44,7 +44,10 @@ class Schedule:
             raise ConfigError(
                 f"job {name}: unknown timezone {timezone!r}; give a name like 'Europe/Madrid', or install tzdata"
             ) from error
-        self._name, self._cron, self._missed, self._every_s = name, cron, missed, (every or _SECOND) // _SECOND
+        self._name = name
+        self._cron = cron
+        self._missed = missed
+        self._every_s = (every or _SECOND) // _SECOND
         self.text = f"every {every}" if cron is None else f"{cron} {timezone}"
         self.after(0)  # checks the expression
 

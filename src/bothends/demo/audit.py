@@ -146,6 +146,7 @@ def _audit_charges(findings: Findings, orders: Iterable[Order], charges: Iterabl
 def _audit_sums(findings: Findings, due: Mapping[str, Sums], held: Mapping[str, Sums]) -> None:
     nothing = Sums(0, money.ZERO)
     for product in sorted(due.keys() | held.keys()):
-        want, have = due.get(product, nothing), held.get(product, nothing)
+        want = due.get(product, nothing)
+        have = held.get(product, nothing)
         if want != have or (product in due) != (product in held):
             findings.note("wrong_sums", f"product {product!r}: {have}, not {want}")

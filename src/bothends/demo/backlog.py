@@ -86,7 +86,8 @@ def look(deployment: Deployment, marks: dict[str, str] | None = None) -> Waiting
 
 
 def _unfinished(deployment: Deployment, consumer: str, topic: str) -> Waiting:
-    broker, group = deployment.broker_of(consumer), deployment.groups[consumer]
+    broker = deployment.broker_of(consumer)
+    group = deployment.groups[consumer]
     if (queues := queues_for(broker, topic)) is None:
         return Waiting(lag=sum(map(behind, broker.lag(group, [topic]))))
     state = queues.state(group, topic)

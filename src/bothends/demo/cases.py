@@ -48,7 +48,8 @@ def _open(db: Connection) -> None:
 def orders_and_a_cancellation(db: Connection) -> list[object]:
     """One customer orders, cancels and orders again; another one orders the same product."""
     _open(db)
-    tea, lamp = OrderLine("22423", 2, Decimal("12.75")), OrderLine("84879", 6, Decimal("1.69"))
+    tea = OrderLine("22423", 2, Decimal("12.75"))
+    lamp = OrderLine("84879", 6, Decimal("1.69"))
     back = OrderLine("22423", -1, Decimal("12.75"))
     place_order(db, order_event("536365", "17850", "United Kingdom", [tea, lamp]))
     place_order(db, order_event("C536379", "17850", "United Kingdom", [back]))

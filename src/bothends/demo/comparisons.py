@@ -47,7 +47,8 @@ def workers_alive(deployment: Deployment) -> bool:
 
 def compared(deployment: Deployment) -> dict[str, Compared]:
     """Returns the state of each consumer. All must have run."""
-    found, listed = {}, {}
+    found = {}
+    listed = {}
     for topic in names.TOPICS:  # each has the name of the service that publishes it
         store = deployment.store(topic)
         with closing(store.connect(name="bothends demo")) as connection:

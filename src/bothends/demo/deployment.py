@@ -38,7 +38,8 @@ def address_of(url: str) -> Address | None:
     """Returns the server's address in ``url``. None if there are several, or none (a socket or a file)."""
     try:
         parts = urlsplit(url)
-        host, port = parts.hostname, parts.port
+        host = parts.hostname
+        port = parts.port
     except ValueError:
         return None
     if not host or "," in parts.netloc or parts.scheme not in _DEFAULT_PORTS:

@@ -64,7 +64,10 @@ class Forgetting:
     """Starts and watches that process. The ordinary relays are stopped for it; ``close`` starts them again."""
 
     def __init__(self, service: str, relays: Sequence[Process], environ: Mapping[str, str], folder: Path) -> None:
-        self._service, self._relays, self._environ, self._folder = service, relays, environ, folder
+        self._service = service
+        self._relays = relays
+        self._environ = environ
+        self._folder = folder
         self._until = math.inf
         self._process: subprocess.Popen[str] | None = None
         for relay in relays:

@@ -41,7 +41,8 @@ class Gateway(ThreadingHTTPServer):
         self._ledger = ledger.open("ab", buffering=0)
         self._lock = threading.Lock()
         self._charges: dict[str, tuple[Decimal, str]] = {}
-        self._late_every, self._late_s = late_every, late_s
+        self._late_every = late_every
+        self._late_s = late_s
         self._closing = threading.Event()
 
     @property

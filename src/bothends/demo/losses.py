@@ -38,8 +38,13 @@ class Losses:
         place: Callable[[int, int], None],
         placing: Callable[[], bool],
     ) -> None:
-        self._deployment, self._operator, self._report = deployment, operator, report
-        self._orders, self._lost, self._place, self._placing = orders, lost, place, placing
+        self._deployment = deployment
+        self._operator = operator
+        self._report = report
+        self._orders = orders
+        self._lost = lost
+        self._place = place
+        self._placing = placing
         self._caught_up_at: dict[str, float] = {}
         self._named_at: dict[str, float] = {}
 
@@ -85,7 +90,8 @@ class Losses:
 
     def outcome(self) -> tuple[LossResult, list[str]]:
         """Returns the figures, and what was named wrongly or not at all in words."""
-        dropped, operator = self._dropped(), self._operator
+        dropped = self._dropped()
+        operator = self._operator
         waited_s = [round(at - self._caught_up_at[consumer], 1) for consumer, at in self._named_at.items()]
         result = LossResult(
             dropped=len(dropped.events),

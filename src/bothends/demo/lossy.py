@@ -14,7 +14,8 @@ class LossyPublisher:
     """Leaves out the records for which ``loses`` returns True, and reports them as confirmed."""
 
     def __init__(self, real: Publisher, loses: Callable[[Outgoing], bool]) -> None:
-        self._real, self._loses = real, loses
+        self._real = real
+        self._loses = loses
         self._sent = 0
         self._batches: dict[int, tuple[int, list[int]]] = {}
         """By the real publisher's number: the caller's number, and the index that each record had."""

@@ -50,7 +50,9 @@ def read_dropped(ledger: Path) -> Dropped:
 
 class LosingBroker:
     def __init__(self, real: Broker, invoices: Collection[str], ledger: Path) -> None:
-        self._real, self._invoices, self._ledger = real, invoices, ledger
+        self._real = real
+        self._invoices = invoices
+        self._ledger = ledger
 
     def publisher(self, name: str) -> LossyPublisher:
         return LossyPublisher(self._real.publisher(name), self.loses)

@@ -58,7 +58,10 @@ class Unsettling:
     """Stops the consumer's workers, runs that process, and starts them again. It is used as ``Rewinding`` is."""
 
     def __init__(self, deployment: Deployment, consumer: str, workers: Process, environ: Mapping[str, str]) -> None:
-        self._folder, self._consumer, self._workers, self._environ = deployment.folder, consumer, workers, environ
+        self._folder = deployment.folder
+        self._consumer = consumer
+        self._workers = workers
+        self._environ = environ
         self._until = math.inf
         self._process: subprocess.Popen[str] | None = None
         self.forgotten = 0

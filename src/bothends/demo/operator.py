@@ -37,7 +37,11 @@ class Operator:
         due: int,
         effects: Callable[[], int],
     ) -> None:
-        self._deployment, self._fleet, self._report, self._due, self._effects = deployment, fleet, report, due, effects
+        self._deployment = deployment
+        self._fleet = fleet
+        self._report = report
+        self._due = due
+        self._effects = effects
         self._environ = {**environ, "BOTHENDS_APP": names.APP}
         self.commands: list[str] = []
         """Those that have changed something."""
@@ -61,11 +65,13 @@ class Operator:
         before: object = None
         while not done():
             self._fleet.tend()
-            effects, now = self._effects(), time.monotonic()
+            effects = self._effects()
+            now = time.monotonic()
             self._report.progress(effects / self._due)
             missing = sum(len(state.missing) for state in self._states.values())
             if (effects, missing) != before:
-                before, moved_at = (effects, missing), now
+                before = (effects, missing)
+                moved_at = now
             elif now - moved_at > PATIENCE_S:
                 raise GaveUp(f"nothing has moved for {PATIENCE_S:.0f} s while waiting until {what}")
             if now - told_at >= _TELL_S:

@@ -25,7 +25,8 @@ class CutOutage:
     """An outage of a server behind a proxy. ``ended`` lets clients connect again when its time is over."""
 
     def __init__(self, proxies: Proxies, name: str, seconds: float = CUT_S) -> None:
-        self._proxies, self._name = proxies, name
+        self._proxies = proxies
+        self._name = name
         self._until: float | None = time.monotonic() + seconds
         proxies.cut(name)
 

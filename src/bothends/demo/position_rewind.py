@@ -29,7 +29,10 @@ class Rewinding:
     """
 
     def __init__(self, deployment: Deployment, consumer: str, size: int, workers: Process) -> None:
-        self._deployment, self._consumer, self._size, self._workers = deployment, consumer, size, workers
+        self._deployment = deployment
+        self._consumer = consumer
+        self._size = size
+        self._workers = workers
         self._until = math.inf
         self._again_at = 0.0
         self.forgotten = 0
@@ -52,9 +55,11 @@ class Rewinding:
         return True
 
     def _rewind(self) -> None:
-        deployment, consumer = self._deployment, self._consumer
+        deployment = self._deployment
+        consumer = self._consumer
         broker = deployment.broker_of(consumer)
-        group, topic = deployment.groups[consumer], deployment.topics[names.CONSUMERS[consumer]]
+        group = deployment.groups[consumer]
+        topic = deployment.topics[names.CONSUMERS[consumer]]
         lag = max(broker.lag(group, [topic]), key=lambda lag: lag.position - lag.low)
         to = lag.back(lag.position, self._size)
         if lag.position <= to:

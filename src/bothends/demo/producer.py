@@ -86,7 +86,9 @@ def place_all(orders: Iterator[Order], connect: Callable[[], Connection], *, giv
     found = 0
     for order in orders:
         event = order_event(order.invoice, order.key, order.country, [OrderLine(*line) for line in order.lines])
-        asked, pause_s, doubtful = time.monotonic(), _PAUSE_FIRST_S, False
+        asked = time.monotonic()
+        pause_s = _PAUSE_FIRST_S
+        doubtful = False
         while True:
             try:
                 if db is None:
@@ -102,7 +104,8 @@ def place_all(orders: Iterator[Order], connect: Callable[[], Connection], *, giv
                 if time.monotonic() - asked > give_up_s:
                     raise
                 _drop(db)
-                db, doubtful = None, True
+                db = None
+                doubtful = True
                 time.sleep(pause_s)
                 pause_s = min(_PAUSE_MAX_S, pause_s * 2)
     _drop(db)

@@ -51,7 +51,10 @@ class _Side(asyncio.Protocol):
     """One end of a proxied connection. Its received bytes go to the other end, as fast as that accepts them."""
 
     def __init__(self, proxy: Proxy, target: Address, rewriter: Rewriter | None, peer: _Side | None = None) -> None:
-        self.proxy, self.target, self.rewriter, self.peer = proxy, target, rewriter, peer
+        self.proxy = proxy
+        self.target = target
+        self.rewriter = rewriter
+        self.peer = peer
         self.is_client = peer is None
         self.transport: asyncio.Transport | None = None
         self.is_robbed = False
@@ -181,7 +184,9 @@ class Proxy:
         return self._listeners[target].address
 
     async def restore(self) -> None:
-        self.is_open, self.delay_s, self.silent = True, 0.0, None
+        self.is_open = True
+        self.delay_s = 0.0
+        self.silent = None
         self._reset([side for side in self.sides if side.is_robbed or (side.peer is not None and side.peer.is_robbed)])
         for listener in self._listeners.values():
             await listener.open()
@@ -238,7 +243,8 @@ class _Listener:
     """
 
     def __init__(self, proxy: Proxy, target: Address) -> None:
-        self._proxy, self.target = proxy, target
+        self._proxy = proxy
+        self.target = target
         self._holder = socket.socket()
         self._holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         self._holder.bind((_HOLDER_HOST, 0))

@@ -116,7 +116,8 @@ class Display:
         self._console.print(table)
         for problem in result.problems:
             self.note(problem)
-        survived, order = f"{result.kills:,} kills, {result.duplicates:,} duplicates dropped", "nothing out of order"
+        survived = f"{result.kills:,} kills, {result.duplicates:,} duplicates dropped"
+        order = "nothing out of order"
         if result.loss:
             survived = f"{result.loss.dropped:,} dropped by the broker, {result.loss.late:,} late deliveries"
             order = "only late ones out of order" if result.loss.late else order

@@ -96,7 +96,10 @@ def run_demo(options: Options, report: Display) -> DemoResult:
 
 class _Run:
     def __init__(self, options: Options, report: Display, deployment: Deployment, orders: list[Order]) -> None:
-        self._options, self._report, self._deployment, self._orders = options, report, deployment, orders
+        self._options = options
+        self._report = report
+        self._deployment = deployment
+        self._orders = orders
         self._charged = sum(order.charge is not None for order in orders)
         self._due = 3 * len(orders) + self._charged
         self._ledger = deployment.folder / "charges.jsonl"
@@ -214,7 +217,9 @@ class _Run:
         result = self._result
         result.seconds = round(time.monotonic() - started, 2)
         result.events_per_second = round(len(self._orders) / result.seconds, 1)
-        result.kills, result.acks_lost, result.outages = tormentor.kills, tormentor.acks_lost, tormentor.outages
+        result.kills = tormentor.kills
+        result.acks_lost = tormentor.acks_lost
+        result.outages = tormentor.outages
         result.problems += tormentor.not_done()
         self._report.phase("stopping")
         self._fleet.stop()
@@ -288,7 +293,8 @@ class _Run:
                     return True
             seen = (placed, effects, self._last, tormentor.done, self._last.uncounted and self._fleet.outcomes().total())
             if seen != before:
-                before, moved_at = seen, now
+                before = seen
+                moved_at = now
             elif now - moved_at > self._stuck_s:
                 self._last = look(self._deployment, self._marks)
                 self._result.problems.append(f"nothing has moved for {self._stuck_s:.0f} s: {self._last}")
@@ -310,7 +316,8 @@ class _Run:
 
     def _audit(self, settled: bool) -> None:
         self._report.phase("auditing")
-        deployment, result = self._deployment, self._result
+        deployment = self._deployment
+        result = self._result
         effects = {}
         for consumer in names.CONSUMERS:
             service = consumer.partition(".")[0]

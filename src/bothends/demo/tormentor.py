@@ -32,8 +32,12 @@ class Tormentor:
         rng: random.Random,
     ) -> None:
         self._faults = list(faults)
-        self._deployment, self._fleet, self._proxies = deployment, fleet, proxies
-        self._environ, self._report, self._rng = environ, report, rng
+        self._deployment = deployment
+        self._fleet = fleet
+        self._proxies = proxies
+        self._environ = environ
+        self._report = report
+        self._rng = rng
         self._outage: tuple[str, Outage] | None = None
         self._forgetting: Forgetting | None = None
         self._rewinding: Rewinding | None = None

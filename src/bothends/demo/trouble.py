@@ -156,7 +156,8 @@ class _Customers:
 async def _night(customers: _Customers, db: sqlite3.Connection) -> None:
     """Plays the night. The mail server is down throughout, so each order is either unpaid or has no receipt."""
     MAIL_DOWN.write_text(f"the mail server is down for maintenance until {_time(_MAIL_BACK_H)}; try again then")
-    countries, tests = {4.2: "Germany", 2.4: "Spain"}, (9.02, 9.01)
+    countries = {4.2: "Germany", 2.4: "Spain"}
+    tests = (9.02, 9.01)
     usual = [customers.random.triangular(_MAIL_BACK_H, _MAIL_DOWN_H, 2.5) for _ in range(35)]
     ages_h = {
         customers.order(countries.get(age), "test-card" if age in tests else "visa"): age

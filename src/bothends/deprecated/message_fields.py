@@ -40,7 +40,8 @@ class _AsOfDataclass:
     """An attribute of a Struct that has the value which it would have on a dataclass with the same fields."""
 
     def __init__(self, name: str, old: str) -> None:
-        self._name, self._old = name, old
+        self._name = name
+        self._old = old
 
     def __get__(self, instance: object, struct: type[msgspec.Struct]) -> Any:
         outside = (caller for caller in callers() if caller[0] != "bothends")
@@ -57,7 +58,8 @@ def _refuse_change(struct: object, *_: object) -> NoReturn:
 
 def _pydantic_schema(struct: type[msgspec.Struct], _: object, handler: Any) -> Any:
     """Lets pydantic validate and dump the twin, since it cannot make a Struct as it makes a dataclass."""
-    schemas, twin = successor("pydantic_core.core_schema"), _twin(struct)
+    schemas = successor("pydantic_core.core_schema")
+    twin = _twin(struct)
     schema = handler.generate_schema(twin)
 
     def validate(value: Any, inner: Any) -> Any:

@@ -29,7 +29,8 @@ def runs_coroutines(wrapper: Any, depth: int = _HELPERS_DEEP) -> bool:
     function = getattr(wrapper, "__func__", wrapper) if inspect.isroutine(wrapper) else type(wrapper).__call__
     if not isinstance(function, FunctionType) or inspect.iscoroutinefunction(function):
         return False
-    values, names = _named_by(function), set(function.__code__.co_names)
+    values = _named_by(function)
+    names = set(function.__code__.co_names)
     if names & _ADAPTING:
         return False
     if any(running <= names for running in _RUNNING) or any(value is asyncio.run for value in values.values()):

@@ -24,7 +24,8 @@ def warn_once(event: Any) -> bool:
     try:
         file, line = inspect.getfile(event.cls), inspect.getsourcelines(event.cls)[1]
     except (OSError, TypeError):  # it has no source
-        file, line = event.cls.__module__, 0
+        file = event.cls.__module__
+        line = 0
     warnings.warn_explicit(
         f"handling version {event.version} of {event.type} without an upcaster is deprecated, since older messages are read "
         f"as that version; use @upcast, or oldest=True if none can arrive",

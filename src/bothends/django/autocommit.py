@@ -24,7 +24,8 @@ def new_connections(is_current: Callable[[], bool], watch: Callable[[str, object
 
     Once ``is_current`` returns False, statements and commits are refused, since another run may have begun. Raises
     TransactionManagementError if the block leaves a transaction open."""
-    thread, is_over = threading.get_ident(), False
+    thread = threading.get_ident()
+    is_over = False
 
     def admit() -> None:
         if not is_over and not is_current():

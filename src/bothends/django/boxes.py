@@ -32,7 +32,8 @@ def _connection(using: str | None) -> Any:
 
 def _transaction(using: str | None) -> Any:
     """Returns the handler's ``ctx``, so that its events name their cause, and else the connection."""
-    connection, ctx = _connection(using), HANDLER.get()
+    connection = _connection(using)
+    ctx = HANDLER.get()
     if isinstance(ctx, AsyncContext):
         raise EffectNotAllowed("an `async def` handler has no transaction of Django; add its events with ctx.emit")
     return ctx if isinstance(ctx, Context) else connection

@@ -34,7 +34,8 @@ class ExploredProject:
     @contextmanager
     def moved_to(self, url: str) -> Iterator[None]:
         """Puts the open connections of all aliases aside, since the explorer only notices those that are opened."""
-        aside, own = {alias: connections[alias] for alias in connections}, connections.settings[self._alias]
+        aside = {alias: connections[alias] for alias in connections}
+        own = connections.settings[self._alias]
         connections.settings[self._alias] = own | {
             "NAME": url.removeprefix("sqlite:///") if url.startswith("sqlite:") else urlsplit(url).path[1:],
             "CONN_MAX_AGE": 0,

@@ -27,5 +27,6 @@ def _typed(service: str, alias: str, command: Command) -> Command:
     program = "python manage.py bothends" if command.program == "bothends" else command.program
     if words[:2] == ("schema", "apply") and not {"--app", "--to", "--help"} & set(words[2:3]):
         database = () if alias == DEFAULT_DB_ALIAS else ("--database", shlex.quote(alias))
-        program, words = program.removesuffix(" bothends"), ("migrate", *database, *words[2:])
+        program = program.removesuffix(" bothends")
+        words = ("migrate", *database, *words[2:])
     return command._replace(program=program, words=words)

@@ -164,7 +164,8 @@ class DjangoOrm(Orm):
     """``_lent`` as each run must find it."""
 
     def __init__(self, consumer: str, alias: str) -> None:
-        self._consumer, self._alias = consumer, alias
+        self._consumer = consumer
+        self._alias = alias
         self._block = transaction.Atomic(alias, savepoint=False, durable=False)
         self._afterwards: list[Afterwards] = []
         self._displaced: Any = None
@@ -179,7 +180,8 @@ class DjangoOrm(Orm):
 
     def attach(self, driver: object) -> None:
         """A handler that runs already keeps its connection object, with all that it has set there."""
-        running, own = connections[self._alias], self._displaced or connections[self._alias]
+        running = connections[self._alias]
+        own = self._displaced or connections[self._alias]
         connections[self._alias] = own  # for the receivers of ``connection_created``
         try:
             made = lent(own, driver)
@@ -216,9 +218,14 @@ class DjangoOrm(Orm):
                 self._close_old()
                 self._aging = False
             with self._lending() as connection, self._sparing_others():
-                connection.in_atomic_block, connection.autocommit, connection.commit_on_exit = True, False, True
-                connection.atomic_blocks, connection.savepoint_ids, connection.run_on_commit = [self._block], [], []
-                connection.needs_rollback, connection.rollback_exc = False, None
+                connection.in_atomic_block = True
+                connection.autocommit = False
+                connection.commit_on_exit = True
+                connection.atomic_blocks = [self._block]
+                connection.savepoint_ids = []
+                connection.run_on_commit = []
+                connection.needs_rollback = False
+                connection.rollback_exc = None
                 connection.queries_log.clear()
                 on_commit = []
                 try:
@@ -241,7 +248,8 @@ class DjangoOrm(Orm):
     @contextmanager
     def autocommit(self, scope: HandlerScope) -> Iterator[None]:
         """Surrounds code in a handler with ``effects=True`` that is to run as if no handler had called it."""
-        handling, running = HANDLER.set(None), RUNNING.set(None)
+        handling = HANDLER.set(None)
+        running = RUNNING.set(None)
         try:
             with self._own_connections(scope):
                 yield
@@ -372,7 +380,8 @@ class _Refusing(Orm):
 
     def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
         async def run() -> None:
-            handling, judging = HANDLER.set(ctx), JUDGE.set(_refuse)
+            handling = HANDLER.set(ctx)
+            judging = JUDGE.set(_refuse)
             _set_script_prefix()
             try:
                 await call()

@@ -45,7 +45,8 @@ def empty(connection: Any) -> None:
     """Deletes all events, inbox rows, dead letters and other traces of messages, if ``connection`` has the service's alias."""
     if connection.alias != configured().alias:
         return
-    admin, executor = open_store(f"{dialect_of(connection)}://", project_service().schema).admin, DjangoExecutor(connection)
+    admin = open_store(f"{dialect_of(connection)}://", project_service().schema).admin
+    executor = DjangoExecutor(connection)
     versions = json.loads(columns_file(admin.dialect.name).read_text("utf-8")).values()
     for table in sorted(run(admin.columns(), executor).keys() & set().union(*versions)):  # the schema may have others too
         if (name := table.removeprefix("bothends_")) not in _KEPT:

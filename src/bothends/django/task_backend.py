@@ -47,7 +47,8 @@ class Backend(BaseTaskBackend):
 
     def declare_queues(self) -> None:
         """Declares the consumer ``tasks.<queue>`` for each queue. Raises ConfigError for wrong ``QUEUES`` and ``OPTIONS``."""
-        service, where = project_service(), f"TASKS[{self.alias!r}]"
+        service = project_service()
+        where = f"TASKS[{self.alias!r}]"
         if not self.queues or isinstance(getattr(settings, "TASKS", {})[self.alias].get("QUEUES"), str):
             raise ConfigError(f"{where}: workers must know each queue; list them, as in 'QUEUES': ['default', 'mail']")
         options = self._options
@@ -81,7 +82,8 @@ class Backend(BaseTaskBackend):
         if task.run_after is not None:
             added["deliver_at"] = task_results.aware(task.run_after)
         key = task_results.unique_key(topic, call) if self._options.of(call.task).unique else None
-        keep, at_once = self._options.results_keep, call.has_result and key is None
+        keep = self._options.results_keep
+        at_once = call.has_result and key is None
         if at_once and (stored := task_results.store_with_event(result, call, added, keep=keep)) is not None:
             result = stored
         else:

@@ -29,7 +29,8 @@ def declare_bands(consumer: Consumer, queue: str, wanted: bool | None) -> None:
     consumer.bands = _bands(queue)
     try:
         if keeps_own_topics() if wanted is None else wanted:
-            consumer.declared_topics, consumer.makes_bands = consumer.bands, wanted is None
+            consumer.declared_topics = consumer.bands
+            consumer.makes_bands = wanted is None
     except ConfigError as error:  # as with the settings of a build; no worker starts with these, and the checks report them
         _log.debug("bands_not_declared", error=error)
 
@@ -54,7 +55,8 @@ def _bands(queue: str) -> tuple[str, str, str]:
 
 
 def _topics_read(queue: str) -> set[str]:
-    service, connection = project_service(), connections[configured().alias]
+    service = project_service()
+    connection = connections[configured().alias]
     recorded = topics_of(_store(dialect_of(connection)).admin, service.name, f"{service.name}.tasks.{queue}")
     declared = service.consumers.get(f"tasks.{queue}")
     if is_before_begin() and isinstance(HANDLER.get(), Context):  # Django's connection is refused until then

@@ -54,7 +54,8 @@ def signalling() -> Iterator[None]:
 
 def _as_warning(record: logging.LogRecord) -> bool:
     if record.levelno == logging.ERROR and _OF_AN_ATTEMPT.get() and record.funcName == "log_task_finished":
-        record.levelno, record.levelname = logging.WARNING, "WARNING"
+        record.levelno = logging.WARNING
+        record.levelname = "WARNING"
     return True
 
 
@@ -80,7 +81,8 @@ class _Reporter:
         """When it began the report that it is at."""
 
     def add(self, death: _Death) -> None:
-        now, cause = time.monotonic(), death.failure.fingerprint
+        now = time.monotonic()
+        cause = death.failure.fingerprint
         with self._lock:
             self._asked_at = {one: at for one, at in self._asked_at.items() if now - at < _ASK_AGAIN_S}
             if cause in self._asked_at or len(self._asked_at) >= _WAITING_MAX:
@@ -113,9 +115,11 @@ class _Reporter:
         while True:
             with self._lock:
                 if self._waiting.empty():
-                    self._thread, self._began_at = None, math.inf
+                    self._thread = None
+                    self._began_at = math.inf
                     return
-                death, self._began_at = self._waiting.get(), time.monotonic()
+                death = self._waiting.get()
+                self._began_at = time.monotonic()
             try:
                 with _closing_connections():
                     if _is_first(death):
@@ -158,7 +162,8 @@ def _note_told(death: _Death) -> None:
 
 def _report(death: _Death) -> None:
     """Takes the texts of the dead letter, which are redacted. A mail's subject is the line, and its body adds the stack."""
-    failure, logger = death.failure, signals.logger
+    failure = death.failure
+    logger = signals.logger
     trace = next((one["traceback"] for one in json.loads(failure.history)[-1:] if "traceback" in one), failure.error)
     record = logger.makeRecord(
         logger.name,

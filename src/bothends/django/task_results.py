@@ -102,7 +102,8 @@ def store(
     result: TaskResult[Any], call: SentCall, topic: str, *, key: bytes | None, keep: timedelta, event: Sql | None = None
 ) -> None:
     """Records a call in the caller's transaction. ``event`` is as in ``tasks.add``."""
-    service, task = project_service(), result.task
+    service = project_service()
+    task = result.task
     text = {
         "task": call.task,
         "args": call.args,
@@ -140,7 +141,8 @@ def _goes_on(marker: Begun, longest_s: float) -> bool:
 
 def cancel(queues: set[str], id: object) -> bool:
     """Raises TaskResultDoesNotExist."""
-    source, known = project_service().source, _checked(id)
+    source = project_service().source
+    known = _checked(id)
     with callers_transaction():
         row = _run(lambda store: tasks.row(store.admin, source, known))
         if row is None or _queue_of(row) not in queues:
@@ -149,7 +151,8 @@ def cancel(queues: set[str], id: object) -> bool:
 
 
 def _result(task: Task[..., Any], row: tasks.Call, progress: tasks.Progress) -> TaskResult[Any]:
-    call, failed = json.loads(row.call), list(progress.history)
+    call = json.loads(row.call)
+    failed = list(progress.history)
     runs = [*failed[:1], *[{}] * (progress.failures - len(failed)), *failed[1:]]  # of many, the first and the last are kept
     if progress.run is not None or progress.status == "succeeded":
         runs.append(progress.run or {"began": progress.finished_at})

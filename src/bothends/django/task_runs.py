@@ -97,7 +97,8 @@ class TaskRun:
         )
 
     def _call(self, running: TaskResult[Any]) -> object:
-        task, ignored = running.task, self._options.ignored()
+        task = running.task
+        ignored = self._options.ignored()
         context = [TaskContext(task_result=running)] if task.takes_context else []
         function = async_to_sync(self._in_time(task.func)) if iscoroutinefunction(task.func) else task.call
         try:
@@ -129,7 +130,8 @@ class TaskRun:
 
     def _succeed(self, running: TaskResult[Any], value: object) -> None:
         """A success is signalled only if it is committed."""
-        finished_at, delivery = now_text(), self._delivery
+        finished_at = now_text()
+        delivery = self._delivery
         if self._extras.has_result:
             self._store(
                 tasks.Progress("succeeded", delivery.attempts, json.loads(delivery.history), self._run, finished_at, value)
@@ -170,11 +172,13 @@ def _storable(value: object) -> object:
 
 def _while_handling(error: BaseException, call: Callable[[], object]) -> None:
     """Calls ``call`` within an ``except``, since receivers such as Django's own take the error from ``sys.exc_info()``."""
-    traceback, context = error.__traceback__, error.__context__
+    traceback = error.__traceback__
+    context = error.__context__
     try:
         raise error
     except BaseException:
-        error.__traceback__, error.__context__ = traceback, context
+        error.__traceback__ = traceback
+        error.__context__ = context
         call()
 
 

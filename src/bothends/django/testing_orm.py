@@ -80,7 +80,9 @@ class BorrowingOrm(DjangoOrm):
     @contextmanager
     def _own_connections(self, scope: HandlerScope) -> Iterator[None]:
         """Gives the test's connections. In a ``TestCase`` nothing commits, so callbacks follow at the end of the block."""
-        own, lent, before = self._own, connections[self._alias], len(self._own.run_on_commit)
+        own = self._own
+        lent = connections[self._alias]
+        before = len(self._own.run_on_commit)
         self._keeping_open.close()
         connections[self._alias] = own
         try:
@@ -146,7 +148,8 @@ class BorrowingOrm(DjangoOrm):
             call_after_commit(self._consumer, [callback])
             return []
         block: Any = transaction.atomic(own.alias)  # a failed statement must not end the test's transaction
-        block._from_testcase, before = True, len(own.run_on_commit)
+        block._from_testcase = True
+        before = len(own.run_on_commit)
         with block:
             call_after_commit(self._consumer, [callback])
         own.run_on_commit, added = own.run_on_commit[:before], own.run_on_commit[before:]
@@ -154,7 +157,8 @@ class BorrowingOrm(DjangoOrm):
 
     def _execute(self, execute: Callable[..., Any], sql: object, *rest: object) -> Any:
         """Refuses what the worker's connection refuses. Repeats savepoints there, so that they take emitted events back."""
-        guard, text = self._guard, sql if isinstance(sql, str) else ""
+        guard = self._guard
+        text = sql if isinstance(sql, str) else ""
         guard.admit()
         if guard.phase is Phase.OUTSIDE and text and is_write(text):
             raise EffectNotAllowed("a handler writes within ctx.reading(); write after ctx.begin()")

@@ -40,7 +40,8 @@ class DjangoStage(Stage):
         return urls_of(connections.all())
 
     def _open(self, resources: Mapping[str, Any]) -> None:
-        service, own = self.services[0], self._own
+        service = self.services[0]
+        own = self._own
         real = service.orm
         assert real is not None
         self._kept.callback(setattr, service, "orm", real)

@@ -69,7 +69,9 @@ class Call:
             raise Refused(400, "Send one Idempotency-Key of 1 to 255 ASCII characters, and the same one with each retry.")
         source = sha256(json.dumps([str(caller), target]).encode()).hexdigest()
         self._row: dict[str, Any] = {"consumer": consumer, "source": source, "id": keys[0]}
-        self._inbox, self._request, self._keep = inbox, request, keep
+        self._inbox = inbox
+        self._request = request
+        self._keep = keep
 
     def claim(self, tx: Any) -> Answer | None:
         """Returns the stored answer, or None if this call is the one to run. Raises Refused."""

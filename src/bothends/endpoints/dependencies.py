@@ -41,10 +41,12 @@ def end_before_the_response(scope: Mapping[str, Any]) -> Callable[[], Awaitable[
     FastAPI 0.118 to 0.120 run nothing between the route and the response. For them this returns a function that ends the
     dependencies, provided that the route's own task calls it.
     """
-    request, function = scope.get("fastapi_inner_astack"), scope.get("fastapi_function_astack")
+    request = scope.get("fastapi_inner_astack")
+    function = scope.get("fastapi_function_astack")
     if not isinstance(request, AsyncExitStack):
         return None
-    earlier, task = request.pop_all(), asyncio.current_task()
+    earlier = request.pop_all()
+    task = asyncio.current_task()
     request.push_async_exit(earlier)
 
     async def end(*reason: Any) -> bool | None:

@@ -65,8 +65,12 @@ class _Interceptor:
         if not methods or not all(name.startswith("/") and name.count("/") == 2 for name in methods):
             raise ConfigError(f"methods={methods!r}: give a list of full names, such as ['/shop.Inventory/ReserveStock']")
         check_begin(begin)
-        self._service, self._begin, self._methods = service, begin, frozenset(methods)
-        self._caller, self._key, self._keep = caller, key, keep
+        self._service = service
+        self._begin = begin
+        self._methods = frozenset(methods)
+        self._caller = caller
+        self._key = key
+        self._keep = keep
 
     def _wrap(self, method: str, handler: Any, run: Callable[..., Any]) -> Any:
         """Returns a handler without a serializer: ``run`` returns the bytes that are stored."""

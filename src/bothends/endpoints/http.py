@@ -61,7 +61,11 @@ class IdempotencyMiddleware:
         request_max_bytes: int = http_calls.REQUEST_MAX,
     ) -> None:
         check_begin(begin)
-        self.app, self.service, self.begin, self.keep, self.request_max_bytes = app, service, begin, keep, request_max_bytes
+        self.app = app
+        self.service = service
+        self.begin = begin
+        self.keep = keep
+        self.request_max_bytes = request_max_bytes
         self._pools: dict[int, list[ThreadPoolExecutor]] = {}
         """By process id, since a forked child would wait for its parent's threads."""
 
@@ -139,7 +143,8 @@ class _Body:
     """Keeps a copy of the request's body, whether the application reads it before or after its transaction begins."""
 
     def __init__(self, receive: Receive, limit: int) -> None:
-        self._receive, self._limit = receive, limit
+        self._receive = receive
+        self._limit = limit
         self._copy = bytearray()
         self._complete = False
         self._unread: deque[Message] = deque()
@@ -174,7 +179,8 @@ class _Transaction:
     """Holds a transaction in a task of its own, so that no cancellation in the application interrupts its begin or its end."""
 
     def __init__(self, middleware: IdempotencyMiddleware, call: Call) -> None:
-        self._middleware, self._call = middleware, call
+        self._middleware = middleware
+        self._call = call
         self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()
         self._claimed: asyncio.Future[Any] = self._loop.create_future()
         self._answer: asyncio.Future[Answer | None] = self._loop.create_future()
@@ -235,7 +241,8 @@ class _Exchange:
     """One request and its response. It passes both through unchanged until the route asks for a transaction."""
 
     def __init__(self, middleware: IdempotencyMiddleware, receive: Receive, send: Send) -> None:
-        self._middleware, self._outer_send = middleware, send
+        self._middleware = middleware
+        self._outer_send = send
         self._request = _Body(receive, middleware.request_max_bytes)
         self._start: Message | None = None
         self._response = bytearray()

@@ -31,7 +31,9 @@ class _Verifier:
             raise ConfigError(f"tolerance_s={tolerance_s!r} is no number: give seconds, such as 300")
         if not tolerance_s > 0:
             raise ConfigError(f"tolerance_s={tolerance_s} would refuse every webhook: give seconds above 0")
-        self._keys, self._tolerance_s, self._clock = [self._key(secret) for secret in secrets], tolerance_s, clock
+        self._keys = [self._key(secret) for secret in secrets]
+        self._tolerance_s = tolerance_s
+        self._clock = clock
 
     def _key(self, secret: str) -> bytes:
         return secret.encode()

@@ -101,7 +101,10 @@ def explore(
             )
         else:
             simulation = _of_function(service, events, modules, then, stand_ins, scratch_file)
-        simulation.invariant, simulation.seed, simulation.then, simulation.stand_ins = invariant, seed, then, stand_ins
+        simulation.invariant = invariant
+        simulation.seed = seed
+        simulation.then = then
+        simulation.stand_ins = stand_ins
         simulation.modules = [*modules, *simulation.modules]
         simulation.ignore = [ignore] if isinstance(ignore, str) else ignore
         _open(simulation, stack)
@@ -139,7 +142,8 @@ def _of_services(
         given = [one for one, job in jobs if job is None]
         opened.publish(session, services, given if own is None else own.take(given))
 
-    url, framework = database or own_url(services), framework_of(services)
+    url = database or own_url(services)
+    framework = framework_of(services)
     if framework is not None and (database is not None or own is not None):
         raise ConfigError(
             "a Django project is explored on a scratch database beside its own: leave out database=, calls= and loop="

@@ -83,8 +83,11 @@ class Run:
         published: Published | None,
         late_s: float,
     ) -> None:
-        self._simulation, self.recording, self._outside = simulation, recording, outside
-        self._clock, self._database = simulation.clock, simulation.database
+        self._simulation = simulation
+        self.recording = recording
+        self._outside = outside
+        self._clock = simulation.clock
+        self._database = simulation.database
         self.log = ExploredLog(recording) if published is None else published.log.copy(recording)
         self._broker = ExploredBroker(self.log)
         self._resumed = published is not None
@@ -118,7 +121,8 @@ class Run:
     def play(self, published: Callable[[Run], None] | None) -> None:
         """Runs until no work is left. Calls ``published`` after the relay's first pass. Raises Runaway and Moot."""
         self._settle(published)
-        plan, then = self.recording.plan, self._simulation.then
+        plan = self.recording.plan
+        then = self._simulation.then
         if isinstance(plan, Meeting) and plan.task is not None and self.recording.beside is None:
             self._living(WORKER, lambda: self._run_task(plan))
         if then is not None:
@@ -183,7 +187,8 @@ class Run:
 
     def meet(self) -> None:
         """Handles the second of two simultaneous messages, as another worker would."""
-        plan, own = self.recording.plan, self._simulation.own_run
+        plan = self.recording.plan
+        own = self._simulation.own_run
         assert isinstance(plan, Meeting)
         if changed := self._simulation.memory.changed():
             self.recording.note("shares", ", ".join(changed[:3]))
@@ -203,9 +208,11 @@ class Run:
 
     def _run_aside(self, name: Handling, function: Callable[[], object]) -> bool:
         """Runs code of the user's that is not disturbed itself. Its error becomes part of the result."""
-        recording, guard = self.recording, self._simulation.guard
+        recording = self.recording
+        guard = self._simulation.guard
         recording.consumer, recording.message = name
-        recording.handler, recording.running = defined_at(function), True
+        recording.handler = defined_at(function)
+        recording.running = True
         guard.begin()
         try:
             if inspect.iscoroutine(result := function()):
@@ -236,10 +243,12 @@ class Run:
     # The worker
 
     def _run_own(self) -> bool:
-        own, recording = self._simulation.own_run, self.recording
+        own = self._simulation.own_run
+        recording = self.recording
         if own is None:
             return False
-        recording.consumer, recording.message = own.code.name, ""
+        recording.consumer = own.code.name
+        recording.message = ""
         if isinstance(own, Calls) and self._order and self._order[0].consumer == own.code.name:
             own.prefer(self._order.popleft().message)
         if moved := own.work():

@@ -171,7 +171,8 @@ class Search:
     def _search_meetings(self) -> None:
         """Tries two messages at the same time: first in their order, then with each of them held back once, so that it
         comes later."""
-        own, recording = self.simulation.own, self.undisturbed.recording
+        own = self.simulation.own
+        recording = self.undisturbed.recording
         closely = {name for name, consumer in self.consumers.items() if consumer.is_async} | ({own.name} if own else set())
         closely |= {one.consumer for one in recording.occurrences if one.kind == "remembers"}
         unsafe = {consumer for _, consumer in self.found}  # a crash alone is enough for these
@@ -227,7 +228,8 @@ class Search:
             if not self._may_run(2):
                 return
             attempts = dict(guard.attempts)
-            reference, ending = self._run(after), self._run(meeting)
+            reference = self._run(after)
+            ending = self._run(meeting)
             if guard.attempts != attempts:
                 guard.attempts = attempts
                 continue

@@ -116,7 +116,8 @@ class Simulation:
     @contextmanager
     def opened(self) -> Iterator[Simulation]:
         """Creates the tables of bothends and the start state, and keeps a copy of it."""
-        own, project = self.own, self.project
+        own = self.own
+        project = self.project
         functions = [*self.stand_ins, self.then, *(() if own is None else (own.function, own.written))]
         found = modules_of(self.services, [*self.modules, *(() if own is None else [own.written.__module__])])
         self._files = frozenset(file for module in found if (file := getattr(module, "__file__", None)))

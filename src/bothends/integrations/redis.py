@@ -64,7 +64,8 @@ class RedisInbox:
             if not isinstance(time, timedelta) or time < _MS:
                 raise ConfigError(f"{consumer}: give lease and keep a timedelta of a millisecond or more, not {time!r}")
         self._client: Any = client
-        self._consumer, self._times_ms = consumer, (lease // _MS, keep // _MS)
+        self._consumer = consumer
+        self._times_ms = (lease // _MS, keep // _MS)
 
     def run(self, function: Callable[[], object], *, id: str, source: str = "", body: object = None) -> bool:
         """Calls ``function`` and returns True, or returns False for a copy. ``id``, ``source`` and ``body`` are as in

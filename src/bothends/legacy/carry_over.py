@@ -66,8 +66,13 @@ class CarryOver:
         connection: Connection,
         broker: Broker,
     ) -> None:
-        self._consumer, self._group, self._row = consumer, group, row
-        self._inbox, self._admin, self._connection, self._broker = store.inbox, store.admin, connection, broker
+        self._consumer = consumer
+        self._group = group
+        self._row = row
+        self._inbox = store.inbox
+        self._admin = store.admin
+        self._connection = connection
+        self._broker = broker
         self.note = run(carried(self._admin, row), connection)
         """None if the consumer was not carried over."""
 
@@ -234,7 +239,8 @@ class CarryOver:
         if self._consumer.inbox:
             yield from self._admit([one for _, one in page])
         now_s = (yield from self._inbox.consumed(self._row.id, 0)).now_s
-        messages, delays = [_parked(one, copy.record) for copy, one in page], dict[OrderingKey, float]()
+        messages = [_parked(one, copy.record) for copy, one in page]
+        delays = dict[OrderingKey, float]()
         for message, (copy, _) in zip(messages, page, strict=True):
             delay_s = min(_number(copy.record, _NOT_BEFORE) - now_s, DELAY_MAX_S)
             delays[message.queue] = max(delay_s, delays.get(message.queue, 0.0))

@@ -53,7 +53,10 @@ class Relay:
         hooks: MakeHooks = lambda _store, _pipeline: RelayHooks(),
     ) -> None:
         self._make_hooks = hooks
-        self._store, self._broker, self._name, self._observe = store, broker, name, observe
+        self._store = store
+        self._broker = broker
+        self._name = name
+        self._observe = observe
         self._settings = settings or RelaySettings()
         self._receipts = Receipts(store, broker)
         self._refusals = Refusals(store, OUTBOX, name, "a relay")

@@ -74,7 +74,8 @@ class RowBatch:
     def hold(self, row: Row, state: str, *, reason: str = "", error: str = "") -> None:
         """Moves this row to the table ``held`` instead of publishing it."""
         if len(row[KEY] or b"") + 4 * len(row[TOPIC]) > WAITING_MAX:  # too long for the table's index
-            state, reason = "passed", "invalid"
+            state = "passed"
+            reason = "invalid"
             error = (
                 f"the event cannot be held: its key has {len(row[KEY] or b''):,} bytes and its topic {len(row[TOPIC]):,} "
                 "characters. It was not written by add, which refuses such keys: write it again with a shorter key, and "

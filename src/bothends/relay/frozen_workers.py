@@ -31,7 +31,8 @@ class FrozenWorkers:
 
     def __init__(self, sessions: SessionSteps, texts: SqlTexts, run: Run, lease_s: float) -> None:
         self._sessions, self._run, self._watch = sessions, run, SessionWatch(lease_s)
-        self._texts, self._try_at = texts, 0.0
+        self._texts = texts
+        self._try_at = 0.0
 
     def tick(self, now: float) -> None:
         """Looks once. Raises the driver's error in an outage, but not if rights are missing: publishing needs none here."""

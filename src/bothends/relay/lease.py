@@ -74,8 +74,13 @@ class RelayLease:
         restores: Sequence[Restore],
         make_hooks: MakeHooks,
     ) -> None:
-        self._steps, self._executor, self._broker, self._name = steps, executor, broker, name
-        self._settings, self._wake_up, self._observe = settings, wake_up, observe
+        self._steps = steps
+        self._executor = executor
+        self._broker = broker
+        self._name = name
+        self._settings = settings
+        self._wake_up = wake_up
+        self._observe = observe
         self._breaker, self._gathering = Breaker(), Gathering(settings.batch_max)
         self._gathers = isinstance(broker, GivesReceipts)
         """Whether the broker is a database server. The clients of others batch by themselves, or a page costs them little."""
@@ -235,7 +240,8 @@ class RelayLease:
         survey = self._renew(now)
         self._tick_at = now + self._settings.renew_s
         self._run(self._receipts.tick())
-        self._source.others, self._retries.expects = survey.others, survey.has_aside
+        self._source.others = survey.others
+        self._retries.expects = survey.has_aside
         # The survey has counted this relay as it was before the renewal.
         shares = None if self._end_dead_relays(survey.others) or stored_as != self._stored_as else survey.shares
         self._frozen.tick(now)
@@ -259,7 +265,8 @@ class RelayLease:
             self._run(self._steps.rows.free())
 
     def _renew(self, now: float) -> Survey:
-        settings, unavailable = self._settings, self._pipeline.unavailable
+        settings = self._settings
+        unavailable = self._pipeline.unavailable
         detail = (
             self._breaker.reason
             if self._breaker.open
@@ -325,7 +332,8 @@ class RelayLease:
     def _recover(self) -> None:
         _log.debug("relay_recovers", relay=self.me)
         unreported = dict.fromkeys(row[TOPIC] for batch in self._pipeline.window if not batch.done for row in batch.rows)
-        failure, unavailable = self._pipeline.failure, self._pipeline.unavailable
+        failure = self._pipeline.failure
+        unavailable = self._pipeline.unavailable
         causes = self._pipeline.recover()
         self._retries.forget()
         if not causes:

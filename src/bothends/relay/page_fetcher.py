@@ -24,7 +24,9 @@ class Fetcher:
     """Reads this relay's lanes of the outbox table. Keeps one cursor per stream and requests one page ahead."""
 
     def __init__(self, steps: RelaySteps, executor: Executor, settings: RelaySettings) -> None:
-        self._steps, self._executor, self._settings = steps, executor, settings
+        self._steps = steps
+        self._executor = executor
+        self._settings = settings
         self.streams: list[Stream] = []
         self.caught_up = False
         """Whether the last page reached the end of the table."""
@@ -45,7 +47,8 @@ class Fetcher:
 
     def reload(self) -> None:
         """Goes back to the cursors that are stored in the database."""
-        self.caught_up, self._ahead = False, None
+        self.caught_up = False
+        self._ahead = None
         if lanes := self.lanes:
             self.streams = []
             self.gain(run(self._steps.leases.cursors(lanes), self._executor))
@@ -57,18 +60,21 @@ class Fetcher:
         if self._ahead is None:
             return None
         (_, answer), self._ahead = self._ahead, None
-        page, rest = answer(), self.streams[STREAMS_MAX:]
+        page = answer()
+        rest = self.streams[STREAMS_MAX:]
         self._before, self.streams = self.streams, merge([*rest, *page.streams])
         self.caught_up = not page.full and not rest
         return page, bool(rest or (page.full and page.rows))
 
     def undo(self) -> None:
         """Takes the last page back, so that its rows are fetched again."""
-        self.streams, self.caught_up = self._before, False
+        self.streams = self._before
+        self.caught_up = False
 
     def ask(self) -> None:
         """Requests the next page, so that the database reads it while this thread makes records."""
-        streams, self._ahead = self.streams[:STREAMS_MAX], None
+        streams = self.streams[:STREAMS_MAX]
+        self._ahead = None
         if streams:
             steps = self._steps.rows.fetch(streams, limit=max(1, self._settings.batch_max // len(streams)))
             self._ahead = list(self.streams), begin(steps, self._executor)
@@ -79,7 +85,8 @@ class Blocked:
     until this relay holds a row. ``Retries`` also empties the cache every 0.25 s while keys are held."""
 
     def __init__(self, steps: RelaySteps, run: Run) -> None:
-        self._steps, self._run = steps, run
+        self._steps = steps
+        self._run = run
         self.lanes = 0
         """The lanes that may have held keys, as a bit mask."""
         self._free: set[tuple[str, bytes]] = set()

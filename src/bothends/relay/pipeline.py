@@ -64,8 +64,15 @@ class Pipeline:
         renew: Callable[[], None],
         receipts: Receipts | None = None,
     ) -> None:
-        self.me, self.steps, self.broker, self.settings, self.name = me, steps, broker, settings, name
-        self._admin, self._executor, self._renew, self._receipts = admin, executor, renew, receipts
+        self.me = me
+        self.steps = steps
+        self.broker = broker
+        self.settings = settings
+        self.name = name
+        self._admin = admin
+        self._executor = executor
+        self._renew = renew
+        self._receipts = receipts
         self._publisher: Publisher | None = None
         self._number = 0
         self.fetcher = Fetcher(steps, executor, settings)
@@ -124,7 +131,8 @@ class Pipeline:
             self.run(self._receipts.before_settling())
 
     def new_publisher(self, name: str) -> Publisher:
-        publisher, registry = self.broker.publisher(name), self.settings.registry
+        publisher = self.broker.publisher(name)
+        registry = self.settings.registry
         if registry is not None:
             publisher = Registering(publisher, registry, self._renew)
         return publisher if (spans := traces.active()) is None else Traced(publisher, spans, self.broker.url)
@@ -160,7 +168,8 @@ class Pipeline:
 
     def of_log(self, page: LogPage) -> RowBatch:
         batch = self._sorted("log", page.rows)
-        batch.page, batch.read = page, page.rows
+        batch.page = page
+        batch.read = page.rows
         return batch
 
     def back_to_polling(self) -> None:
@@ -224,7 +233,8 @@ class Pipeline:
             records = self.records(batch.rows)
         if records:
             if self._publisher is None:
-                self._publisher, self._number = self.new_publisher(self.name), 0
+                self._publisher = self.new_publisher(self.name)
+                self._number = 0
             if not self._publisher.pending():
                 self.last_report = time.monotonic()
             try:
@@ -275,7 +285,8 @@ class Pipeline:
     def _note(self, reports: Sequence[BatchReport]) -> None:
         if not reports:
             return
-        self.last_report, self.full = time.monotonic(), False
+        self.last_report = time.monotonic()
+        self.full = False
         waiting = {batch.number: batch for batch in self.window if not batch.done}
         for report in reports:
             batch = waiting[report.batch]

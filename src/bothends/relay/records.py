@@ -53,7 +53,8 @@ class _Pairs(dict[Any, tuple[str, bytes]]):
 
     def __init__(self, name: str, encode: Callable[[Any], bytes]) -> None:
         super().__init__()
-        self._name, self._encode = name, encode
+        self._name = name
+        self._encode = encode
 
     def __missing__(self, value: Any) -> tuple[str, bytes]:
         if len(self) >= _CACHED_MAX:
@@ -70,7 +71,8 @@ _versions = _Pairs("ce_dataversion", lambda version: str(version).encode())
 
 def outgoing(rows: Sequence[Row]) -> Checked:
     """Makes one record per row. Raises ValueError if a row's attributes or headers cannot be read, or cannot be written."""
-    new, cls = tuple.__new__, Outgoing
+    new = tuple.__new__
+    cls = Outgoing
     records = Checked()
     append = records.append
     envelope: tuple[Any, ...] = ()
@@ -81,7 +83,9 @@ def outgoing(rows: Sequence[Row]) -> Checked:
         id, source, type, topic, key, body, content, time, version, attributes, own = row[_EVENT]
         if envelope != (source, type, version, content):
             envelope = (source, type, version, content)
-            by, of, in_version = _sources[source], _types[type], _versions[version]
+            by = _sources[source]
+            of = _types[type]
+            in_version = _versions[version]
             if content is not None:
                 as_content = _contents[content]
         # A row without a type is the copy of a dead letter or of a kept event. It has all of its headers as its own.

@@ -38,7 +38,9 @@ class Probe:
     pipeline goes on meanwhile. After a failure the publisher is abandoned, as the broker contract requires."""
 
     def __init__(self, pipeline: Pipeline, name: str) -> None:
-        self._pipeline, self._name, self._silence_s = pipeline, f"{pipeline.name}-{name}", pipeline.settings.silence_s
+        self._pipeline = pipeline
+        self._name = f"{pipeline.name}-{name}"
+        self._silence_s = pipeline.settings.silence_s
         self._publisher: Publisher | None = None
         self._number = 0
         self._sent_at = 0.0
@@ -59,7 +61,8 @@ class Probe:
         except PublishError as error:
             self.abandon()
             return error
-        self.row, self._sent_at = row, time.monotonic()
+        self.row = row
+        self._sent_at = time.monotonic()
         return None
 
     def answer(self) -> tuple[Row, PublishError | None] | None:
@@ -97,8 +100,13 @@ class Probe:
 
 class Retries:
     def __init__(self, pipeline: Pipeline, observe: Observe) -> None:
-        self._me, self._run, self._held, self._broker = pipeline.me, pipeline.run, pipeline.steps.held, pipeline.broker
-        self._pipeline, self._observe, self._unavailable = pipeline, observe, pipeline.unavailable
+        self._me = pipeline.me
+        self._run = pipeline.run
+        self._held = pipeline.steps.held
+        self._broker = pipeline.broker
+        self._pipeline = pipeline
+        self._observe = observe
+        self._unavailable = pipeline.unavailable
         self._event_probe, self._topic_probe = Probe(pipeline, "events"), Probe(pipeline, "topics")
         pipeline.alone = lambda: self.sent
         self._suspects: deque[Row] = deque()
@@ -116,7 +124,8 @@ class Retries:
         for topic in self._run(self._held.unavailable_topics(self._pipeline.fetcher.lanes, UNAVAILABLE_MAX)):
             if topic not in self._back:
                 self._unavailable.setdefault(topic, Breaker(reason="another relay found it unavailable"))
-        self._work_at, self.expects = 0.0, True
+        self._work_at = 0.0
+        self.expects = True
 
     def topic_failed(self, topic: str, error: PublishError) -> None:
         """Marks a topic as unavailable and sets the time of its next probe."""
@@ -143,7 +152,9 @@ class Retries:
     def forget(self) -> None:
         """Forgets what was read from ``held``. Must be called after a window was dropped, since rows may have changed."""
         self._suspects.clear()
-        self._work_at, self._look_at, self.expects = 0.0, 0.0, True
+        self._work_at = 0.0
+        self._look_at = 0.0
+        self.expects = True
 
     def abandon(self) -> None:
         self._event_probe.abandon()

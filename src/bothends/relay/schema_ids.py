@@ -22,7 +22,9 @@ class Registering:
     broker contract requires, the records before it are sent, and none after it."""
 
     def __init__(self, inner: Publisher, registry: Registry, renew: Callable[[], None]) -> None:
-        self._inner, self._registry, self._renew = inner, registry, renew
+        self._inner = inner
+        self._registry = registry
+        self._renew = renew
         self._stopped = False
         self._unsent: dict[int, dict[int, PublishError]] = {}
         """The failures to report, by batch. A batch with a failure at index 0 has not reached the inner publisher."""
@@ -32,7 +34,8 @@ class Registering:
             self._inner.send(batch, records)
             return
         self._renew()
-        ready, deadline = Checked(), time.monotonic() + _WAIT_S
+        ready = Checked()
+        deadline = time.monotonic() + _WAIT_S
         cause = not_sent = PublishError("an earlier record got no schema id", blame=Blame.TOPIC, reason=NOT_SENT)
         try:
             for record in () if self._stopped else records:

@@ -59,7 +59,9 @@ class Policies:
     Each relay stores the policies of its own application in the database, where the others read them."""
 
     def __init__(self, leases: LeaseSteps, run: Run, settings: RelaySettings) -> None:
-        self._leases, self._run, self._settings = leases, run, settings
+        self._leases = leases
+        self._run = run
+        self._settings = settings
         for source, policy in settings.policies.items():
             said = json.dumps({name: getattr(policy, name) for name in _FIELDS})
             if run(leases.stamp(_NAME + source, said)) != said:

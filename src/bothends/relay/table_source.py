@@ -32,7 +32,8 @@ class Polling:
     """The other relays of the outbox, as the last renewal has found them."""
 
     def __init__(self, pipeline: Pipeline) -> None:
-        self._pipeline, self._settings = pipeline, pipeline.settings
+        self._pipeline = pipeline
+        self._settings = pipeline.settings
         self.next_at = 0.0
         """The time from which on ``fetch`` is worth a call, unless ``wait`` returns True before."""
         self._wait_s = self._settings.poll_busy_s

@@ -216,7 +216,8 @@ def purge(
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)
     purged.rows["outbox tables"] += sum(name.startswith("outbox") for name in run(admin.free_outbox(), connection))
     stored = in_transaction(connection, partial(record, admin, retentions))
-    own, every = stored[settings.service], list(stored.values())
+    own = stored[settings.service]
+    every = list(stored.values())
     # A service that has not stored its retention yet may have the longest.
     all_told = all(one.service in stored for one in known if one.service)
     same_source = [one for one in every if one.source == own.source]

@@ -246,13 +246,15 @@ def sorting(
         if not (yield from _is_held(admin, letter)):
             partitions.setdefault((letter.consumer, letter.topic, letter.partition), []).append(letter)
     resent = [letter for letter in letters if letter.old_copy and letter.keyed]  # later events lie before them in the log
-    gone, unsure = {letter.id for letter in resent}, sum(letter.reason != "late" for letter in resent)
+    gone = {letter.id for letter in resent}
+    unsure = sum(letter.reason != "late" for letter in resent)
     for (consumer, _, _), group in partitions.items():
         broker = broker_of(consumer)
         try:
             found, whole = (set[int](), False) if broker is None else (yield from _overtaken(admin, broker, group, read_max))
         except (ConfigError, PositionLost, PublishError):  # told as unsure: the redrive itself needs no broker
-            found, whole = set[int](), False
+            found = set[int]()
+            whole = False
         gone |= found if whole else {letter.id for letter in group}
         unsure += 0 if whole else len(group) - len(found)
     return Sorted([x for x in letters if x.id not in gone], [x for x in letters if x.id in gone], unsure)
@@ -262,7 +264,9 @@ def _overtaken(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], r
     """Returns the ids of the overtaken dead letters in ``group``, which are of one consumer and partition, and whether all
     records up to the consumer's position were read."""
     one = group[0]
-    topic, partition, name = one.topic, one.partition, (yield from consumer_row(admin, one.consumer)).group
+    topic = one.topic
+    partition = one.partition
+    name = (yield from consumer_row(admin, one.consumer)).group
     position, low = next(((x.position, x.low) for x in broker.lag(name, [topic]) if x.partition == partition), (-1, 0))
     log = broker.topic_ids([topic]).get(topic, "")
     by_key: dict[bytes | None, list[tuple[int, int]]] = {}

@@ -198,7 +198,8 @@ def take_over(admin: AdminSteps, number: int) -> Steps[bool]:
 
 def follow(connection: Connection, admin: AdminSteps, number: int, *, patience_s: float) -> Iterator[dict[str, Any]]:
     """Advances a job, and yields it after each batch. Ends when all is counted, or nothing has moved for ``patience_s``."""
-    before, moved_at = None, time.monotonic()
+    before = None
+    moved_at = time.monotonic()
     while True:
         began = time.monotonic()
         found = advance(connection, admin, number)
@@ -236,7 +237,8 @@ def _batch(admin: AdminSteps, number: int) -> Steps[None]:
     before = yield from job(admin, number)
     row = dict(before)
     runnable = yield from _count_results(admin, row)
-    failures, rate = row["stop_after_failures"], row["rate"]
+    failures = row["stop_after_failures"]
+    rate = row["rate"]
     if row["state"] == "running" and failures is not None and row["failed_again"] >= failures:
         row["state"] = "stopped"
     if row["state"] == "running":

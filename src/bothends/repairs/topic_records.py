@@ -30,7 +30,9 @@ def newest(broker: Broker, topic: str, most: int) -> Iterator[list[Record]]:
     """Yields the ``most`` newest records of each partition, in pages. Where offsets have gaps that the broker does not tell,
     earlier ranges follow later ones, and the last range may bring more records. Raises PublishError."""
     for lag in broker.lag("bothends-reader", [topic]):
-        wanted, width, end = most, most, lag.high
+        wanted = most
+        width = most
+        end = lag.high
         while wanted > 0 and end > lag.low:  # the width doubles, so there are fewer than 64 rounds
             begin = lag.back(end, width)
             for page in pages(broker, topic, lag.partition, begin, end):
@@ -38,7 +40,8 @@ def newest(broker: Broker, topic: str, most: int) -> Iterator[list[Record]]:
                 yield page
                 if wanted <= -_SURPLUS * most:
                     break
-            width, end = 2 * width, begin
+            width = 2 * width
+            end = begin
 
 
 def has_unread(broker: Broker, lag: Lag, end: int) -> bool:

@@ -69,7 +69,9 @@ class Assembly:
     ) -> None:
         self._replacement = replacement
         self._purging: dict[str, Purger] = {}
-        self._meter, self._probes, self._exit = meter, probes, exit
+        self._meter = meter
+        self._probes = probes
+        self._exit = exit
         self._app, self._loop, self._changed = app, asyncio.get_running_loop(), changed
         self._brokers: dict[str, Broker] = {}
         self._stores: dict[tuple[str, str], Store] = {}
@@ -320,7 +322,8 @@ class Assembly:
             settings = self._app.settings[service.name]
             uses_broker = any(consumer.topics for consumer in mine) or settings.broker_url in self._brokers
             broker = self.broker(settings) if uses_broker else None
-            store, host = self.store(settings, service.schema), self._hosts.get((need_database(settings), service.schema))
+            store = self.store(settings, service.schema)
+            host = self._hosts.get((need_database(settings), service.schema))
             purger = Purger(
                 store, broker, mine, settings, retentions_beside(self._app, service), host.connect if host else None
             )

@@ -89,7 +89,10 @@ def _is_loaded(task: str) -> bool:
 
 
 def _delivered(record: Delivered) -> Iterator[tuple[Series, Sequence[float]]]:
-    latencies, failed, now, processed = list(_EMPTY), 0, time.time(), Outcome.PROCESSED
+    latencies = list(_EMPTY)
+    failed = 0
+    now = time.time()
+    processed = Outcome.PROCESSED
     for one in record.deliveries:
         if one.outcome is not processed:
             failed += one.failure is not None and one.outcome in (Outcome.PARKED, Outcome.DEAD)

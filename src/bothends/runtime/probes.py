@@ -102,7 +102,8 @@ class Probes:
                 _log.debug("probe_failed", server=name, error=error)
                 problem = "does not answer"
             away += [f"{name} {problem}"] if problem else []
-        self._away, self._asking = away, None
+        self._away = away
+        self._asking = None
         for name, turned in self.loops.items():
             turns, (before, looks) = turned(), self._still.get(name, (None, 0))
             self._still[name] = turns, looks + 1 if turns is not None and turns == before and not away else 0

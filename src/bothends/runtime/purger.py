@@ -41,8 +41,13 @@ class Purger:
         retentions: Sequence[Retention],
         connect: Connect | None = None,
     ) -> None:
-        self._store, self._broker, self._mine, self._settings, self._retentions = store, broker, mine, settings, retentions
-        self._connect, self._warned = connect or store.connect, False
+        self._store = store
+        self._broker = broker
+        self._mine = mine
+        self._settings = settings
+        self._retentions = retentions
+        self._connect = connect or store.connect
+        self._warned = False
         self._refusals = Refusals(store, OUTBOX, f"{settings.service} purge", "the purge", connect)
         self.due_at: float | None = None
         """When it purges next (monotonic seconds). A process that replaces another one takes this over, since each may live for
@@ -103,7 +108,8 @@ class Purger:
             f"old rows are not removed, so the tables grow: {told(error)}",
             "see `not_purged` in a worker's log, or run `bothends purge`",
         )
-        lasts_s, self._warned = 2 * self._settings.purge_interval_s + _PURGE_S, True
+        lasts_s = 2 * self._settings.purge_interval_s + _PURGE_S
+        self._warned = True
         try:
             with closing(self._connect(name="bothends purge")) as connection:
                 run(warnings.note(self._store.admin, self._settings.service, warning, lasts_s), connection)
@@ -111,7 +117,8 @@ class Purger:
             _log.debug("warning_not_noted", error=failure)
 
     def _once(self, stop: threading.Event) -> None:
-        settings, purged = self._settings, Purged()
+        settings = self._settings
+        purged = Purged()
         with closing(self._connect(name="bothends purge")) as connection:
             names = [settings.group_prefix + consumer.name for consumer in self._mine]
             keeps = dict(zip(names, keeps_of(self._mine, self._broker), strict=True))

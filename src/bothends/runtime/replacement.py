@@ -87,7 +87,8 @@ class Replacement:
     def __init__(self, limits: Limits, parent: Parent) -> None:
         self._given, self._limits, self._parent = limits, Limits(), parent
         self._members: list[_Member] = []
-        self._counter, self._runs = itertools.count(1), 0
+        self._counter = itertools.count(1)
+        self._runs = 0
         self._have_run: set[str] = set()
         self._look_at = math.inf
         self._woken = threading.Event()
@@ -101,7 +102,8 @@ class Replacement:
 
     def counting(self, group: str, timed: Timed | None) -> Timed:
         """Returns a worker's ``timed``, which also calls the given one."""
-        counter, have_run = self._counter, self._have_run
+        counter = self._counter
+        have_run = self._have_run
 
         def ran(*call: object) -> None:
             if timed is not None:
@@ -119,7 +121,8 @@ class Replacement:
 
     def start(self) -> None:
         """Must be called when the application is loaded, and before the workers run."""
-        fresh_mb, self._began_at = resident_mb(), time.monotonic()
+        fresh_mb = resident_mb()
+        self._began_at = time.monotonic()
         self._limits = self._given.drawn(fresh_mb, random.SystemRandom().random())  # an application may seed ``random``
         self._look_at = 0.0 if self._limits.memory_mb < math.inf else math.inf
         if self._given.is_too_low(fresh_mb):

@@ -50,7 +50,8 @@ class StandIn:
 
     def end(self) -> None:
         with self._changed:
-            self._renews, self._ended = False, True
+            self._renews = False
+            self._ended = True
             self._changed.notify_all()
 
     def _serve(self, database: Leased) -> None:

@@ -249,7 +249,8 @@ class Supervisor:
 
     def _computes(self, child: _Child, pid: int, now: float) -> bool:
         """Returns whether the child is silent because of a handler that still has time, and stands in for it while it is."""
-        page, silent_s = child.page, now - child.heard_at
+        page = child.page
+        silent_s = now - child.heard_at
         computes = page is not None and silent_s > QUIET_S and page.covers(now) and not is_stopped(pid)
         if child.stand_in is not None:
             child.stand_in.renew(computes)
@@ -273,11 +274,16 @@ class Supervisor:
         except OSError as error:  # out of memory or process ids: tried again, as after a death
             self._again(child, now, f"cannot be started: {error}")
             return
-        child.process, child.link, child.page = started.process, started.link, started.page
-        child.heard_at, child.ready_at, child.has_beaten = now, None, False
+        child.process = started.process
+        child.link = started.link
+        child.page = started.page
+        child.heard_at = now
+        child.ready_at = None
+        child.has_beaten = False
         child.started_at = child.complained_at = now
         started.give({**child.task.task, "replaces": True, "handover": child.handover})
-        child.handover, child.may_retire = None, False
+        child.handover = None
+        child.may_retire = False
         self._selector.register(started.link, selectors.EVENT_READ, child)
 
     def _stand_by(self) -> SpareProcess | None:
@@ -329,7 +335,9 @@ class Supervisor:
                 with contextlib.suppress(subprocess.TimeoutExpired):  # a dying process first closes its socket
                     child.process.wait(_TICK_S)
             return
-        child.heard_at, child.has_beaten, child.computes = time.monotonic(), True, False
+        child.heard_at = time.monotonic()
+        child.has_beaten = True
+        child.computes = False
         signs, reports, child.unread = split(child.unread + heard)
         if b"r" in signs and child.ready_at is None:
             child.ready_at = child.heard_at
@@ -380,7 +388,8 @@ class Supervisor:
             child.finished = True
             self._killed += code == -signal.SIGKILL
             return
-        how, child.excused_until = f"signal {signal.Signals(-code).name}" if code < 0 else f"exit {code}", 0.0
+        how = f"signal {signal.Signals(-code).name}" if code < 0 else f"exit {code}"
+        child.excused_until = 0.0
         if child.has_successor:
             self._forget(child)
             if code in (0, EXIT_WRONG_USE):  # it has logged the consumer that had stopped

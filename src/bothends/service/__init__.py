@@ -300,14 +300,16 @@ class Service:
         self.relay_source = relay_source
         self.schema = schema
         self.publish = publish
-        self.outbox_keep, self.debezium = outbox_keep, debezium
+        self.outbox_keep = outbox_keep
+        self.debezium = debezium
         self.session_factory = session_factory
         self.orm: Callable[[Consumer], object] | None = None
         """Makes the ``Orm`` for one connection of a consumer. ``bothends.django`` sets it."""
         self.include = tuple(include)
         self.lifespan = lifespan
         self.middleware = tuple(middleware)
-        self.redactor, self.redact = Redactor(redact), tuple(redact)
+        self.redactor = Redactor(redact)
+        self.redact = tuple(redact)
         self.consumers: dict[str, Consumer] = {}
         self.embedded: Callable[[], list[str]] | None = None
         """Lists problems of the relay and the workers in this process. ``bothends.running`` sets it while they run."""

@@ -104,7 +104,11 @@ class HandlerDecorator(Generic[E]):
         batch: bool = False,
         pipeline: bool = False,
     ) -> None:
-        self._consumer, self._event, self._effects, self._batch, self._pipeline = consumer, event, effects, batch, pipeline
+        self._consumer = consumer
+        self._event = event
+        self._effects = effects
+        self._batch = batch
+        self._pipeline = pipeline
 
     if TYPE_CHECKING:
 

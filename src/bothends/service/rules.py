@@ -50,7 +50,8 @@ def check_command(consumer: Declared, handler: Handler, service: str) -> None:
 
 def check_sequence(consumer: Declared, handler: Handler) -> None:
     """Raises ConfigError if the consumer could not keep the versions of this handler's entities in order."""
-    name, event = consumer.name, handler.event
+    name = consumer.name
+    event = handler.event
     patience: object = consumer.gap_patience
     if not isinstance(patience, timedelta):
         raise ConfigError(f"consumer {name}: gap_patience={patience!r} is no duration; write timedelta(minutes=15)")
@@ -79,7 +80,10 @@ def whole(consumer: str, option: str, value: object) -> int:
 
 def check_ranges(consumer: Declared) -> None:
     """Raises ConfigError for a limit out of range, a ``start`` without a time zone, and a wrong ``dead_letter_topic``."""
-    name, topic, start, threads = consumer.short_name, consumer.dead_letter_topic, consumer.start, consumer.concurrency
+    name = consumer.short_name
+    topic = consumer.dead_letter_topic
+    start = consumer.start
+    threads = consumer.concurrency
     if topic is not None and not is_topic(topic):
         raise ConfigError(f"consumer {name}: dead_letter_topic={topic!r} is no topic's name")
     if consumer.late not in ("dead", "run"):
@@ -105,7 +109,8 @@ def check_keep(service: str, keep: object, *, debezium: bool) -> None:
 
 def check_queues(consumer: Declared, others: Iterable[Declared]) -> None:
     """Raises ConfigError for what a queue cannot do, and for ``ordered=False`` without one."""
-    topics, name = consumer.declared_topics or (), consumer.name
+    topics = consumer.declared_topics or ()
+    name = consumer.name
     queues = [topic for topic in topics if queue_of(topic) is not None]
     if not queues:
         if not consumer.ordered:

@@ -212,7 +212,8 @@ def _starts(texts: SqlTexts, consumer: int) -> Steps[dict[str, Start]]:
 def _start(written: float, skipped: bool, at: float, until: float | None = None) -> Start:
     """0.2.0 writes no ``until``, and takes any time from a manifest that is dismissed."""
     if at > written and not believable(at, written):
-        at, until = written, until and min(until, written)
+        at = written
+        until = until and min(until, written)
     return Start(at, (at if until is None else until) if skipped else NEVER)
 
 

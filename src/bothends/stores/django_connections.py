@@ -120,7 +120,8 @@ class DjangoExecutor:
                 return fetched(cursor, statement)
         except Exception as error:
             if wrapper.in_atomic_block:  # as after a failed save(): a caller that catches the error must not commit
-                wrapper.needs_rollback, wrapper.rollback_exc = True, error
+                wrapper.needs_rollback = True
+                wrapper.rollback_exc = error
             raise
 
 
@@ -204,12 +205,14 @@ def is_behind_pooler(wrapper: Any) -> bool:
 def forget_session(wrapper: Any) -> None:
     """Makes a backend drop what it remembers of the session, as when it closes, since the worker rolls back and resets
     settings without Django. django-tenants remembers that it has set the ``search_path``."""
-    driver, callbacks = wrapper.connection, wrapper.run_on_commit
+    driver = wrapper.connection
+    callbacks = wrapper.run_on_commit
     wrapper.connection = None
     try:
         cast("Any", super(_Lent, wrapper) if isinstance(wrapper, _Lent) else wrapper).close()
     finally:
-        wrapper.connection, wrapper.run_on_commit = driver, callbacks
+        wrapper.connection = driver
+        wrapper.run_on_commit = callbacks
 
 
 def lent(wrapper: Any, driver: object) -> Any:

@@ -26,7 +26,8 @@ def is_test_database(wrapper: Any) -> bool:
     """Returns whether the database has the name that Django gives one for tests. Parallel runs add a suffix to it."""
     if wrapper.vendor == "sqlite" and wrapper.is_in_memory_db():
         return True
-    name, chosen = wrapper.settings_dict["NAME"], wrapper.settings_dict["TEST"]["NAME"]
+    name = wrapper.settings_dict["NAME"]
+    chosen = wrapper.settings_dict["TEST"]["NAME"]
     name = PurePath(name or "").name
     if not chosen:
         return name.startswith("test_")
@@ -44,7 +45,9 @@ def borrowed(wrapper: Any) -> Any:
     wrapper.ensure_connection()
     made = copy.copy(wrapper)
     made.__class__ = _lent_class(wrapper.__class__)
-    made.bothends_driver, made.execute_wrappers, made.queries_log = wrapper.connection, [], deque(maxlen=wrapper.queries_limit)
+    made.bothends_driver = wrapper.connection
+    made.execute_wrappers = []
+    made.queries_log = deque(maxlen=wrapper.queries_limit)
     made.settings_dict = dict(wrapper.settings_dict)
     return made
 

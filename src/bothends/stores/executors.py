@@ -158,12 +158,14 @@ class SqlalchemyExecutor:
         dialect = self._connection.dialect
         parameters: Any
         if dialect.name == "sqlite":
-            text, parameters = statement.text, dict(statement.params)
+            text = statement.text
+            parameters = dict(statement.params)
         elif dialect.driver == "asyncpg":
             text, values = numbered(statement)
             parameters = tuple(values)
         else:
-            text, parameters = pyformat(statement.text), dict(statement.params)
+            text = pyformat(statement.text)
+            parameters = dict(statement.params)
         result = self._connection.exec_driver_sql(text, parameters)
         if not result.returns_rows:
             return Result([], result.rowcount)

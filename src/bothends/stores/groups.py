@@ -229,7 +229,8 @@ class GroupRows:
         mine = [known[log][number] for _, log, _ in there for number, who in owners.get(log, {}).items() if who == name]
         if taking:
             mine += yield from self._take(group, token, taking)
-        epochs, taken = sum(row[2] for row in found.rows), sum(bool(row[4]) for row in found.rows)
+        epochs = sum(row[2] for row in found.rows)
+        taken = sum(bool(row[4]) for row in found.rows)
         return GroupShare(sorted(mine), surplus, wanting, missing, Digest(frozenset(names), len(found.rows), epochs, taken))
 
     def _take(self, group: str, token: str, taking: Sequence[LogPosition]) -> Steps[list[LogPosition]]:

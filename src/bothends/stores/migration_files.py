@@ -86,7 +86,9 @@ def statements(text: str, schema: str) -> list[str]:
     """Returns the statements of one file, without comments. A ``;`` inside quotes, ``$$`` bodies and SQLite's triggers ends no
     statement."""
     text = with_schema(text, schema)
-    found, begin, kept = [], 0, ""
+    found = []
+    begin = 0
+    kept = ""
     for token in _TOKEN.finditer(text):
         if token["comment"] or token["end"]:
             kept += text[begin : token.start()]

@@ -154,7 +154,8 @@ def lock_of(consumer: int) -> str:
 def after_heartbeats(known: Sequence[Source], received: Sequence[Manifest], now_s: float) -> list[Source] | None:
     """Returns the sources that manifests without events change, as ``receive`` would leave them. Returns None if more than
     those rows must be written."""
-    rows, changed = {one[1:5]: one for one in reversed(known)}, {}
+    rows = {one[1:5]: one for one in reversed(known)}
+    changed = {}
     for manifest in received:
         local = partial(_local, sent=manifest.sent, now_s=now_s)
         was = rows.get((manifest.topic, manifest.source, manifest.outbox, manifest.epoch))
@@ -264,7 +265,8 @@ def _new_source(
     number, until = (0, began) if from_first else (manifest.number - 1, since)
     if family:
         before = max(family, key=lambda one: one.until)
-        number, until = min(before.number, manifest.number - 1), min(before.until, since)
+        number = min(before.number, manifest.number - 1)
+        until = min(before.until, since)
     values = {
         "topic": manifest.topic,
         "source": manifest.source,
@@ -302,7 +304,8 @@ def _new_source(
 
 def _advanced(was: Source, manifest: Manifest, until: float) -> Source | None:
     """Returns the row after this manifest, or None for a copy."""
-    gaps, is_old = was.gaps, manifest.again or manifest.until <= was.stated
+    gaps = was.gaps
+    is_old = manifest.again or manifest.until <= was.stated
     if is_old and (left := filled(gaps, manifest.number)) != gaps:
         return was._replace(gaps=left)
     if is_old and manifest.number <= was.number:

@@ -26,7 +26,10 @@ class Refusals:
 
     def __init__(self, store: Store, place: str, user: str, who: str, connect: Connect | None = None) -> None:
         self._connect = connect or store.connect
-        self._store, self._place, self._user, self._who = store, place, user, who
+        self._store = store
+        self._place = place
+        self._user = user
+        self._who = who
         self._reporter = uuid.uuid4().hex
         self._renew_at = 0.0
         self._url = ""
@@ -49,7 +52,8 @@ class Refusals:
 
     def succeeded(self) -> None:
         if self.count:
-            self.count, self._renew_at = 0, 0.0
+            self.count = 0
+            self._renew_at = 0.0
             outages.back(self._url, self._user)
             self._write(troubles.clear(self._store.admin, self._place, self._reporter))
 

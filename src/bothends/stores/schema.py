@@ -145,7 +145,8 @@ def plan(store: Store, found: Shape, target: int | None = None) -> Plan:
             f"{mask(store.url)} has schema version {found.version}, and this package knows {len(every)}; go down "
             "with the release that went up"
         )
-    now, target = min(found.start, len(every)), len(every) if target is None else target
+    now = min(found.start, len(every))
+    target = len(every) if target is None else target
     steps = [(f"{m.name} up", m.up) for m in every[now:target]]
     steps += [(f"{m.name} down", m.down) for m in reversed(every[target:now])]
     finish = ""
@@ -250,7 +251,8 @@ def _refusal(error: Exception) -> str | None:
 def script(store: Store, *, since: int = 0, first_line: bool = False) -> str:
     """Returns the SQL that ``apply`` would run on a database of version ``since``, or on the tables of the first release, for a
     migration tool or a person."""
-    name, latest = store.admin.quoted, len(migrations(store.dialect.name))
+    name = store.admin.quoted
+    latest = len(migrations(store.dialect.name))
     way = plan(store, Shape(min(since, latest), latest, first_line=first_line))
     parts = [] if way.rolling else [f"-- Not for a rolling upgrade: {NOT_ROLLING}.\n"]
     if since and not first_line:
@@ -268,7 +270,8 @@ def grants(schema: str, role: str, what: Literal["add", "run"]) -> str:
     """Returns the GRANT statements for ``role`` on PostgreSQL, to be run by the tables' owner. With ``add`` the role can add
     events, which is enough for an application without bothends consumers. With ``run`` it can also be a relay, a worker or the
     command line."""
-    name, to = quoted_schema(schema), '"' + role.replace('"', '""') + '"'
+    name = quoted_schema(schema)
+    to = '"' + role.replace('"', '""') + '"'
     if what == "add":
         return (
             f"grant usage on schema {name} to {to};\n"

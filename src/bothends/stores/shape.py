@@ -115,7 +115,8 @@ def _read(admin: AdminSteps, latest: int) -> Steps[Shape]:
         stamps = dict(read.rows)
     if odd := [name for name, value in stamps.items() if not (str(value).isdecimal() and len(str(value)) < 10)]:
         return Shape(0, latest, faults=(f"the row {odd[0]} of meta has no number",))
-    version, oldest_code = int(stamps.get("schema_version", 0)), int(stamps.get("oldest_code", 1))
+    version = int(stamps.get("schema_version", 0))
+    oldest_code = int(stamps.get("oldest_code", 1))
     known = _known(admin.dialect.name)
     first_line = _FIRST_LINE_VERSION <= version <= latest and "drainer" in found.get(_short(admin, "blocked_keys"), ())
     expected = _known(admin.dialect.name, first_line=True)[5] if first_line else known.get(min(version, latest), {})

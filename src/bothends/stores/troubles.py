@@ -110,7 +110,8 @@ def note_stop(store: Store, place: str, error: Exception, connect: Connect | Non
     the one that is reported: ``status`` finds by itself that a database is away or has the wrong tables."""
     kind, who, command = ("relay_stopped", "relay", "relay") if place == OUTBOX else ("worker_stopped", "worker", "work")
     if isinstance(error, PositionLost):
-        kind, fix = "position_lost", f"`bothends consumers reset {place} --to earliest`, then start `bothends work`"
+        kind = "position_lost"
+        fix = f"`bothends consumers reset {place} --to earliest`, then start `bothends work`"
     else:
         event = "member_stopped" if isinstance(error, ConfigError) else "broke"
         fix = f"see `{event}` in its log, remove the cause, and start `bothends {command}`"

@@ -135,7 +135,9 @@ class _Runs:
 
     def _catch_up(self) -> None:
         """Accounts for a standstill that has just ended, before the runs change."""
-        began_s, now_s, vouched_s = self._ran_at, time.monotonic(), self._times[_VOUCHED]
+        began_s = self._ran_at
+        now_s = time.monotonic()
+        vouched_s = self._times[_VOUCHED]
         self._ran_at = now_s
         if now_s - began_s <= QUIET_S:
             return

@@ -34,7 +34,8 @@ def database_of(url: str, schema: str = "bothends") -> str:
         memory = path == "" or path.startswith(":memory:")
         return f"sqlite {os.getpid()} {path}" if memory else f"sqlite {os.path.realpath(path)}"
     user, hosts, path, query = parts_of(url)
-    options, named = dict(parse_qsl(query)), addresses(hosts)
+    options = dict(parse_qsl(query))
+    named = addresses(hosts)
     host = options.get("host") or ",".join(host for host, _ in named)
     port = options.get("port") or ",".join(port for _, port in named)
     name = unquote(path.removeprefix("/")) or options.get("dbname") or unquote(user.partition(":")[0])
@@ -47,7 +48,8 @@ def postgresql_of(host: str, port: str, database: str, schema: str = "bothends")
     ``host`` and ``port`` are as libpq has them: several separated by commas, or one port for all hosts. All names of the
     local machine count as one, and the order of the hosts does not matter.
     """
-    hosts, ports = host.split(","), port.split(",")
+    hosts = host.split(",")
+    ports = port.split(",")
     if len(ports) == 1:
         ports *= len(hosts)
     places = {f"{'local' if _is_local(host) else host}:{port or 5432}" for host, port in zip(hosts, ports, strict=False)}
@@ -118,7 +120,8 @@ class WakeUp:
             door.bind(str(path))
         except (OSError, ConfigError):
             return
-        self._socket, self._path = door, path
+        self._socket = door
+        self._path = path
 
     def wait(self, timeout_s: float, also: Sequence[Readable] = ()) -> bool:
         """Waits for a notification, or until one of ``also`` can be read. Returns False if ``timeout_s`` ran out."""

@@ -81,7 +81,8 @@ class about:
     handler, and a generator would cost more. ``hide`` redacts the texts of these lines."""
 
     def __init__(self, fields: Callable[[], Fields], hide: Callable[[str], str] | None = None) -> None:
-        self.fields, self.hide = fields, hide
+        self.fields = fields
+        self.hide = hide
 
     def __enter__(self) -> None:
         self._token = _about.set(self)
@@ -128,12 +129,14 @@ def _redact(record: logging.LogRecord, hide: Callable[[str], str]) -> None:
     given["_redacted"] = True
     try:
         if (hidden := hide(text := record.getMessage())) != text:
-            record.msg, record.args = hidden, None
+            record.msg = hidden
+            record.args = None
         for name in given.keys() - _STANDARD:
             if (hidden := hide(text := str(given[name]))) != text:
                 given[name] = hidden
     except Exception as error:  # a wrong log call must not fail the handler
-        record.msg, record.args = f"(line {record.lineno} of {record.filename} cannot be logged: {type(error).__name__})", None
+        record.msg = f"(line {record.lineno} of {record.filename} cannot be logged: {type(error).__name__})"
+        record.args = None
         given |= dict.fromkeys(given.keys() - _STANDARD)
     if record.exc_info and (raised := record.exc_info[1]) is not None:
         hidden = traceback_of(raised, hide)  # Python's own indents the texts in a group, so a secret of several lines is missed
@@ -142,7 +145,8 @@ def _redact(record: logging.LogRecord, hide: Callable[[str], str]) -> None:
             or hidden != traceback_of(raised)
             or hide(text := logging.Formatter().formatException(record.exc_info)) != text
         ):
-            record.exc_info, record.exc_text = None, hidden
+            record.exc_info = None
+            record.exc_text = hidden
 
 
 def setup(format: str = "auto", level: str = "info", stream: TextIO | None = None, **always: object) -> None:

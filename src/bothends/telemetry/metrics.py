@@ -171,10 +171,12 @@ class Collector:
     def collect(self) -> Iterator[Family]:
         families: dict[str, Family] = {}
         for (short, *given), numbers in sorted(self._read().items()):
-            metric, name = _ALL[short], f"bothends_{short}"
+            metric = _ALL[short]
+            name = f"bothends_{short}"
             if name not in families:
                 families[name] = client().Metric(name.removesuffix("_total"), metric.help, metric.kind)
-            add, labels = families[name].add_sample, dict(zip(metric.labels.split(), map(inert, given), strict=True))
+            add = families[name].add_sample
+            labels = dict(zip(metric.labels.split(), map(inert, given), strict=True))
             if metric.kind != "histogram":
                 add(name, labels, numbers[0])
                 continue

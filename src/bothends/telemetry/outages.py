@@ -50,7 +50,8 @@ def lost(url: str, user: str, error: object, *, refused: bool = False) -> None:
     """Records that ``user`` cannot use the server at ``url``. Call it at each failed try. ``user`` is the name of a consumer or
     relay; a space and the part of it that failed may follow, which lines don't show. ``refused`` says that the error of a
     database will last; that of a broker says so itself."""
-    now, refused = time.monotonic(), refused or (isinstance(error, PublishError) and error.lasts)
+    now = time.monotonic()
+    refused = refused or (isinstance(error, PublishError) and error.lasts)
     with _lock:
         outage = _outages.get(url)
         if outage is None:
@@ -58,7 +59,9 @@ def lost(url: str, user: str, error: object, *, refused: bool = False) -> None:
                 _outages.clear()
             outage = _outages[url] = _Outage(now, now - APART_S)
         if not outage.failing:
-            outage.began_at, outage.failures, outage.told = now, 0, False
+            outage.began_at = now
+            outage.failures = 0
+            outage.told = False
         outage.failures += 1
         outage.error = error
         outage.failing[user] = now
@@ -70,7 +73,8 @@ def lost(url: str, user: str, error: object, *, refused: bool = False) -> None:
             return
         first, outage.told, outage.told_at = not outage.told, True, now
         fields = {"server": mask(url), "error": error, "waiting": sorted({name.partition(" ")[0] for name in outage.failing})}
-        lasts_s, failures = round(now - outage.began_at, 1), outage.failures
+        lasts_s = round(now - outage.began_at, 1)
+        failures = outage.failures
     if refused:
         _log.error("refused", **fields, effect="it is tried again", do="remove the cause; `bothends doctor` may name it")
     elif first:
@@ -111,5 +115,6 @@ def back(url: str, user: str) -> None:
         if outage.failing or not outage.told:
             return
         outage.told_at = now
-        lasted_s, failures = round(now - outage.began_at, 1), outage.failures
+        lasted_s = round(now - outage.began_at, 1)
+        failures = outage.failures
     _log.info("outage_ended", server=mask(url), outage_s=lasted_s, failures=failures)

@@ -28,7 +28,8 @@ class _Server(socketserver.ThreadingTCPServer):
 
     def __init__(self, host: str, port: int, metrics: Callable[[], str], probes: dict[str, Problems]) -> None:
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        self.metrics, self.probes = metrics, probes
+        self.metrics = metrics
+        self.probes = probes
         self._clients: list[socket.socket] = []
         super().__init__((host, port), _Request)
 
@@ -57,12 +58,15 @@ class _Request(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         path = self.path.partition("?")[0]
         if path == "/metrics":
-            status, text = 200, self.server.metrics()
+            status = 200
+            text = self.server.metrics()
         elif path in self.server.probes:
             problems = self.server.probes[path]()
-            status, text = 503 if problems else 200, "\n".join(problems or ["ok"]) + "\n"
+            status = 503 if problems else 200
+            text = "\n".join(problems or ["ok"]) + "\n"
         else:
-            status, text = 404, "this port has /metrics, /livez and /readyz\n"
+            status = 404
+            text = "this port has /metrics, /livez and /readyz\n"
         body = text.encode()
         self.send_response(status)
         self.send_header("Content-Type", CONTENT_TYPE)

@@ -58,7 +58,8 @@ class Sentry(NamedTuple):
 
     def scopes(self, name: str, fields: Mapping[str, object], hiding: Hiding | None) -> Scopes:
         """Returns new scopes. They begin with what the application has set at its start, but without breadcrumbs."""
-        isolation, current = self.sdk.Scope.get_isolation_scope().fork(), self.sdk.Scope.get_current_scope().fork()
+        isolation = self.sdk.Scope.get_isolation_scope().fork()
+        current = self.sdk.Scope.get_current_scope().fork()
         isolation.clear_breadcrumbs()
         isolation.set_new_propagation_context()
         current.clear_breadcrumbs()
@@ -77,7 +78,8 @@ class Sentry(NamedTuple):
 
     def dead(self, scopes: Scopes, reason: str, error: BaseException | str, group: str) -> None:
         """Reports a dead letter. Those without a traceback are one issue if they have the same ``group``."""
-        context, current = copy_context(), scopes.current.fork()
+        context = copy_context()
+        current = scopes.current.fork()
         named = {"transaction": scopes.name, "transaction_info": {"source": "task"}}
         current.add_event_processor(lambda event, _: event | named)  # each span without a parent has renamed the scope
         context.run(self.enter, scopes._replace(current=current))

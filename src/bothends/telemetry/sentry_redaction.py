@@ -37,7 +37,8 @@ class Hiding:
     """``hide`` redacts a text that may quote the run's messages."""
 
     def __init__(self, redactor: Redactor, hide: Callable[[str], str]) -> None:
-        self._redactor, self._hide = redactor, hide
+        self._redactor = redactor
+        self._hide = hide
 
     def shown(self, item: dict[str, Any], hint: dict[str, Any]) -> Any:
         """Redacts an event, a log line, a metric or a span, and the attachments in its ``hint``."""
@@ -97,7 +98,8 @@ class Hiding:
     def _in_repr(self, text: str, path: Path) -> str:
         """Hides the values of hidden fields in a text such as ``User(born=date(1990, 1, 2), tags={'email': 'a'})``."""
         parts: list[str] = []
-        around, field = [path], path
+        around = [path]
+        field = path
         shown_from: int | None = 0
         hidden_at = 0
         for token in _TOKEN.finditer(text):
@@ -113,7 +115,8 @@ class Hiding:
                 field = (*around[-1], name)
                 if self._redactor.text(_PROBE, field) != self._redactor.text(_PROBE):
                     parts += [text[shown_from : token.end()], HIDDEN]
-                    shown_from, hidden_at = None, len(around)
+                    shown_from = None
+                    hidden_at = len(around)
         return "".join(parts) + ("" if shown_from is None else text[shown_from:])
 
 

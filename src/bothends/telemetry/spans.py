@@ -44,7 +44,8 @@ class Spans:
     """The SDK passes on the errors of the application's sampler. They cost a span, never an event."""
 
     def __init__(self, tracer: trace.Tracer) -> None:
-        self._tracer, self._warn_at = tracer, 0.0
+        self._tracer = tracer
+        self._warn_at = 0.0
 
     def create(self, row: OutboxRow, cause: Message | None = None) -> None:
         """Records a new event, and writes the span's context into its row.
@@ -52,7 +53,8 @@ class Spans:
         The parent is the current span, unless the row has a ``traceparent`` of its own, or its ``cause`` belongs to another
         trace, as in a batch handler.
         """
-        current, given = trace.get_current_span().get_span_context(), row.attributes.get("traceparent")
+        current = trace.get_current_span().get_span_context()
+        given = row.attributes.get("traceparent")
         inherited = cause is not None and given == cause.traceparent
         parent = _context(carrier_of(cause) if inherited else row.attributes)
         if not parent.is_valid or (inherited and parent.trace_id == current.trace_id):
@@ -100,7 +102,8 @@ class Spans:
 
     def process(self, consumer: str, messages: Sequence[Message], attempt: int, redrives: int) -> AbstractContextManager[Span]:
         """Surrounds one call of a handler. A call with several messages begins a trace of its own, linked to their traces."""
-        first, links = messages[0], [_context(carrier_of(message)) for message in messages[:LINKS_MAX]]
+        first = messages[0]
+        links = [_context(carrier_of(message)) for message in messages[:LINKS_MAX]]
         alone = len(messages) == 1
         own = _about(first) | {"bothends.redrives": redrives} if alone else {"messaging.batch.message_count": len(messages)}
         return _current(
@@ -140,7 +143,8 @@ class Spans:
     def fail(self, span: Span, error: BaseException, hide: Callable[[str], str] = str) -> None:
         """Marks a span as failed. ``record_exception`` would not redact."""
         if span.is_recording():
-            kind, text = type(error).__qualname__, describe_error(error, hide)
+            kind = type(error).__qualname__
+            text = describe_error(error, hide)
             span.set_attribute("error.type", kind)
             span.set_status(StatusCode.ERROR, text)
             span.add_event(

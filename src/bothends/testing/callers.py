@@ -47,7 +47,10 @@ class SettlingCaller:
         settle: Callable[[], object],
         settle_async: Callable[[], Awaitable[object]],
     ) -> None:
-        self._database, self._clock, self._settle, self._settle_async = database, clock, settle, settle_async
+        self._database = database
+        self._clock = clock
+        self._settle = settle
+        self._settle_async = settle_async
 
     def ask(self, request: Request) -> Any:
         if (stored := self._send(request)) is None and not request.in_handler:

@@ -56,7 +56,9 @@ def _held(types: Set[type[Any]], these: Collection[Any] = ()) -> Iterator[tuple[
 
 
 def _watch_threads(guard: OutsideGuard, put: Put) -> None:
-    start, join, submit = threading.Thread.start, threading.Thread.join, ThreadPoolExecutor.submit
+    start = threading.Thread.start
+    join = threading.Thread.join
+    submit = ThreadPoolExecutor.submit
 
     def started(thread: threading.Thread) -> None:
         guard.started(thread)
@@ -84,7 +86,8 @@ def _watch_sockets(guard: OutsideGuard, put: Put) -> None:
     def sending(plain: Any) -> Any:
         def send(connection: Any, *arguments: Any) -> Any:
             if guard.is_handling() and connection.family in (socket.AF_INET, socket.AF_INET6):
-                here, there = connection.getsockname()[:2], connection.getpeername()[:2]
+                here = connection.getsockname()[:2]
+                there = connection.getpeername()[:2]
                 if not guard.is_reachable(*here):  # else this is a server that answers
                     guard.call(*there)
             return plain(connection, *arguments)
@@ -197,7 +200,8 @@ class _Opened:
     """Replaces a client that was made before the guard started."""
 
     def __init__(self, client: Any, refuse: Callable[[], None]) -> None:
-        self._client, self._refuse = client, refuse
+        self._client = client
+        self._refuse = refuse
 
     def __getattr__(self, name: str) -> Any:
         value = getattr(self._client, name)

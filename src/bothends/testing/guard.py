@@ -131,7 +131,9 @@ class OutsideGuard:
         self.databases = [normal_database(url) for url in databases]
         self._files = {os.path.realpath(sqlite_file(location(url))) for url in self.databases if url.startswith("sqlite:")}
         self._reachable = set(reachable) | {place for url in self.databases for place in _servers(url)}
-        self.psycopg, self._handling, self.strict = psycopg, handling, strict
+        self.psycopg = psycopg
+        self._handling = handling
+        self.strict = strict
         self.is_disturbed = False
         """Whether the run has a fault, whose error may rightly leave jobs in a pool."""
         self.made: list[str] = []

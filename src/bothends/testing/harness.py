@@ -69,9 +69,12 @@ class Harness:
             raise ConfigError(f"two services are called {twice[0]!r}: give each a name of its own")
         if unknown := [name for name in resources if name not in names]:
             raise ConfigError(f"resources= names {', '.join(unknown)}, which is no service of this harness")
-        self._services, self._resources, self._servers = services, resources, servers
+        self._services = services
+        self._resources = resources
+        self._servers = servers
         self._urls = _urls(names, database)
-        self._deliver_twice, self._guard = deliver_twice, guard
+        self._deliver_twice = deliver_twice
+        self._guard = guard
         self._opened: Stage | None = None
 
     def __enter__(self) -> Self:

@@ -218,11 +218,13 @@ def _connecting(find: Find, plain: Any) -> Callable[[Any], None]:
 
 
 def _replace_transports(httpx: Any, find: Find, put: Put) -> None:
-    plain, plain_async = httpx.HTTPTransport.handle_request, httpx.AsyncHTTPTransport.handle_async_request
+    plain = httpx.HTTPTransport.handle_request
+    plain_async = httpx.AsyncHTTPTransport.handle_async_request
 
     def server_for(request: Any) -> Answering | None:
         """Returns the stand-in. If there is none, asks the guard here, where the user's line is on the stack."""
-        host, port = request.url.host, request.url.port or (443 if request.url.scheme == "https" else 80)
+        host = request.url.host
+        port = request.url.port or (443 if request.url.scheme == "https" else 80)
         server = find(host, port)
         if server is None and GUARDS.now is not None:
             GUARDS.now.call(host, port)

@@ -63,7 +63,8 @@ class Intake:
     ) -> None:
         check_factory(consumer)
         consumer.check_versions()
-        self.consumer, self.database = consumer, database
+        self.consumer = consumer
+        self.database = database
         start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start
         inbox = database.store.inbox
         registered = database.run(

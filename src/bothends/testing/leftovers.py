@@ -24,7 +24,8 @@ class Job:
         self.future: Future[Any] | None = None
         """Set if a pool runs it."""
         self.name = getattr(function, "__name__", "work")
-        self._function, self._lock = function, threading.Lock()
+        self._function = function
+        self._lock = threading.Lock()
         self._thread: int | None = None
         self._is_ended = False
 

@@ -28,7 +28,8 @@ class _Watcher:
     """Also finds modules for ``sys.meta_path``, to hear of their import."""
 
     def __init__(self, guard: OutsideGuard, put: Put) -> None:
-        self.guard, self._put = guard, put
+        self.guard = guard
+        self._put = put
         self._finding: set[str] = set()
 
     def ask_before(self, owner: Any, names: str, ask: Callable[..., None]) -> None:

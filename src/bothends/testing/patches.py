@@ -30,12 +30,14 @@ class _Replaced:
     """
 
     def __init__(self, owner: Any, name: str) -> None:
-        self._owner, self._name = owner, name
+        self._owner = owner
+        self._name = name
         self._held: Mapping[str, Any] = owner if owner is os.environ else vars(owner)
         self._set: Callable[[Any, str, Any], None] = setattr
         self._delete: Callable[[Any, str], None] = delattr
         if owner is os.environ:
-            self._set, self._delete = setitem, delitem
+            self._set = setitem
+            self._delete = delitem
         elif isinstance(owner, type) and owner.__flags__ & _IMMUTABLE:
             self._set = self._delete = _force
         self._own: list[Any] = []

@@ -52,7 +52,8 @@ def difference(once: Snapshot, twice: Snapshot) -> list[str]:
     """Describes the changes by a second delivery, as lines to read. Empty if there are none."""
     lines = []
     for name in sorted(once.keys() | twice.keys()):
-        before, after = once.get(name, Counter()), twice.get(name, Counter())
+        before = once.get(name, Counter())
+        after = twice.get(name, Counter())
         for sign, rows in (("-", before - after), ("+", after - before)):
             shown = sorted(rows.elements())
             lines += [f"{name}: {sign} ({', '.join(row)})" for row in shown[:_SHOWN_MAX]]

@@ -124,7 +124,10 @@ class RecordedPort:
     """A port whose calls are recorded, made by ``recorded``."""
 
     def __init__(self, port: Any, name: str, key: str | None, reads: frozenset[str]) -> None:
-        self._port, self._name, self._key, self._reads = port, name, key, reads
+        self._port = port
+        self._name = name
+        self._key = key
+        self._reads = reads
 
     def __getattr__(self, name: str) -> Any:
         value = getattr(self._port, name)
@@ -216,7 +219,8 @@ class RecordedPort:
 
     def put(self, state: Any) -> None:
         """Restores the port's data, before a new run."""
-        held, fresh = self.held(), copy.deepcopy(state)
+        held = self.held()
+        fresh = copy.deepcopy(state)
         if held is not None:
             held.clear()
             held.extend(fresh) if isinstance(held, list) else held.update(fresh)

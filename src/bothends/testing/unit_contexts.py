@@ -255,7 +255,9 @@ class RecordingContext(Context[D]):
 
     def __init__(self, recorder: _Recorder, *, message: Message, attempt: int, resources: Any) -> None:
         super().__init__(recorder, message=message, attempt=attempt, resources=resources)
-        self.emitted, self.effects, self.replies = recorder.emitted, recorder.effects, recorder.replies
+        self.emitted = recorder.emitted
+        self.effects = recorder.effects
+        self.replies = recorder.replies
 
 
 class AsyncRecordingContext(AsyncContext[D]):
@@ -267,7 +269,9 @@ class AsyncRecordingContext(AsyncContext[D]):
 
     def __init__(self, recorder: _AsyncRecorder, *, message: Message, attempt: int, resources: Any) -> None:
         super().__init__(recorder, message=message, attempt=attempt, resources=resources)
-        self.emitted, self.effects, self.replies = recorder.emitted, recorder.effects, recorder.replies
+        self.emitted = recorder.emitted
+        self.effects = recorder.effects
+        self.replies = recorder.replies
 
 
 @overload

@@ -48,7 +48,10 @@ class ByPositions:
     has_positions = True
 
     def __init__(self, broker: Broker, group: str, topics: Sequence[str], delay_s: float) -> None:
-        self._broker, self._group, self._topics, self._delay_s = broker, group, topics, delay_s
+        self._broker = broker
+        self._group = group
+        self._topics = topics
+        self._delay_s = delay_s
         self._wanted: _Ends | None = None
         self._reached: deque[tuple[float, int]] = deque(maxlen=_MARKS_MAX)
         self._passed = 0
@@ -102,8 +105,15 @@ class ByQuiet:
         keeps_up: Callable[[bool], bool],
         patience_s: float,
     ) -> None:
-        self._queues, self._group, self._topics, self._keeps_up, self._patience_s = queues, group, topics, keeps_up, patience_s
-        self._quiet_s, self._asked_at, self._level_at, self._newest = 0.0, -patience_s, -math.inf, 0
+        self._queues = queues
+        self._group = group
+        self._topics = topics
+        self._keeps_up = keeps_up
+        self._patience_s = patience_s
+        self._quiet_s = 0.0
+        self._asked_at = -patience_s
+        self._level_at = -math.inf
+        self._newest = 0
         self._marks: deque[tuple[int, float]] = deque()
         """The newest manifest at some moments, each with the value of ``_quiet_s`` from which its patience counts."""
         self._passed = 0

@@ -56,13 +56,11 @@ class Comparison:
     without one, so that a backlog, a pause or a large loss does not keep the database busy."""
 
     def __init__(self, consumer: Consumer, number: int, name: str, store: Store, catching_up: CatchingUp) -> None:
-        self._consumer, self._number, self._name, self._admin, self._catching_up = (
-            consumer,
-            number,
-            name,
-            store.admin,
-            catching_up,
-        )
+        self._consumer = consumer
+        self._number = number
+        self._name = name
+        self._admin = store.admin
+        self._catching_up = catching_up
         self._types: set[str] = set()
         """The types that this worker handles, or that one of another release has handled lately."""
         self._ended: dict[str, dict[str, float]] = {}
@@ -76,7 +74,8 @@ class Comparison:
         self._lacked = False
         """Whether the last look has left an event waiting that has a handler. The broker is then asked in every round. For
         those without a handler, it is asked in every few."""
-        self._rounds, self._rested = 0, False
+        self._rounds = 0
+        self._rested = False
 
     def round(self, connection: Connection, now: float) -> bool:
         """Looks at the oldest manifests. Returns whether it should be called again at once."""
@@ -88,7 +87,8 @@ class Comparison:
         passed = self._catching_up.passed(newest, now) if count and asks else 0  # before the inbox is read
         if not count or (passed >= waiting.first_left and not self._paused):
             waiting.rests = 0
-        self._rested, waiting.after = waiting.rests > 0, 0
+        self._rested = waiting.rests > 0
+        waiting.after = 0
         self._lacked = self._lacked and self._rested
         more = self._look(connection, waiting, passed)
         return self._look(connection, self._missing, 0) or more
@@ -99,7 +99,8 @@ class Comparison:
             turns.rests -= 1
             return False
         absent = looked_at = in_vain = 0
-        known, turns.first_left = False, math.inf
+        known = False
+        turns.first_left = math.inf
         while absent < _ABSENT_MAX and looked_at < _MANIFESTS_MAX:
             found = run(
                 received_manifests.open_manifests(
@@ -124,15 +125,18 @@ class Comparison:
                 if turns.missing or one.origin not in self._of_others:
                     left = self._compare(connection, one, self._sources.get(one.origin), final=one.id <= passed)
                     settled = count_of(one.pages) - left
-                    absent, in_vain = absent + left, in_vain + left - settled + (0 if settled else _MANIFEST_COSTS)
+                    absent = absent + left
+                    in_vain = in_vain + left - settled + (0 if settled else _MANIFEST_COSTS)
                     turns.first_left = min(turns.first_left, one.id if left else math.inf)
-                turns.after, looked_at = one.id, looked_at + 1
+                turns.after = one.id
+                looked_at = looked_at + 1
         rests = max(0, min(in_vain, _ABSENT_MAX)) // _IN_VAIN_MAX
         turns.rests = rests if turns.missing or self._catching_up.has_positions else min(rests, _QUEUE_RESTS_MAX)
         return bool(turns.after) and not absent
 
     def _learn(self) -> Steps[None]:
-        admin, number = self._admin, self._number
+        admin = self._admin
+        number = self._number
         self._sources = {one.id: one for one in (yield from received_manifests.sources(admin, number))}
         record = yield from answered(admin, number)
         self._paused = yield from is_paused(admin, number)
@@ -142,7 +146,8 @@ class Comparison:
             if one.topic not in self._consumer.topics and record.now_s - one.checked_at < _RELEASE_S
         ]
         self._ended = {topic: record.ended(topic) for topic in self._consumer.topics}
-        received, handlers = (yield from seen(admin, "received", number)), (yield from seen(admin, "handler", number))
+        received = yield from seen(admin, "received", number)
+        handlers = yield from seen(admin, "handler", number)
         lately = [*received.items(), *((name.rpartition(" ")[0], age_s) for name, age_s in handlers.items())]
         self._types = {*self._consumer.handlers, *(type_ for type_, age_s in lately if age_s < _RELEASE_S)}
 
@@ -202,7 +207,8 @@ class Comparison:
         began = record.topics[source.topic].oldest if source.topic in record.topics else None
         if began is None:
             began = record.start(source.topic).at if self._catching_up.began_late(source.topic) else 0.0
-        types, ended = {type_ for _, by_type in pages for type_ in by_type}, record.ended(source.topic)
+        types = {type_ for _, by_type in pages for type_ in by_type}
+        ended = record.ended(source.topic)
 
         def since_of(record: Answered, type_: str) -> float:
             clocked = max(began, record.clocked(source.topic, type_))

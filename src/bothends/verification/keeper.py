@@ -32,7 +32,10 @@ class Keeper:
     waits for them, and raises FencedOff if they have done nothing."""
 
     def __init__(self, me: int, admin: AdminSteps, held: HeldSteps, begin: Callable[[Steps[bool]], Callable[[], None]]) -> None:
-        self._me, self._admin, self._held, self._begin = me, admin, held, begin
+        self._me = me
+        self._admin = admin
+        self._held = held
+        self._begin = begin
         self._storing: Callable[[], None] | None = None
         self._failure: Exception | None = None
         self.keeps: Mapping[str, Keep] = {}

@@ -29,7 +29,8 @@ class _Since:
     """The ids that one source has published to one topic behind a kept page, by key."""
 
     def __init__(self, after: int) -> None:
-        self.after, self.count = after, 0
+        self.after = after
+        self.count = 0
         self.ids: dict[bytes, list[bytes]] = {}
 
 
@@ -57,7 +58,8 @@ class Overtaking:
             if row[TYPE]:
                 unkept.setdefault((row[SOURCE], row[TOPIC], row[KEY]), []).append(row[ID])
         read: dict[tuple[str, str, int], _Since] = {}
-        done, self._used = list(rows), True
+        done = list(rows)
+        self._used = True
         for index, row in enumerate(rows):
             headers = unpack_headers(row[HEADERS]) if is_resent(row) else []
             if (said := resent.find(headers[:1])) is None or said.after is None:

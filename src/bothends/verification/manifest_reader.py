@@ -39,11 +39,15 @@ class ManifestReader:
     """Only the verifier's thread may use this. With ``create`` the verifier makes its queues."""
 
     def __init__(self, worker: Worker, *, create: bool) -> None:
-        self._worker, self._consumer, self._store = worker, worker.consumer, worker.store
-        self.name, self.creates = worker.group, create
+        self._worker = worker
+        self._consumer = worker.consumer
+        self._store = worker.store
+        self.name = worker.group
+        self.creates = create
         self.wanted = {manifests.topic_for(topic): topic for topic in self._consumer.topics if manifests.has_manifests(topic)}
         """The consumer's topics, by those of their manifests."""
-        self.number, self.group = 0, ""
+        self.number = 0
+        self.group = ""
         self.look_at = self.wait_s = 0.0
         self.has_looked = False
         self.found: set[str] = set()
@@ -65,16 +69,15 @@ class ManifestReader:
         self._told_at = -outages.AGAIN_S
 
     def look_in(self, wait_s: float, now: float | None = None) -> None:
-        self.wait_s, self.look_at = wait_s, (now or time.monotonic()) + wait_s
+        self.wait_s = wait_s
+        self.look_at = (now or time.monotonic()) + wait_s
 
     def is_registered(self) -> bool:
         """Returns whether the worker has joined its group, and learns from its start."""
         if not self.group and (registration := self._worker.reads_as) is not None:
-            self.number, self.group, self.has_open = (
-                registration.row.id,
-                registration.row.group,
-                registration.has_open_manifests,
-            )
+            self.number = registration.row.id
+            self.group = registration.row.group
+            self.has_open = registration.has_open_manifests
         return bool(self.group)
 
     @property
@@ -88,7 +91,8 @@ class ManifestReader:
         """Subscribes to these topics in place of the last ones. Without any, it serves until no manifest is open."""
         self.close()
         self.serves = self.has_open = True
-        self._young_since, self._round_at = time.monotonic() - young_s, 0.0
+        self._young_since = time.monotonic() - young_s
+        self._round_at = 0.0
         listed = list(self.wanted.values())
         catching_up: CatchingUp
         if (queues := queues_for(broker, listed[0])) is None:
@@ -104,7 +108,8 @@ class ManifestReader:
 
     def _got(self, partitions: Sequence[Partition]) -> None:
         self._assigned.update(partitions)
-        self.has_open, self.is_checked = True, False
+        self.has_open = True
+        self.is_checked = False
 
     def _lost(self, partitions: Sequence[Partition], lost: bool) -> None:
         self._assigned.difference_update(partitions)
@@ -118,7 +123,11 @@ class ManifestReader:
                 subscription.close()
         except Exception as error:
             _log.debug("subscription_not_closed", error=error)
-        self.serves, self.is_full, self.topics, self.fetched, self._assigned = False, False, [], [], set()
+        self.serves = False
+        self.is_full = False
+        self.topics = []
+        self.fetched = []
+        self._assigned = set()
 
     def failed(self, error: Exception) -> None:
         """Closes it. Warns only once manifests are known to exist: other applications need no right to ask for them."""
@@ -227,7 +236,8 @@ class ManifestReader:
         return manifest, pages
 
     def _store_all(self, records: Sequence[Record]) -> Steps[None]:
-        received, unreadable = [], []
+        received = []
+        unreadable = []
         for record in records:
             try:
                 received.append(self._decode(record))

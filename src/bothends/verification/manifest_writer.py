@@ -35,7 +35,9 @@ def epoch_of(store: Store) -> Steps[str]:
 
 class Lister:
     def __init__(self, store: Store, pipeline: Pipeline, keeper: Keeper, overtaking: Overtaking) -> None:
-        self._store, self._admin, self._pipeline = store, store.admin, pipeline
+        self._store = store
+        self._admin = store.admin
+        self._pipeline = pipeline
         self._keeper = keeper
         self._overtaking = overtaking
         self._run = pipeline.run
@@ -89,7 +91,8 @@ class Lister:
         return topic
 
     def _add(self, topic: KeptTopic) -> None:
-        last, epoch = min(topic.listed, topic.added + _MANIFESTS_MAX), self._run(epoch_of(self._store))
+        last = min(topic.listed, topic.added + _MANIFESTS_MAX)
+        epoch = self._run(epoch_of(self._store))
         for row in self._run(kept_events.manifest_rows(self._admin, topic, topic.added + 1, last, epoch=epoch)).values():
             self._run(self._store.outbox.add([row]))  # several would travel as text, which takes twice as long
         self._run(kept_events.note_added(self._admin, topic, last))
@@ -101,13 +104,15 @@ def _in_manifests(unlisted: Sequence[Head]) -> tuple[dict[tuple[str, str], list[
     room: dict[tuple[str, str], tuple[int, int]] = {}
     begun = 0
     for head in unlisted:
-        place, size = (head.source, head.topic), head.ids_size + _PAGE_BYTES
+        place = (head.source, head.topic)
+        size = head.ids_size + _PAGE_BYTES
         ids_left, bytes_left = room.get(place, (-1, -1))
         if head.count > ids_left or size > bytes_left:
             if (begun := begun + 1) > _MANIFESTS_MAX:
                 return found, False
             found.setdefault(place, []).append([])
-            ids_left, bytes_left = manifests.IDS_MAX, manifests.BYTES_MAX
+            ids_left = manifests.IDS_MAX
+            bytes_left = manifests.BYTES_MAX
         found[place][-1].append(head)
         room[place] = ids_left - head.count, bytes_left - size
     return found, True

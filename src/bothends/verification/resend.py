@@ -69,7 +69,9 @@ def resend(
 ) -> None:
     """Adds the copies, and tells ``sent`` each number of events. After an interruption it may be run again, since inboxes drop
     what they have. Raises Refused while another resend runs, and with ``first`` while a relay does."""
-    admin, ask, name = store.admin, partial(run, executor=connection), uuid.uuid4().hex[:16]
+    admin = store.admin
+    ask = partial(run, executor=connection)
+    name = uuid.uuid4().hex[:16]
     common = Resent(
         name, 0.0, ask(kept_events.now_s(admin)), None if sending.to is None else list(sending.to), after=chosen.after
     )
@@ -81,7 +83,8 @@ def resend(
             add_unsettled(store, ask, chosen)
         detail = _detail(chosen, sending)
         in_transaction(connection, partial(audit, admin, actor, "outbox resend", chosen.choice.source, detail))
-        began, count = time.monotonic(), 0
+        began = time.monotonic()
+        count = 0
         rows = chain(copies(store, ask, chosen, common), manifest_copies(store, ask, chosen))
         for some in _chunks(rows, _ROWS_MAX if sending.first else min(_ROWS_MAX, math.ceil(sending.rate / 10))):
             if not sending.first:
@@ -108,7 +111,8 @@ def _take_turn(store: Store, name: str) -> Steps[None]:
 
 def _take_lanes(store: Store, connection: Connection) -> int:
     """Registers as a relay that has every lane, since only a lane's relay may add held rows. Returns the registration."""
-    leases, ask = store.relay.leases, partial(run, executor=connection)
+    leases = store.relay.leases
+    ask = partial(run, executor=connection)
     me: int = ask(
         leases.register(
             name="resend",
@@ -147,7 +151,8 @@ def _chunks(rows: Iterable[OutboxRow], most: int) -> Iterator[list[OutboxRow]]:
         size += len(row.body or b"")
         if len(some) >= most or size >= _BYTES_MAX:
             yield some
-            some, size = [], 0
+            some = []
+            size = 0
     if some:
         yield some
 

@@ -44,7 +44,8 @@ def copies(store: Store, run: Run, chosen: Chosen, common: Resent) -> Iterator[O
             # A relay may have published it, and died, long before it was kept.
             said = replace(common, first=min(event.first, added_at(row)), overtaken=event.first < chosen.whole_since)
             later = _chunks(plan.later(event, place)) if event.key is not None else iter(())
-            ids, more = next(later, []), next(later, None)
+            ids = next(later, [])
+            more = next(later, None)
             if more is None or event.key is None:
                 yield _copy(row, replace(said, later=[id for _, id in ids]))
                 continue
@@ -76,7 +77,8 @@ def _chunks(later: Iterable[tuple[int, str]]) -> Iterator[list[tuple[int, str]]]
     for one in later:
         if some and size + resent.bytes_of(one[1]) > resent.LATER_BYTES:
             yield some
-            some, size = [], 0
+            some = []
+            size = 0
         some.append(one)
         size += resent.bytes_of(one[1])
     if some:

@@ -90,7 +90,8 @@ def _add_pages(store: Store, run: Run, chosen: Chosen, after: int, newest: int, 
     choice = chosen.choice
     while after < newest:
         heads, last = run(kept_events.heads(store.admin, choice.source, choice.topic, after))
-        heads, after = [head for head in heads if head.id <= newest], newest if last == after else last
+        heads = [head for head in heads if head.id <= newest]
+        after = newest if last == after else last
         events = run(kept_events.events_of(store.admin, [head.id for head in heads]))
         for head in heads:
             wanted = head.id <= chosen.after and choice.has_page(head)

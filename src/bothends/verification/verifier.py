@@ -43,7 +43,10 @@ class Verifier:
     of its own, which this closes; without it the workers' client is used. With ``create`` it makes its queues itself."""
 
     def __init__(self, worker: Worker, open_broker: Callable[[], Broker] | None = None, *, create: bool = False) -> None:
-        self._host, self._store, self._theirs, self._open_broker = worker.host, worker.store, worker.broker, open_broker
+        self._host = worker.host
+        self._store = worker.store
+        self._theirs = worker.broker
+        self._open_broker = open_broker
         self._readers = [ManifestReader(worker, create=create)]
         self._own: Broker | None = None
         self._open: Connection | None = None
@@ -170,7 +173,8 @@ class Verifier:
 
     def _serve(self, stop: threading.Event) -> None:
         """Waits once at most, in the last poll: on queues, quiet time counts only between rounds that follow closely."""
-        subscribed, wait_s = [reader for reader in self._serving() if reader.topics], _POLL_S
+        subscribed = [reader for reader in self._serving() if reader.topics]
+        wait_s = _POLL_S
         for reader in subscribed:
             with self._failing([reader]):
                 reader.poll(wait_s if reader is subscribed[-1] else 0.0)
@@ -204,7 +208,8 @@ class Verifier:
                     reader.receive(self._connection())
 
     def _ask_for_all(self, readers: Sequence[ManifestReader]) -> None:
-        hosts, now = self._store.hosts, time.monotonic()
+        hosts = self._store.hosts
+        now = time.monotonic()
         if now >= self._checked_at or not all(reader.is_checked for reader in readers):
             self._checked_at = now + _CHECKED_S
             for full in {reader.is_full for reader in readers}:

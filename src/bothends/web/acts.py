@@ -88,7 +88,8 @@ def redrive(visit: Visit, asked: inputs.Redrive) -> Done:
 
 def edit(visit: Visit, asked: inputs.Edit) -> Done:
     """Gives a dead letter another body, and may redrive it. Its id stays, and the audit row has both hashes."""
-    database, who = visit.letters(asked.service, [asked.id]), visit.actor(asked.reason)
+    database = visit.letters(asked.service, [asked.id])
+    who = visit.actor(asked.reason)
     new = edited(visit.console, *database.ask(dead_letters.record_of(database.store.admin, asked.id)), asked.body)
 
     def steps(admin: AdminSteps) -> Steps[tuple[str, bool]]:
@@ -200,7 +201,8 @@ def _set_paused(visit: Visit, asked: inputs.ConsumerAct, *, paused: bool) -> Don
 
 def repair_outbox(visit: Visit, asked: inputs.OutboxAct) -> Done:
     """Asks the relay to retry, skip or discard an event that the broker has refused. `id` is its `seq`."""
-    database, who = visit.database(asked.service), visit.actor(asked.reason)
+    database = visit.database(asked.service)
+    who = visit.actor(asked.reason)
     try:
         changed = database.transact(lambda: outbox.request(database.store.admin, asked.id, asked.what, who))
     except NotThere:
@@ -219,7 +221,8 @@ def resend(visit: Visit, asked: inputs.ResendAct) -> Done:
             "/audit",
             False,
         )
-    manifests, not_kept = sum(one["manifests"] for one in report["topics"]), ", ".join(report["not_kept"])
+    manifests = sum(one["manifests"] for one in report["topics"])
+    not_kept = ", ".join(report["not_kept"])
     said = f"Added to the outbox, for its relays: {amount(report['events'], 'event')} and {amount(manifests, 'manifest')}."
     return Done(said, "/missing", problem=f"not kept: {not_kept}" if not_kept else None)
 

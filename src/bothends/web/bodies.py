@@ -66,9 +66,11 @@ class Edited(NamedTuple):
 
 def edited(console: Console, consumer: str, record: Record, typed: str) -> Edited:
     """Returns the body to store for what was typed. Hidden values are put back, and a change of layout is no change."""
-    redactor, old = console.app.redactor, record.value or b""
+    redactor = console.app.redactor
+    old = record.value or b""
     typed = typed.removeprefix("\ufeff")
-    before, after = editable(redactor, record.value), indented(typed.encode())
+    before = editable(redactor, record.value)
+    after = indented(typed.encode())
     if before is None:
         raise Refused("this body is too large, hidden or not text; replace it with `bothends dead edit ID --body FILE`")
     changes = diff(before.encode(), (after or typed).encode())

@@ -53,7 +53,8 @@ class Dashboard:
     """The ASGI application."""
 
     def __init__(self, backend: Backend, access: Access) -> None:
-        self.backend, self.access = backend, access
+        self.backend = backend
+        self.access = access
         table: list[tuple[str, list[str], Endpoint]] = [
             ("/livez", ["GET"], _alive),
             ("/static/{name}", ["GET"], _static),
@@ -91,7 +92,8 @@ class Dashboard:
         return user
 
     async def _answer(self, route: Route, request: Request) -> Response:
-        user, api = await self._user(request), route.format != "html"
+        user = await self._user(request)
+        api = route.format != "html"
         if route.method == "POST":
             _check_origin(request, api=api)
             if user.role != "operator":
@@ -127,7 +129,8 @@ class Dashboard:
         return response
 
     def _html(self, request: Request, template: str, code: int, **values: Any) -> Response:
-        user, query = request.scope.get("bothends.user"), request.scope["query_string"].decode("latin-1")
+        user = request.scope.get("bothends.user")
+        query = request.scope["query_string"].decode("latin-1")
         token = request.scope.get("bothends.csrf_token")
         text = formats.render(
             template,

@@ -178,7 +178,8 @@ def json_parts(text: str) -> list[tuple[str | None, str]]:
 
 def curve(points: Sequence[tuple[float, int]]) -> str:
     """Returns the points of a line in a box of 100 by 30, for (age in seconds, value) with the oldest first."""
-    length_s, top = points[0][0] or 1, max(10, *(value for _, value in points))
+    length_s = points[0][0] or 1
+    top = max(10, *(value for _, value in points))
     return " ".join(f"{100 - 100 * age / length_s:.1f},{29 - 26 * value / top:.1f}" for age, value in points)
 
 
@@ -190,7 +191,8 @@ def behind(consumer: Mapping[str, Any]) -> bool:
 
 def by_hour(hours: Sequence[Mapping[str, int]]) -> list[int]:
     """Returns how many messages were handled in each of the last 24 hours, the oldest first."""
-    handled, now = {hour["hour"]: hour["handled"] for hour in hours}, int(datetime.now(UTC).timestamp() // 3600)
+    handled = {hour["hour"]: hour["handled"] for hour in hours}
+    now = int(datetime.now(UTC).timestamp() // 3600)
     return [handled.get(hour, 0) for hour in range(now - 23, now + 1)]
 
 

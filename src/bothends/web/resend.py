@@ -43,7 +43,8 @@ class TooLarge(Refused):
 
     def __init__(self, why: str, command: str) -> None:
         super().__init__(f"{why}; run this command instead")
-        self.why, self.command = why, command
+        self.why = why
+        self.command = command
 
 
 class _Seen(NamedTuple):
@@ -68,7 +69,8 @@ def repair(app: App, source: str, command: str) -> dict[str, Any]:
 
 def plan(visit: Visit, asked: inputs.Resend) -> dict[str, Any]:
     """Returns the report of a dry run. Above a limit it has the reason as ``refused``, and perhaps no numbers."""
-    sending, database = _sending(asked), _database(visit, asked)
+    sending = _sending(asked)
+    database = _database(visit, asked)
     seen = database.ask(_now(database.store.admin))
     found: dict[str, Any] = {
         "events": None,
@@ -95,7 +97,8 @@ def send(visit: Visit, asked: inputs.ResendAct) -> dict[str, Any] | None:
     if not re.fullmatch(r"[0-9]{1,18}\.[0-9]{1,13}", asked.seen):
         raise ConfigError("seen is not that of a dry run; take it from `GET /api/resend`")
     sending, database, seen = _sending(asked), _database(visit, asked), _Seen(*map(int, asked.seen.split(".")))
-    command, count = _command(asked, sending), 0
+    command = _command(asked, sending)
+    count = 0
     with _chosen(visit, asked, sending, seen) as chosen:
         report = resend_request.report(visit.console, [chosen], sending)
         _check_size(report, sending, command)

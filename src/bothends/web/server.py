@@ -31,7 +31,8 @@ _WATCH_S = 10.0
 
 def serve(app: App, host: str, port: int, ready: Callable[[str, str], None]) -> None:
     """Serves until SIGINT or SIGTERM. Calls ``ready`` with the address, and with the link that signs in."""
-    tokens, token = tokens_of(app.settings[app.services[0].name].web_tokens), secrets.token_urlsafe(24)
+    tokens = tokens_of(app.settings[app.services[0].name].web_tokens)
+    token = secrets.token_urlsafe(24)
     access = Access(tokens) if tokens else Access({token: User(os_user(), "operator")}, by_link=True)
     with _listen(host, port, anywhere=bool(tokens)) as listener, closing(Backend(lambda: app)) as backend:
         server = uvicorn.Server(

@@ -46,9 +46,11 @@ def health(visit: Visit, _: inputs.Input) -> Data:
 
 def causes(visit: Visit, asked: inputs.Listing) -> Data:
     """Open dead letters by cause, the largest first, and the latest redrive jobs."""
-    found, jobs = list[Data](), list[Data]()
+    found = list[Data]()
+    jobs = list[Data]()
     for database, name in [visit.consumer(asked.consumer)] if asked.consumer else [(one, None) for one in visit.databases()]:
-        admin, prefixes = database.store.admin, visit.console.prefixes(database)
+        admin = database.store.admin
+        prefixes = visit.console.prefixes(database)
         found += _causes(visit, database, dead_letters.Filter(consumer=name, prefixes=() if name else prefixes), asked.limit)
         jobs += [{"service": database.name, **row} for row in database.ask(redrive_jobs.jobs(admin, 10, prefixes))]
     return {
@@ -135,7 +137,8 @@ def job(visit: Visit, asked: inputs.Numbered) -> Data:
 
 def letter(visit: Visit, asked: inputs.Numbered) -> Data:
     """Everything about one dead letter: body, headers, failed attempts, outside calls, and the life of its message."""
-    database, redactor = visit.letters(asked.service, [asked.id]), visit.console.app.redactor
+    database = visit.letters(asked.service, [asked.id])
+    redactor = visit.console.app.redactor
     admin = database.store.admin
     found = database.ask(dead_letters.show(admin, asked.id))
     body = database.ask(dead_letters.record_of(admin, asked.id))[1].value
@@ -186,7 +189,8 @@ def _life(visit: Visit, event_id: str, notes: list[str]) -> list[Data]:
 
 def message(visit: Visit, asked: inputs.Search) -> Data:
     """The life of the event with this id, from the outbox to the events that it caused; or else the events of this key."""
-    text, notes = asked.q.strip(), list[str]()
+    text = asked.q.strip()
+    notes = list[str]()
     life = _life(visit, text, notes)
     events = (
         []
@@ -301,7 +305,8 @@ def missing(visit: Visit, asked: inputs.Listing) -> Data:
     `limit` is for each consumer. `missing` is null if nothing is verified, or a database does not answer. `keeping` names the
     services with `outbox_keep`. A source's `fix.resend` has the values for `GET /api/resend`, or null if that cannot do it.
     """
-    name, away = asked.consumer and visit.consumer(asked.consumer)[1], visit.away()
+    name = asked.consumer and visit.consumer(asked.consumer)[1]
+    away = visit.away()
     rows = [row for row in visit.status()["consumers"] if name in (None, row["consumer"]) and row["topics"]]
     return {
         "consumers": [_missing_at(visit, row, asked.limit) for row in rows],
@@ -358,7 +363,8 @@ def resend_form(visit: Visit, asked: inputs.ResendForm) -> Data:
 
 def audit(visit: Visit, asked: inputs.AuditPage) -> Data:
     """Who has changed what and why, the latest first. `next` has the value of `before` for each service with more."""
-    found, more = list[Data](), dict[str, int]()
+    found = list[Data]()
+    more = dict[str, int]()
     for database in [visit.database(asked.service)] if asked.service else visit.databases():
         rows = database.ask(audit_rows(database.store.admin, asked.limit + 1, before=asked.before))
         found += [{"service": database.name, **row} for row in rows[: asked.limit]]

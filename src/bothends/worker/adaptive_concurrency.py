@@ -43,7 +43,9 @@ class Width:
         """Decisions at which one thread may still stay alone with half the share."""
         self._since_s: float | None = None
         """When the last decision was made. The next three count from then."""
-        self._messages, self._busy_s, self._cpu_s = 0, 0.0, 0.0
+        self._messages = 0
+        self._busy_s = 0.0
+        self._cpu_s = 0.0
 
     def ran(self, messages: int, began_s: float, now_s: float, cpu_s: float) -> None:
         """Notes a batch for which its thread has used the processor for ``cpu_s``."""
@@ -60,7 +62,10 @@ class Width:
         if seconds < (_WINDOW_S if self.alone else max(self._together_s, 2 * (now_s - began_s))):
             return
         self._decide(self._messages / seconds, self._cpu_s / seconds, now_s)
-        self._since_s, self._messages, self._busy_s, self._cpu_s = now_s, 0, 0.0, 0.0
+        self._since_s = now_s
+        self._messages = 0
+        self._busy_s = 0.0
+        self._cpu_s = 0.0
 
     def _decide(self, per_s: float, share: float, now_s: float) -> None:
         if self.alone:

@@ -30,7 +30,9 @@ class Claims:
     """Belongs to the thread that does the worker's maintenance."""
 
     def __init__(self, shared: SharedState) -> None:
-        self._config, self._monitor, self._host = shared.config, shared.monitor, shared.host
+        self._config = shared.config
+        self._monitor = shared.monitor
+        self._host = shared.host
         self._ends_at: dict[int, float] = {}
         """For each marker of a working process, when it stops being a claim (monotonic seconds)."""
         self._suspected: set[int] = set()
@@ -44,7 +46,8 @@ class Claims:
 
     def look(self) -> Steps[bool]:
         """Alone. Returns whether it has let the messages of a new assignment run."""
-        config, began = self._config, time.monotonic()
+        config = self._config
+        began = time.monotonic()
         with self._monitor as in_flight:
             assignment = in_flight.unchecked()
         if assignment is None:
@@ -69,11 +72,14 @@ class Claims:
         """A claim ends by this process's clock, which no jump of the database's prolongs. It also ends by the marker's age,
         which does not begin again for each new reader. But first this process must have watched the worker's heartbeats:
         perhaps nobody has since it died, and a crash is not charged while it seems to live."""
-        consumer, most_s, now = self._config.consumer, self._config.claim_s, time.monotonic()
+        consumer = self._config.consumer
+        most_s = self._config.claim_s
+        now = time.monotonic()
         if consumer.at_most_once:  # no run is repeated
             return []
         if not consumer.inbox:  # no run outlasts its partition, so only a suspect's death is waited for
-            runs, most_s = [run for run in runs if run.alone or run.lapses], 0.0
+            runs = [run for run in runs if run.alone or run.lapses]
+            most_s = 0.0
         least_s = _WATCHED_LEASES * self._host.longest_lease_s
         self._ends_at = {
             run.id: self._ends_at.get(run.id, now + max(least_s, most_s - max(0.0, run.age_s)))

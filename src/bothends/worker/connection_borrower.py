@@ -47,7 +47,9 @@ class PlaceBorrower:
 
     def __init__(self, shared: SharedState, permit: ThreadPermit) -> None:
         consumer = shared.config.consumer
-        self._shared, self._lender, self._permit = shared, shared.host.lender, permit
+        self._shared = shared
+        self._lender = shared.host.lender
+        self._permit = permit
         self._kind = kind_of(consumer)
         self._loop = shared.loop if consumer.is_async else None
         self._lock = asyncio.Lock() if consumer.is_async else threading.Lock()

@@ -34,7 +34,8 @@ class ConnectionWaits:
 
     def report(self) -> Steps[None]:
         """Must be called about once a second. Sends a statement at most once a minute."""
-        shared, now_s = self._shared, time.monotonic()
+        shared = self._shared
+        now_s = time.monotonic()
         if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is None:
             return
         if now_s - waited_s > self._seen_s + _GAP_S:

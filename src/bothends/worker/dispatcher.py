@@ -191,7 +191,8 @@ class Dispatcher:
 
     def _ready(self, most: int) -> list[Item]:
         """Returns the first records whose key is not held."""
-        line, held = self._line, self._held
+        line = self._line
+        held = self._held
         found: list[Item] = []
         seen = 0
         while some := line[seen : seen + most - len(found)]:

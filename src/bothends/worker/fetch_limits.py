@@ -22,7 +22,8 @@ class FetchedRecords:
     """Counts records and their bytes. ``records_max`` is for all partitions together, but each may have ``partition_max``."""
 
     def __init__(self, records_max: int, partition_max: int) -> None:
-        self._records_max, self._partition_max = records_max, partition_max
+        self._records_max = records_max
+        self._partition_max = partition_max
         self._records: dict[Partition, int] = {}
         self._bytes: dict[Partition, int] = {}
         self._record_bytes = float(_RECORD_BYTES)

@@ -22,13 +22,16 @@ class Patience:
     chores thread may use this."""
 
     def __init__(self, shared: SharedState) -> None:
-        self._shared, self._looked_at = shared, time.monotonic()
+        self._shared = shared
+        self._looked_at = time.monotonic()
         self._owed_s = 0.0
         """Below zero while time was added in advance."""
 
     def extend(self) -> Steps[None]:
         """Must be called before keys are leased."""
-        shared, config, now = self._shared, self._shared.config, time.monotonic()
+        shared = self._shared
+        config = self._shared.config
+        now = time.monotonic()
         passed_s, self._looked_at = now - self._looked_at, now
         if not config.consumer.sequenced:
             return

@@ -41,7 +41,9 @@ class Beginnings:
     def __init__(
         self, admin: AdminSteps, consumer: Consumer, prefix: str, own: Recorded | None, there: Sequence[Recorded]
     ) -> None:
-        self._admin, self._consumer, self._own = admin, consumer, own
+        self._admin = admin
+        self._consumer = consumer
+        self._own = own
         self._functions = {type_: name_of(handler.function) for type_, handler in consumer.handlers.items()}
         others = [one for one in there if one is not own and one.service == consumer.service.name]
         self._handovers = Handovers(admin, consumer.service, prefix, others, self._functions)
@@ -56,7 +58,8 @@ class Beginnings:
         if self._on_queues or not self._provable or not self._consumer.topics:
             return
         number = 0 if self._own is None else self._own.id
-        was, had = run(answered.answered(self._admin, number)), run(_types_had(self._admin, number))
+        was = run(answered.answered(self._admin, number))
+        had = run(_types_had(self._admin, number))
         try:
             for topic in self._consumer.topics:
                 if topic not in was.topics and not self._has_read(topic):
@@ -71,7 +74,8 @@ class Beginnings:
     def note(self, number: int) -> Steps[None]:
         """Inside, under the lock of the registration, and before the handlers of this start are recorded."""
         admin = self._admin
-        was, had = (yield from answered.answered(admin, number)), (yield from _types_had(admin, number))
+        was = yield from answered.answered(admin, number)
+        had = yield from _types_had(admin, number)
         for topic in sorted({*was.topics, *self._consumer.topics}):
             functions = self._functions if topic in self._consumer.topics else {}
             reading = Reading({}, oldest=self._oldest.get(topic))
@@ -103,8 +107,11 @@ class Beginnings:
         return (stretch := was.stretch(topic, type_)) is not None and stretch.ended is None
 
     def _stretch(self, was: Answered, topic: str, type_: str, had: Container[str]) -> Steps[Stretch]:
-        function, now_s, ignored = self._functions[type_], was.now_s, was.ignored.get(type_, NEVER)
-        stretch, goes_on = was.stretch(topic, type_), self._goes_on(was, topic, type_, had)
+        function = self._functions[type_]
+        now_s = was.now_s
+        ignored = was.ignored.get(type_, NEVER)
+        stretch = was.stretch(topic, type_)
+        goes_on = self._goes_on(was, topic, type_, had)
         if goes_on and stretch is None:
             after = max(ignored, was.start(topic).at if self._on_queues else NEVER)
             return Stretch(
@@ -144,7 +151,9 @@ def former_types(admin: AdminSteps, consumer: Consumer, number: int) -> Steps[di
 
 def _tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _Tail | None:
     """Returns None if the broker has none of the records that the group has read."""
-    until, names, lags = NEVER, list[tuple[str, str]](), broker.lag(group, [topic])
+    until = NEVER
+    names = list[tuple[str, str]]()
+    lags = broker.lag(group, [topic])
     for lag in lags if len(lags) <= _PARTITIONS_MAX else ():
         if lag.low < lag.position <= lag.high:
             for page in pages(broker, topic, lag.partition, lag.back(lag.position, _TAIL), lag.position):

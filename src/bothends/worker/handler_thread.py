@@ -33,7 +33,9 @@ class CrewThread(ABC):
         the thread's keys would wait for ever."""
         self.has_retired = False
         """Whether it asks for no more work. It sets this under the monitor's lock."""
-        self._shared, self._monitor, self._connects = shared, shared.monitor, connects
+        self._shared = shared
+        self._monitor = shared.monitor
+        self._connects = connects
         self._woken = threading.Event()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
@@ -71,7 +73,8 @@ class HandlerThread(CrewThread):
 
     def __init__(self, shared: SharedState, index: int, timed_out: TimedOut | None = None, *, connects: bool = False) -> None:
         super().__init__(shared, f"bothends-thread-{index}", connects=connects)
-        self._index, self._timed_out = index, timed_out
+        self._index = index
+        self._timed_out = timed_out
         self._stays = index == 0 and not borrows(shared)
         """Whether it keeps the consumer's last connection, for which the next message would have to wait."""
 

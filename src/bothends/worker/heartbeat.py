@@ -36,7 +36,10 @@ class Pulse:
     """Beats for ``workers`` until ``ended`` is set. Fields are the pulse thread's own, unless they say otherwise."""
 
     def __init__(self, host: HostState, workers: Callable[[], Sequence[SharedState]], ended: threading.Event) -> None:
-        self._host, self._store, self._workers, self._ended = host, host.store, workers, ended
+        self._host = host
+        self._store = host.store
+        self._workers = workers
+        self._ended = ended
         self._every_s = host.shortest_lease_s / 4
         self._watch = SessionWatch(host.shortest_lease_s)
         self._long_calls = LongCalls(host.store)

@@ -149,7 +149,8 @@ class HostConnections:
 
     def _await_turn(self, borrower: _Borrower) -> _Link | None:
         """Returns None if the caller must open another connection first."""
-        now_s, waited_s = time.monotonic(), 0.0
+        now_s = time.monotonic()
+        waited_s = 0.0
         with self._changed:
             while True:
                 before_s, now_s = now_s, time.monotonic()
@@ -175,13 +176,16 @@ class HostConnections:
             self._last = borrower.rank
         elif sum(one.holder is not None for one in self._links) > 1:
             self._needed_at = now_s
-        link.holder, link.since_s, link.cancelled = borrower, now_s, False
+        link.holder = borrower
+        link.since_s = now_s
+        link.cancelled = False
 
     def _next(self, now_s: float) -> _Borrower | None:
         """Returns whose turn it is. The two other ranks alternate, and within a rank the first comes first."""
         if pulse := next((one for one in self._waiting if one.rank is Rank.PULSE), None):
             return pulse
-        held, waiting = self._beside_pulse(), self._waiting
+        held = self._beside_pulse()
+        waiting = self._waiting
         if len(held) > 1 or any(now_s - link.since_s < self._slow_s() for link in held):
             return None
         if any(link.holder is not None and link.holder.rank is Rank.PATIENT for link in held):
@@ -250,7 +254,10 @@ class _Borrower:
     def __init__(
         self, lender: HostConnections, rank: Rank, may_wait: Callable[[float], bool], meanwhile: Callable[[], None]
     ) -> None:
-        self._lender, self.rank, self.may_wait, self.meanwhile = lender, rank, may_wait, meanwhile
+        self._lender = lender
+        self.rank = rank
+        self.may_wait = may_wait
+        self.meanwhile = meanwhile
         self._link: _Link | None = None
         self._lost = False
         """Whether its transaction has ended with the connection. Later statements must not run without it."""
@@ -302,12 +309,14 @@ class _Borrower:
     def _use(self, action: Callable[[Connection], T]) -> T:
         if self._lost:
             raise StoreUnavailable("the connection to the database was lost within a transaction")
-        lender, was_inside = self._lender, self._link is not None
+        lender = self._lender
+        was_inside = self._link is not None
         link = self._link = self._link or lender.take(self)
         connection = link.connection
         try:
             if not link.named and not was_inside and lender.lease_s is not None and self.needs_name:
-                link.session, link.named = run(lender.store.sessions.open(connection.driver, lender.lease_s), connection), True
+                link.session = run(lender.store.sessions.open(connection.driver, lender.lease_s), connection)
+                link.named = True
             return action(connection)
         except Exception as error:
             fault = fault_of(error)

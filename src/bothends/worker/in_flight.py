@@ -107,7 +107,8 @@ class InFlight:
         self.counts = OutcomeCounts()
         self.handed_out_s = 0.0
         """When a thread has last got work."""
-        self._acknowledged_first, self._goes_back = acknowledged_first, goes_back
+        self._acknowledged_first = acknowledged_first
+        self._goes_back = goes_back
         self._server: str | None = None
         self._must_go_back = False
         self._bands = BandedDispatcher(bands, threads) if bands else None
@@ -208,7 +209,8 @@ class InFlight:
 
     def jam(self, why: Stall | None) -> None:
         """Stops handing out work, because too many abandoned threads are stuck. None ends that."""
-        self._jam, self.news = why, True
+        self._jam = why
+        self.news = True
         if why:
             self.drop_waiting_keys()
 
@@ -219,8 +221,11 @@ class InFlight:
 
     def balance(self) -> tuple[list[Partition], list[Partition]]:
         """Returns the partitions to pause, because their records pile up or none are taken in, and those to resume."""
-        closed, owned, paused = bool(self._pauses or self._jam), self._owned, self._paused
-        pause, resume = [], []
+        closed = bool(self._pauses or self._jam)
+        owned = self._owned
+        paused = self._paused
+        pause = []
+        resume = []
         for partition in owned:
             fill = self._fetched.fill(partition, len(owned))
             if partition not in paused:
@@ -244,7 +249,9 @@ class InFlight:
             return most
         if self._bands is not None:
             return min(most, sum(self.room_by_band(now_s, for_one_thread=for_one_thread).values()))
-        ahead, waiting, idle = self._demand.ahead(now_s), self._dispatcher.waiting, self._idle()
+        ahead = self._demand.ahead(now_s)
+        waiting = self._dispatcher.waiting
+        idle = self._idle()
         if self._dispatcher.leases:  # threads go from retry to retry, and give a turn only to records that wait here
             idle += sum(work.lease is not None for work in self.unsettled())
         if for_one_thread:
@@ -257,7 +264,10 @@ class InFlight:
         One record of each is taken ahead: a queue answers too late for a thread that has just become free."""
         if self._bands is None or self._demand is None:
             return {}
-        ahead, idle, waiting, rooms = self._demand.ahead(now_s), self._idle(), 0, {}
+        ahead = self._demand.ahead(now_s)
+        idle = self._idle()
+        waiting = 0
+        rooms = {}
         most = max(1, ahead // len(self._threads)) if for_one_thread else idle + ahead
         for band, (topic, own) in enumerate(zip(self._bands.topics, self._bands.waiting_by_band(), strict=True)):
             waiting += own
@@ -351,7 +361,9 @@ class InFlight:
             else:
                 old.taken = True
                 thread.work = Work(old.thread, old.items, old.lease, old.assignments, old.transaction)
-                thread.work.names, thread.work.begun, thread.work.void = old.names, old.begun, old.void
+                thread.work.names = old.names
+                thread.work.begun = old.begun
+                thread.work.void = old.void
                 found.append(TimedOut(thread.work, old.culprits, thread.session))
                 self._abandoned += filter(None, [thread.session])
                 thread.session = None
@@ -359,7 +371,8 @@ class InFlight:
 
     def stop(self) -> None:
         """Hands out no more work. Records that no thread has begun are left to the other members of the group."""
-        self.phase, self.news = max(self.phase, Phase.STOPPING), True
+        self.phase = max(self.phase, Phase.STOPPING)
+        self.news = True
         self.give_up()
 
     def halt(self) -> list[TimedOut]:
@@ -454,7 +467,8 @@ class InFlight:
         one more thread might get stuck."""
         if self.phase is Phase.HALTED or self._jam is not None:
             return False
-        work.culprits, work.deadline_s = culprits, deadline_s
+        work.culprits = culprits
+        work.deadline_s = deadline_s
         return True
 
     def leave(self, work: Work) -> bool:
@@ -586,7 +600,9 @@ class InFlight:
         earlier one works alone or will soon have done all, since fewer transactions cost less. A slow one does not count."""
         if not self._vacant:
             return None
-        first, width, waiting = self._vacant[0], self._width, self._dispatcher.waiting
+        first = self._vacant[0]
+        width = self._width
+        waiting = self._dispatcher.waiting
         may_be_soon = not self._dispatcher.leases and width.soon_done(waiting)
         if first and (width.alone or may_be_soon):
             for index, thread in self._quick.items():
@@ -612,7 +628,8 @@ class InFlight:
 
     def checked(self, assignment: int) -> None:
         """Lets the messages of this assignment run. The start markers of other workers must have been read after it."""
-        self._checked, self.news = assignment, True
+        self._checked = assignment
+        self.news = True
 
     def claimed(self, names: Set[Name]) -> None:
         """Notes which messages other workers are running now. Records that were held back for any other message go on."""

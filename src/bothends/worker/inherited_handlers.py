@@ -21,7 +21,11 @@ class Handovers:
     def __init__(
         self, admin: AdminSteps, service: Service, prefix: str, others: Sequence[Recorded], functions: Mapping[str, str]
     ) -> None:
-        self._admin, self._service, self._prefix, self._others, self._functions = admin, service, prefix, others, functions
+        self._admin = admin
+        self._service = service
+        self._prefix = prefix
+        self._others = others
+        self._functions = functions
         self._found: tuple[dict[str, float], dict[str, float]] | None = None
         """By type: when a consumer that had it was forgotten, and the seconds since one that has given it up last had it."""
 

@@ -84,7 +84,8 @@ class LoopThread(CrewThread):
             self._woken.clear()
             self._resume_ready()
             with self._monitor as in_flight:
-                work, phase = self._next(in_flight), in_flight.phase
+                work = self._next(in_flight)
+                phase = in_flight.phase
                 if work is None and not self._busy and (is_idle or phase is not Phase.RUNNING):
                     self.has_retired = True
                     return
@@ -99,7 +100,8 @@ class LoopThread(CrewThread):
     def _next(self, in_flight: InFlight) -> Work | None:
         if (index := in_flight.next_place()) is None:
             return None
-        consumer, task = self._shared.config.consumer, self._tasks.get(index)
+        consumer = self._shared.config.consumer
+        task = self._tasks.get(index)
         most = task.place.batch_size if task is not None else 1 if consumer.at_most_once else consumer.batch_max
         return in_flight.hand_out(index, most, time.monotonic())
 

@@ -74,8 +74,10 @@ class Maintenance:
 
     def __init__(self, shared: SharedState, room: Room) -> None:
         self.shared = self._shared = shared
-        self._config, self._monitor = shared.config, shared.monitor
-        self._inbox, self.number = shared.config.store.inbox, shared.config.number
+        self._config = shared.config
+        self._monitor = shared.monitor
+        self._inbox = shared.config.store.inbox
+        self.number = shared.config.number
         self._room, self.application = room, application_of(shared.config.consumer)
         self._connection: Connection  # set in ``round``
         self.error: Exception | None = None
@@ -117,8 +119,10 @@ class Maintenance:
     def hear(self, news: News | None) -> bool:
         """Returns whether messages were handled since the last look. Without ``news`` the consumer's row is gone, and its own
         report fails."""
-        now, moved = time.monotonic(), self._take_counts()
-        self._is_cut_off, self.due_at = False, now
+        now = time.monotonic()
+        moved = self._take_counts()
+        self._is_cut_off = False
+        self.due_at = now
         if news is None:
             self.owes_report = True
             return moved
@@ -131,17 +135,20 @@ class Maintenance:
 
     def cut_off(self, error: Exception, misfit: ConfigError | None) -> None:
         """Notes that the look has failed. Until one succeeds, the rounds only try to tell so."""
-        self._is_cut_off, self.due_at = True, time.monotonic()
+        self._is_cut_off = True
+        self.due_at = time.monotonic()
         self._tell(error, misfit)
 
     def report(self) -> Report | None:
         """Returns a report that is owed, or will be soon: so those of idle consumers come to be written together."""
-        joined, half_s = self._membership is not None, self._config.store.hosts.seen_every_s / 2
+        joined = self._membership is not None
+        half_s = self._config.store.hosts.seen_every_s / 2
         is_soon = joined and self._news is not None and self._news.unseen_s > half_s
         return Report(self.number, self._processed, joined) if self.owes_report or is_soon else None
 
     def reported(self) -> None:
-        self._processed, self.owes_report = 0, False
+        self._processed = 0
+        self.owes_report = False
 
     def compare_applications(self, found: list[str]) -> None:
         """Warns if another application has workers of this consumer: a copied service that kept its name takes events away."""
@@ -385,7 +392,9 @@ class Maintenance:
 
     def _lease(self) -> None:
         """Plans a job's next run, and leases keys whose retry is due."""
-        config, now, was_busy = self._config, time.monotonic(), self._busy
+        config = self._config
+        now = time.monotonic()
+        was_busy = self._busy
         self._ask(self._patience.extend())
         with self._monitor as in_flight:
             room, self._busy = in_flight.room_for_keys(), bool(in_flight.duties().leases)
@@ -409,7 +418,8 @@ class Maintenance:
                 in_flight.take_in_key(lease)
 
     def _must_plan(self) -> bool:
-        schedule, news = self._config.consumer.schedule, self._news
+        schedule = self._config.consumer.schedule
+        news = self._news
         if schedule is None or news is None or not news.planned_s:
             return schedule is not None
         is_held = news.has_parked and news.due_s is None
@@ -433,5 +443,6 @@ class Maintenance:
                 _log.warning("too_much_parked", **told, effect="its partitions are paused until there is room")
             else:
                 _log.info("room_for_parked", **told)
-        ended, self._unmeasured = time.monotonic(), False
+        ended = time.monotonic()
+        self._unmeasured = False
         self._measure_at = ended + max(_REPORT_S, _MEASURE_SHARE * (ended - began))

@@ -35,7 +35,8 @@ class Chores:
     own, unless they say otherwise."""
 
     def __init__(self, host: HostState, first: Maintenance) -> None:
-        self._host, self._store = host, host.store
+        self._host = host
+        self._store = host.store
         self._lock = threading.Lock()
         self._members: tuple[Maintenance, ...] = (first,)
         """Replaced under the lock; any thread may read it. It stays empty once it is."""
@@ -135,7 +136,8 @@ class Chores:
 
     def _report(self, members: Sequence[Maintenance]) -> None:
         """What these statements leave out, the consumer's own round does."""
-        hosts, now = self._store.hosts, time.monotonic()
+        hosts = self._store.hosts
+        now = time.monotonic()
         if any(one.owes_report for one in members):
             stored = run(hosts.report([report for one in members if (report := one.report())]), self._connection)
             for member in members:

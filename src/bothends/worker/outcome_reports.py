@@ -70,7 +70,9 @@ def tell_discards(shared: SharedState, transaction: HandlerTransaction) -> None:
 
 
 def _tell_dead(shared: SharedState, delivery: Delivery) -> None:
-    handler, message, failure = delivery.handler, delivery.message, failure_of(delivery)
+    handler = delivery.handler
+    message = delivery.message
+    failure = failure_of(delivery)
     if handler is not None and handler.on_dead is not None and message is not None and failure is not None:
         handler.on_dead(shared.config.store, message, failure)
 

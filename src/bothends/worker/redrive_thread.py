@@ -26,7 +26,9 @@ _log = logs.get("worker")
 
 class Redriver:
     def __init__(self, admin: AdminSteps, connect: Connect, stopping: threading.Event) -> None:
-        self._admin, self._connect, self._stopping = admin, connect, stopping
+        self._admin = admin
+        self._connect = connect
+        self._stopping = stopping
         self._thread: threading.Thread | None = None
 
     def start(self) -> None:

@@ -97,7 +97,9 @@ def register(
 ) -> Registration | None:
     """Finds or makes the consumer's row. Returns None if ``go_on()`` is false while the consumer is taken over from an earlier
     release."""
-    inbox, name, inherited = store.inbox, prefix + consumer.name, None
+    inbox = store.inbox
+    name = prefix + consumer.name
+    inherited = None
     start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start
     connection = (connect or store.connect)(name=f"bothends {consumer.name} start")
     try:
@@ -184,7 +186,8 @@ def claim(
 ) -> tuple[str, StartAt]:
     """Claims the consumer group. Returns the id of the broker's cluster, and where partitions without a position begin.
     Raises PositionLost if the broker has forgotten the positions of a consumer that has run."""
-    row, topics = registration.row, consumer.topics
+    row = registration.row
+    topics = consumer.topics
     broker.ping(_PING_S)  # a client subscribes to a broker that is away without an error
     broker.claim(row.group, registration.database)
     cluster = broker.cluster_id()
@@ -194,7 +197,8 @@ def claim(
         lags = broker.lag(row.group, topics)
         if lags and all(lag.position < 0 for lag in lags):
             # Deleting a topic deletes its positions. If it is still the same topic, the reason for their loss is unknown.
-            before, now = row.topic_ids, broker.topic_ids(topics)
+            before = row.topic_ids
+            now = broker.topic_ids(topics)
             for lag in lags:
                 if row.broker not in ("", cluster) or not before or before.get(lag.topic) == now.get(lag.topic):
                     raise PositionLost(lag.topic, lag.partition, position=-1, low=lag.low, high=lag.high)
@@ -209,7 +213,8 @@ def claim(
 def _note_lost_topics(registration: Registration, store: Store, lags: Sequence[Lag], connect: Connect) -> None:
     """A topic that the consumer has known, and that has no position, is read from its start. It may have been empty until now,
     or a restore may have taken the position, so its records are treated as old copies."""
-    row, placed = registration.row, {lag.topic for lag in lags if lag.position >= 0}
+    row = registration.row
+    placed = {lag.topic for lag in lags if lag.position >= 0}
     if lost := [lag for lag in lags if lag.unread and lag.topic not in placed and lag.topic in row.topic_ids]:
         with closing(connect(name=f"bothends {row.group} start")) as connection:
             for topic in sorted({lag.topic for lag in lost}):

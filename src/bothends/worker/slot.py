@@ -68,8 +68,12 @@ class Place:
 
     def __init__(self, shared: SharedState, index: int, wake: Callable[[], object], cpu_s: Callable[[], float]) -> None:
         config = shared.config
-        self._shared, self._monitor, self._config, self._index = shared, shared.monitor, config, index
-        self._wake, self._cpu_used_s = wake, cpu_s
+        self._shared = shared
+        self._monitor = shared.monitor
+        self._config = config
+        self._index = index
+        self._wake = wake
+        self._cpu_used_s = cpu_s
         self._former: Session | None = None
         """The session of an abandoned thread, until it is ended."""
         self._size = float(config.consumer.batch_max)
@@ -167,7 +171,9 @@ class Place:
 
     def _carry_out(self, work: Work, transaction: Batch | KeyRetry) -> Waits[None]:
         """Does the work to its end, and tries again after outages of the database. Stops early if it must not be committed."""
-        began_s, failures, registry = time.monotonic(), 0, self._config.registry
+        began_s = time.monotonic()
+        failures = 0
+        registry = self._config.registry
         released = ""
         while True:
             try:
@@ -219,7 +225,8 @@ class Place:
 
     def _report(self, error: Exception, stall: Stall, work: Work, *, first: bool) -> None:
         """Reports an error that costs no attempt. Raises ConfigError if the tables do not fit."""
-        store, registry = self._config.store, self._config.registry
+        store = self._config.store
+        registry = self._config.registry
         if misfit := schema.misfit(store, error):
             raise misfit from error
         with self._monitor as in_flight:
@@ -237,7 +244,8 @@ class Place:
         outcomes = [delivery.outcome for delivery in deliveries]
         counts = Counter({outcome.value: count for outcome in Outcome if (count := outcomes.count(outcome))})
         done = [item for item, outcome in zip(work.items, outcomes, strict=False) if outcome is not None]
-        now_s, cpu_s = time.monotonic(), self._cpu_used_s()
+        now_s = time.monotonic()
+        cpu_s = self._cpu_used_s()
         with self._monitor as in_flight:
             if counts:
                 in_flight.counts.add(counts)

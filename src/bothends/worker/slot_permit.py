@@ -36,7 +36,10 @@ class ThreadPermit(Permit):
         self.session: Session | None = None
         self.server = ""
         """Those of the connection that the runner has opened last."""
-        self._shared, self._monitor, self._config, self._meanwhile = shared, shared.monitor, shared.config, meanwhile
+        self._shared = shared
+        self._monitor = shared.monitor
+        self._config = shared.config
+        self._meanwhile = meanwhile
         self._is_entered = False
         # Replies are never kept out, since the exclusive run may be waiting for one.
         self._isolation = Isolation() if shared.config.consumer.built_in else shared.isolation
@@ -79,7 +82,8 @@ class ThreadPermit(Permit):
     @contextmanager
     def waiting(self) -> Iterator[None]:
         """Surrounds the time until the runner has a connection."""
-        work, since_s = self.work, time.monotonic()
+        work = self.work
+        since_s = time.monotonic()
         with self._monitor as in_flight:
             in_flight.wait_for_connection(work, since_s)
         try:

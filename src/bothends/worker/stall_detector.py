@@ -71,7 +71,8 @@ class TroubleReport:
         """Set by the poll thread, before it reports any progress."""
         self._old: Trouble | None = None
         """Set and cleared by the poll thread."""
-        self._has_used_bands, self._bands_at = False, -math.inf
+        self._has_used_bands = False
+        self._bands_at = -math.inf
         self._failing: tuple[float, float, Exception] | None = None
         """When a duty has failed first and last, and why."""
 
@@ -115,7 +116,8 @@ class TroubleReport:
         self._failing = None
 
     def report(self) -> Steps[None]:
-        now, trouble = time.monotonic(), self._present()
+        now = time.monotonic()
+        trouble = self._present()
         if trouble is None:
             yield from self._clear(stops=self._moved_at - self._first_moved_at >= _STEADY_S)
         elif self._written is None or now >= self._renew_at:
@@ -137,7 +139,8 @@ class TroubleReport:
                 "after a rollback, run a worker of that release until its `bothends status` shows no lag",
             )
             yield from warnings.note(self._texts, self._shared.group, warning, _BANDS_S)
-            self._has_used_bands, self._bands_at = False, time.monotonic()
+            self._has_used_bands = False
+            self._bands_at = time.monotonic()
 
     def _clear(self, *, stops: bool) -> Steps[None]:
         if self._written is not None:

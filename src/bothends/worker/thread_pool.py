@@ -39,7 +39,9 @@ class Crew:
     None, the process is the application's: the worker then takes no new work while too many threads are stuck."""
 
     def __init__(self, shared: SharedState, size: int, exit: Callable[[int], object] | None) -> None:
-        self._shared, self._size, self._exit = shared, size, exit
+        self._shared = shared
+        self._size = size
+        self._exit = exit
         self._context = copy_context()
         """What threads inherit, such as Sentry's scopes: the poll thread's, though a handler's run may start them."""
         self._is_async = shared.config.consumer.is_async
@@ -55,7 +57,8 @@ class Crew:
 
     def start(self, connections: int | None) -> None:
         """``connections`` is the setting."""
-        shared, config = self._shared, self._shared.config
+        shared = self._shared
+        config = self._shared.config
         shared.host.lender.join(connections, 1 if config.consumer.service.orm is None else WITH_DJANGO)
         has_use = bool(config.consumer.topics) and config.store.dialect.has_server
         connects = has_use and shared.host.lender.is_first(kind_of(config.consumer))
@@ -129,7 +132,8 @@ class Crew:
 
     def _count_stuck(self) -> None:
         self._abandoned = {thread: stuck_at for thread, stuck_at in self._abandoned.items() if not thread.join(0)}
-        now_s, abandoned = time.monotonic(), len(self._abandoned)
+        now_s = time.monotonic()
+        abandoned = len(self._abandoned)
         stuck = sum(stuck_at <= now_s for stuck_at in self._abandoned.values())
         too_many = stuck >= ABANDONED_MAX or abandoned >= self._size + _ENDING_MAX
         if too_many and self._exit is not None:

@@ -128,21 +128,35 @@ class Worker:
         """Set once it has joined its group."""
         self.has_made_way = False
         """Whether it stops, and another process may join its group under its name."""
-        self._succeeds, self._retires, self._is_hurried = succeeds, False, False
-        self.consumer, self.store, self.broker = consumer, store, broker
+        self._succeeds = succeeds
+        self._retires = False
+        self._is_hurried = False
+        self.consumer = consumer
+        self.store = store
+        self.broker = broker
         self.host = host or Host(store)
         self.host.expect(lease_s)
         self.group = prefix + consumer.name
-        self._prefix, self._member, self._lease_s = prefix, member, lease_s
-        self._exit, self._by_message, self._adopt = exit, by_message, adopt
-        self._transaction_s, self._services, self._timed = transaction_s, services, timed
+        self._prefix = prefix
+        self._member = member
+        self._lease_s = lease_s
+        self._exit = exit
+        self._by_message = by_message
+        self._adopt = adopt
+        self._transaction_s = transaction_s
+        self._services = services
+        self._timed = timed
         self._broker_id = ""
         self._topic_ids: dict[str, str] = {}
         codecs = {event.codec for handler in consumer.handlers.values() for event in chain(handler.event, "up")} - {None}
         self._registry = Registry(registry_url) if "avro" in codecs or (codecs and registry_url) else None
         self._start_at = StartAt()
-        self._loop, self._resources, self._isolation, self._observe = loop, resources, isolation, observe or (lambda _: None)
-        self._room, self._connections = room, connections
+        self._loop = loop
+        self._resources = resources
+        self._isolation = isolation
+        self._observe = observe or (lambda _: None)
+        self._room = room
+        self._connections = connections
         self._thread_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
         keeps_positions = isinstance(broker, RecordsBroker) and not any(map(queue_of, consumer.topics))
         reads_queues = any(queues_for(broker, topic) is not None for topic in consumer.topics)
@@ -273,7 +287,9 @@ class Worker:
         return None
 
     def _start(self, registration: Registration) -> None:
-        row, inherited, clock = registration.row, registration.inherited, self.host.clock
+        row = registration.row
+        inherited = registration.inherited
+        clock = self.host.clock
         clock.set(registration.now_s)
         config = ConsumerConfig(
             self.consumer if inherited is None else inherited.consumer,
@@ -323,7 +339,9 @@ class Worker:
         self.reads_as = self._registration
 
     def _join(self) -> None:
-        consumer, group, database = self.consumer, self._shared.config.group, self._registration.database
+        consumer = self.consumer
+        group = self._shared.config.group
+        database = self._registration.database
         self._maintenance.troubles.reads_queues = not self.broker.features.positions or any(map(queue_of, consumer.topics))
         if (queues := queues_for(self.broker, consumer.topics[0])) is not None:
             self._subscription = queues.subscribe(
@@ -439,7 +457,8 @@ class Worker:
         self._moved_at = time.monotonic()
 
     def _key_of(self, record: Record) -> DispatchKey | None:
-        consumer, key = self._shared.config.consumer, record.key
+        consumer = self._shared.config.consumer
+        key = record.key
         if consumer.format is not None and consumer.format.key is not None:
             message = read_envelope(consumer, without_schema(record)).message
             key = key if message is None else message.key
@@ -502,7 +521,8 @@ class Worker:
         self._shared.wake.set()
 
     def _revoked(self, partitions: Sequence[Partition], lost: bool) -> None:
-        gone, until_s = set(partitions), time.monotonic() + REVOKE_S
+        gone = set(partitions)
+        until_s = time.monotonic() + REVOKE_S
         with self.monitor as in_flight:
             in_flight.give_up(gone)
         if not lost and self._subscription is not None:
@@ -521,7 +541,8 @@ class Worker:
     def _finish_taken(self, stop_timeout_s: float) -> float:
         """Takes no more from queues, and runs what was taken while handlers are quick: a message that is given back has used up
         a delivery. Returns the seconds that this took."""
-        subscription, began_s = self._subscription, time.monotonic()
+        subscription = self._subscription
+        began_s = time.monotonic()
         if not isinstance(subscription, QueueSubscription):
             return 0.0
         subscription.stop_taking()

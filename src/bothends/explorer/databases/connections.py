@@ -36,7 +36,8 @@ class Explored(ABC):
     """The common part of synchronous and asynchronous connections."""
 
     def __init__(self, inner: Any, scene: Scene) -> None:
-        self.inner, self._scene = inner, scene
+        self.inner = inner
+        self._scene = scene
         self.driver: Any = inner.driver
         self.closed = False
         """Whether the connection was closed or lost."""

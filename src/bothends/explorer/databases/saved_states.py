@@ -114,10 +114,12 @@ class Masks(NamedTuple):
         for name in sorted(undisturbed.rows.keys() | disturbed.rows.keys()):
             if undisturbed.rows.get(name) == disturbed.rows.get(name):
                 continue
-            before, after = self.apply(undisturbed, name), self.apply(disturbed, name)
+            before = self.apply(undisturbed, name)
+            after = self.apply(disturbed, name)
             if before != after:
                 columns = undisturbed.columns.get(name) or disturbed.columns[name]
-                missing, surplus = sorted((before - after).elements()), sorted((after - before).elements())
+                missing = sorted((before - after).elements())
+                surplus = sorted((after - before).elements())
                 found.append(Difference(name, columns, tuple(missing), tuple(surplus)))
                 continue
             for place in (place for owner, place in self.steady if owner == name):
@@ -140,13 +142,15 @@ def masks_of(first: SavedState, second: SavedState, start: SavedState | None = N
     varying: set[tuple[str, int]] = set()
     for name in first.rows.keys() & second.rows.keys():
         for column in range(len(first.columns[name])):
-            a, b = _values(first, name, column), _values(second, name, column)
+            a = _values(first, name, column)
+            b = _values(second, name, column)
             if a != b and (name, column) not in given_out:
                 varying.add((name, column))
     known = {}
     for place, target in first.refers.items():
         ids = set(_values(start or SavedState(), *target))
-        a, b = _values(first, *place), _values(second, *place)
+        a = _values(first, *place)
+        b = _values(second, *place)
         if all(a[id] == b[id] for id in ids):  # else chance or the clock chooses the row
             known[place] = ids
     steady = [

@@ -46,7 +46,8 @@ def too_early(recording: Recording) -> Iterator[Boundary]:
         if b.call is None or b.call.role is None or b.on_commit or b.message == AFTERWARDS:
             continue
         own = [one for one in recording.boundaries if (one.consumer, one.message) == (b.consumer, b.message)]
-        before, after = own[: own.index(b)], own[own.index(b) + 1 :]
+        before = own[: own.index(b)]
+        after = own[own.index(b) + 1 :]
         if any(one.call is not None and one.call.name == b.call.name for one in before) and b.call.role is not Role.EVICTION:
             continue  # the first call of a loop has been judged
         is_early = _is_open(before) and any(map(_commits, after))

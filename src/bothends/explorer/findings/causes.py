@@ -250,12 +250,14 @@ class Evidence:
     @property
     def repeated(self) -> list[tuple[str, str]]:
         """Returns each (consumer, message) that took effect more often than in the undisturbed run."""
-        before, after = processed(self.undisturbed), processed(self.ending)
+        before = processed(self.undisturbed)
+        after = processed(self.ending)
         return [pair for pair, count in after.items() if count > before.get(pair, 0)]
 
     @property
     def lacking(self) -> list[tuple[str, str]]:
-        before, after = processed(self.undisturbed), processed(self.ending)
+        before = processed(self.undisturbed)
+        after = processed(self.ending)
         return [pair for pair, count in before.items() if count > after.get(pair, 0)]
 
     @property
@@ -292,7 +294,8 @@ def cause_of(evidence: Evidence) -> Cause:
 
 def of_fault(evidence: Evidence) -> Cause | None:
     """Returns the cause of a fault that can only show one kind of mistake."""
-    plan, faults = evidence.plan, set(evidence.plan.values())
+    plan = evidence.plan
+    faults = set(evidence.plan.values())
     if isinstance(plan, Meeting) and plan.task is not None:
         return Cause.BEFORE_COMMIT
     if Fault.MEETS in faults:
@@ -314,7 +317,8 @@ _OF_FAULT = {
 
 def of_attempts(evidence: Evidence) -> Cause | None:
     """Finds a cause in what an attempt does after a timeout, or in further attempts that fail."""
-    recording, struck = evidence.ending.recording, evidence.struck
+    recording = evidence.ending.recording
+    struck = evidence.struck
     if struck is None:
         return None
     usual = [b for b in evidence.undisturbed.recording.boundaries if b.message == struck.message and is_effect(b)]
@@ -335,7 +339,8 @@ _ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone")
 
 def _shares_memory(evidence: Evidence) -> bool:
     """Returns whether memory has changed when two messages meet, and the second changes no table that the first has read."""
-    recording, struck = evidence.ending.recording, evidence.struck
+    recording = evidence.ending.recording
+    struck = evidence.struck
     assert struck is not None
     statements = [b for b in recording.boundaries if b.users and b.kind is Kind.SQL]
     read = {

@@ -51,7 +51,9 @@ class Found:
 
     def told(self, recording: Recording, undisturbed: Recording, own: OwnCode | None) -> Finding:
         """``recording`` is that of the same run once more. Both recordings have the user's lines."""
-        evidence, plan, verdict = self.evidence, self.evidence.plan, self.evidence.verdict
+        evidence = self.evidence
+        plan = self.evidence.plan
+        verdict = self.evidence.verdict
         other = "in the other order" if verdict.by_order else ""
         lines = [line for difference in verdict.differences for line in describe(difference, other)]
         if verdict.violation:
@@ -80,7 +82,8 @@ class Found:
         )
 
     def _guilty_line(self, recording: Recording, undisturbed: Recording) -> Where | None:
-        evidence, verdict = self.evidence, self.evidence.verdict
+        evidence = self.evidence
+        verdict = self.evidence.verdict
         if (verdict.runaway or verdict.deadlock) and recording.raised_at is not None:
             return recording.raised_at
         if (struck := evidence.struck) is None or struck.number >= len(recording.boundaries):

@@ -74,7 +74,8 @@ def not_tried(
 ) -> Iterator[str]:
     """``met`` counts the runs in which two messages were handled at the same time, ``moot`` those in which one had to wait.
     ``stalled`` says that one has waited outside of the database."""
-    recording, own = references.undisturbed.recording, simulation.own
+    recording = references.undisturbed.recording
+    own = simulation.own
     ran = {(one.consumer, one.message.rpartition(" #")[0]) for one in recording.occurrences if one.kind == "ran"}
     idle = [
         (consumer, kind)

@@ -29,19 +29,26 @@ def without_faults(code: OwnCode, ending: Ending) -> Finding | None:
     refusals = [one.text for one in recording.occurrences if one.kind == "outcome" and one.consumer == code.name]
     if ending.runaway is not None and errors:
         others_pass = code.is_loop and len({b.message for b in own}) > 1
-        cause, ended = Cause.BAD_MESSAGE if others_pass else Cause.FAILS, f"{ending.runaway}: {errors[-1]}"
+        cause = Cause.BAD_MESSAGE if others_pass else Cause.FAILS
+        ended = f"{ending.runaway}: {errors[-1]}"
     elif ending.runaway is not None and code.is_plain:
-        cause, ended = Cause.NO_END, ending.runaway
+        cause = Cause.NO_END
+        ended = ending.runaway
     elif others := code.what_ran_instead():
-        cause, ended = Cause.NOTHING_RAN, f"the requests lead to {others}, not to {code.name}"
+        cause = Cause.NOTHING_RAN
+        ended = f"the requests lead to {others}, not to {code.name}"
     elif ending.saved_state.rows.get(ERRORS):
-        cause, ended = Cause.FAILS, errors[-1]
+        cause = Cause.FAILS
+        ended = errors[-1]
     elif code.is_plain and refusals and len(refusals) == len(code.messages):
-        cause, ended = Cause.FAILS, refusals[-1]
+        cause = Cause.FAILS
+        ended = refusals[-1]
     elif ending.runaway is None and code.is_plain and not any(b.durable and b.users for b in own):
-        cause, ended = Cause.NOTHING_RAN, "no call has changed anything"
+        cause = Cause.NOTHING_RAN
+        ended = "no call has changed anything"
     elif ending.runaway is None and not any(b.kind in (Kind.SQL, Kind.CALL, Kind.PUBLISH) for b in own):
-        cause, ended = Cause.NOTHING_RAN, "no message led to a statement or a call"
+        cause = Cause.NOTHING_RAN
+        ended = "no message led to a statement or a call"
     else:
         return None
     story = tuple(dict.fromkeys(story_of(recording, {})))
@@ -51,7 +58,8 @@ def without_faults(code: OwnCode, ending: Ending) -> Finding | None:
 
 def own_cause_of(evidence: Evidence, code: OwnCode) -> Cause:
     """Returns the likeliest cause. A message that never came again is told from one whose second run went wrong."""
-    recording, verdict = evidence.ending.recording, evidence.verdict
+    recording = evidence.ending.recording
+    verdict = evidence.verdict
     if not recording.applied:
         return Cause.OTHER
     struck = recording.applied[-1]
@@ -90,7 +98,8 @@ def _has_copies(evidence: Evidence) -> bool:
 
 def _skips(evidence: Evidence) -> bool:
     """Returns whether nothing is doubled, and the last attempt leaves out effects that the undisturbed one has."""
-    recording, struck = evidence.ending.recording, evidence.ending.recording.applied[-1]
+    recording = evidence.ending.recording
+    struck = evidence.ending.recording.applied[-1]
     if any(len(d.surplus) > len(d.missing) for d in evidence.verdict.differences):
         return False
     begins = [b.number for b in recording.boundaries if b.kind in _GETS and b.message == struck.message]

@@ -31,7 +31,8 @@ class References:
     _in_order: dict[tuple[Handling, ...], Ending] = field(default_factory=dict)
 
     def verdict(self, ending: Ending, plan: Plan) -> Verdict:
-        verdict, faults = judge(self.undisturbed, ending, self.masks), set(plan.values())
+        verdict = judge(self.undisturbed, ending, self.masks)
+        faults = set(plan.values())
         if verdict.ok or verdict.runaway is not None or not ending.recording.applied:
             return verdict
         if Fault.UNREADABLE in faults:  # the loop may keep it anywhere, but must not drop other messages with it

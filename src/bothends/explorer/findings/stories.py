@@ -240,7 +240,8 @@ def describe(difference: Difference, other: str = "") -> list[str]:
     the one that is compared with."""
     changes = "{} is {} here, and {} " + other if other else "{} is {} instead of {}"
     lacks, has = (f"only {other}", "only here") if other else ("missing", "one too many")
-    missing, surplus = difference.missing, difference.surplus
+    missing = difference.missing
+    surplus = difference.surplus
     if pairs := _changed_rows(missing, surplus):
         return [_change(difference, changes, *pair) for pair in pairs]
     lines = [f"{difference.table}: {lacks} {_row(difference.columns, row)}" for row in missing[:_ROWS_MAX]]
@@ -253,7 +254,8 @@ def _changed_rows(missing: Sequence[Row], surplus: Sequence[Row]) -> list[tuple[
     """Pairs each missing row with the most similar additional one, if a few rows have only changed."""
     if not 0 < len(missing) == len(surplus) <= _ROWS_MAX:
         return []
-    left, pairs = list(surplus), []
+    left = list(surplus)
+    pairs = []
     for old in missing:
         alike, new = max((sum(a == b != MASKED for a, b in zip(old, row, strict=False)), row) for row in left)
         if not alike and len(missing) > 1:

@@ -55,7 +55,8 @@ def _is_overwritten(difference: Difference, late: Set[str], others: Set[str]) ->
     if difference.table.startswith(("event ", "call ")) or len(difference.missing) != len(difference.surplus):
         return False
     for before, after in zip(zip(*difference.missing, strict=False), zip(*difference.surplus, strict=False), strict=False):
-        gone, new = set(before) - set(after), set(after) - set(before)
+        gone = set(before) - set(after)
+        new = set(after) - set(before)
         if gone and new and new <= late - others and gone <= others - late:
             return True
     return False

@@ -15,7 +15,8 @@ def with_psycopg(engine: Any) -> Any:
 
     from bothends.explorer.databases.postgresql.snapshots import as_option
 
-    dialect, creator = engine.dialect, engine.pool._creator
+    dialect = engine.dialect
+    creator = engine.pool._creator
     given = inspect.getclosurevars(creator).nonlocals.get("cparams", {}) if inspect.isfunction(creator) else {}
     known = {option.keyword.decode() for option in Conninfo.get_defaults()}
     arguments = {name: value for name, value in given.items() if name in known and isinstance(value, str | int)}

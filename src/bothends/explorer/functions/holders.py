@@ -44,7 +44,9 @@ class Holders:
     """``is_second`` returns whether the second of two simultaneous calls runs. ``refuse`` raises for a driver's name."""
 
     def __init__(self, sources: Sources, is_second: Callable[[], bool], refuse: Callable[[str], NoReturn]) -> None:
-        self._sources, self._is_second, self._refuse = sources, is_second, refuse
+        self._sources = sources
+        self._is_second = is_second
+        self._refuse = refuse
         self._twins: dict[tuple[int, bool], Any] = {}
         self._scoped: list[Any] = []
         self._clients: list[tuple[Any, Any]] = []
@@ -172,7 +174,8 @@ class Holders:
     def _engine(self, engine: Any, put: Put) -> None:
         from sqlalchemy import NullPool
 
-        pool, dialect = engine.pool, engine.dialect
+        pool = engine.pool
+        dialect = engine.dialect
         creator = pool._creator
         if dialect.name == "postgresql" and dialect.driver != "psycopg":
             other = with_psycopg(engine)
@@ -242,7 +245,8 @@ def _has_foreign_keys(connection: sqlite3.Connection) -> bool:
 
 def _like_sqlite(original: sqlite3.Connection, name: str, has_foreign_keys: bool) -> sqlite3.Connection:
     twin = sqlite3.connect(name, isolation_level=original.isolation_level)
-    twin.row_factory, twin.text_factory = original.row_factory, original.text_factory
+    twin.row_factory = original.row_factory
+    twin.text_factory = original.text_factory
     sqlite3.Connection.execute(twin, f"pragma foreign_keys = {int(has_foreign_keys)}")
     return twin
 

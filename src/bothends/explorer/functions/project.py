@@ -49,7 +49,8 @@ class Project:
     scene: Scene
 
     def __init__(self, caller: Caller, named: Sequence[str]) -> None:
-        self._caller, self._named = caller, named
+        self._caller = caller
+        self._named = named
         self._sources, self.servers = Sources(), Servers()
         self._holders = Holders(self._sources, lambda: self.scene.recording.is_beside, self._refuse)
         self._snapshot: Snapshot | None = None

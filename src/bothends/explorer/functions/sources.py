@@ -143,7 +143,8 @@ def _url(conninfo: str, **options: Any) -> str:
     from psycopg.conninfo import conninfo_to_dict
 
     given = {name: str(value) for name, value in conninfo_to_dict(conninfo, **options).items() if value not in (None, "")}
-    user, password = quote(given.pop("user", ""), safe=""), quote(given.pop("password", ""), safe="")
+    user = quote(given.pop("user", ""), safe="")
+    password = quote(given.pop("password", ""), safe="")
     name = given.pop("dbname", None) or os.environ.get("PGDATABASE") or user
     place = ""
     if not set(given.get("host", "/")) & set("/,:"):

@@ -27,7 +27,8 @@ class Subscriber(Caller):
         try:
             self._subscriber = handler._subscribers[0]
             self._subscriber._build_fastdepends_model()
-            self._context, self._written = self._subscriber._outer_config.fd_config.context, handler._original_call
+            self._context = self._subscriber._outer_config.fd_config.context
+            self._written = handler._original_call
             policy = self._subscriber.ack_policy.name
         except (AttributeError, IndexError) as error:
             raise ConfigError(

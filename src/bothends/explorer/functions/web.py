@@ -130,7 +130,8 @@ class Route(Caller):
         }
         inbox: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
         inbox.put_nowait({"type": "http.request", "body": message.body})
-        status, body = 500, b""
+        status = 500
+        body = b""
 
         async def send(part: dict[str, Any]) -> None:
             nonlocal status, body

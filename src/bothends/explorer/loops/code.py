@@ -103,7 +103,10 @@ class OwnRun(ABC):
     """The common part of calls and loops in one run."""
 
     def __init__(self, code: OwnCode, scene: Scene, changed: Callable[[], Sequence[str]]) -> None:
-        self.code, self.scene, self.recording, self._changed = code, scene, scene.recording, changed
+        self.code = code
+        self.scene = scene
+        self.recording = scene.recording
+        self._changed = changed
         self.is_running = False
         self.unsent: deque[Callable[[], None]] = deque()
         """Sends the records that a Kafka Producer has in memory."""
@@ -120,8 +123,11 @@ class OwnRun(ABC):
 
     def call(self, do: Callable[[], object]) -> BaseException | None:
         """Runs the user's code, and returns its error."""
-        recording, was_running = self.recording, self.is_running
-        recording.handler, recording.running, self.is_running = self.code.where, True, True
+        recording = self.recording
+        was_running = self.is_running
+        recording.handler = self.code.where
+        recording.running = True
+        self.is_running = True
         self.scene.guard.begin()
         error: BaseException | None = None
         try:
@@ -131,7 +137,8 @@ class OwnRun(ABC):
             error = raised
         finally:
             self.scene.guard.end()
-            recording.running, self.is_running = False, was_running
+            recording.running = False
+            self.is_running = was_running
             for name in self._changed():
                 recording.note("remembers", name)
         if recording.dead or recording.over or recording.is_moot:  # also if the code has caught the Crash, or has wrapped it

@@ -60,7 +60,9 @@ class Loop(OwnRun):
         self._fetch()
         if self._has_ended and self._next_topic() is None:
             return False
-        self._has_ended, self._empty, self._caught = False, 0, 0
+        self._has_ended = False
+        self._empty = 0
+        self._caught = 0
         error = self._run()
         if error is not None and self._empty <= EMPTY_POLLS:
             recording = self.recording
@@ -111,7 +113,8 @@ class Loop(OwnRun):
         topic = self._next_topic()
         if topic is None:
             return None
-        log, offset = self._log[topic], self.positions[topic]
+        log = self._log[topic]
+        offset = self.positions[topic]
         if self.recording.plan.get(len(self.recording.boundaries)) is Fault.UNREADABLE:
             log.insert(offset, log[offset].unreadable())
         entry = log[offset]

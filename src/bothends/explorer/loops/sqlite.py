@@ -28,7 +28,8 @@ class OwnSqlite:
 
     def __init__(self, names: Iterable[str], url: str, scene: Scene, open_before: Sequence[str]) -> None:
         self._files = set(map(_path, names))
-        self._url, self._scene = url, scene
+        self._url = url
+        self._scene = scene
         self._records: list[Any] = []
         """SQLAlchemy's records of pooled connections."""
         self._threaded: list[Any] = []

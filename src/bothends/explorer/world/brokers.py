@@ -32,7 +32,9 @@ class ExploredLog(MemoryLog):
         for name, topic in self._topics.items():
             made.create(name, len(topic.records))
             twin = made._topics[name]
-            twin.records, twin.low, twin.turn = [list(r) for r in topic.records], list(topic.low), topic.turn
+            twin.records = [list(r) for r in topic.records]
+            twin.low = list(topic.low)
+            twin.turn = topic.turn
             twin.about = topic.about
         made._count, made._version = self._count, self._version
         return made

@@ -77,7 +77,8 @@ class Clock:
         return datetime.fromtimestamp(self._start_s, UTC).date(), datetime.fromtimestamp(self.peek_s(), UTC).date()
 
     def restart(self, start_s: float, passed_s: float = 0.0) -> None:
-        self._start_s, self._passed_s = start_s, passed_s
+        self._start_s = start_s
+        self._passed_s = passed_s
 
 
 @contextmanager
@@ -141,7 +142,8 @@ class IdleSelector(selectors.DefaultSelector):
 
     def __init__(self, clock: Clock) -> None:
         super().__init__()
-        self._clock, self._idle_s = clock, 0.0
+        self._clock = clock
+        self._idle_s = 0.0
 
     def select(self, timeout: float | None = None) -> Any:
         events = super().select(timeout)
@@ -190,7 +192,8 @@ def _install_sleep(
 
 def _install_datetime(clock: Clock, modules: Iterable[ModuleType], put: Callable[[Any, str, Any], None]) -> None:
     """Gives the user's modules ``datetime`` classes that use the clock, since ``datetime`` itself cannot be changed."""
-    moment, day = _datetime_class(clock), _date_class(clock)
+    moment = _datetime_class(clock)
+    day = _date_class(clock)
     lent = ModuleType("datetime")
     lent.__dict__.update(vars(datetime_module), datetime=moment, date=day)
     for module in (*modules, *filter(None, [sys.modules.get("django.utils.timezone")])):

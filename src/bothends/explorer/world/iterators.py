@@ -41,7 +41,8 @@ class Anew:
 
     def has_moved(self) -> bool:
         """Returns whether the process has taken a value from the iterator."""
-        now, new = self.now, self._make()
+        now = self.now
+        new = self._make()
         if isinstance(now, GeneratorType):
             return _place(now) != _place(new)
         return isinstance(now, Iterator) and next(copy.copy(now), None) is not next(copy.copy(new), None)
@@ -89,7 +90,8 @@ class Iterators:
             owner = self.held(value.__self__)
             return (lambda: getattr(owner.now, value.__name__)) if isinstance(owner, Anew) else None
         if isinstance(value, functools.partial):
-            parts, named = self._parts(value.args), {name: self.held(part) for name, part in value.keywords.items()}
+            parts = self._parts(value.args)
+            named = {name: self.held(part) for name, part in value.keywords.items()}
             if not _any(parts) and not _any(named.values()):
                 return None
             return lambda: functools.partial(
@@ -103,7 +105,8 @@ class Iterators:
 
     def _generator(self, value: GeneratorType[Any, Any, Any]) -> Callable[[], Any] | None:
         """Creates the generator again, by its function and arguments. Also works if a first ``next`` has started it."""
-        code, frame = value.gi_code, value.gi_frame
+        code = value.gi_code
+        frame = value.gi_frame
         function = next(
             (part for part in gc.get_referents(value) if isinstance(part, FunctionType) and part.__code__ is code), None
         )

@@ -36,7 +36,10 @@ class Timetable:
         plan: Callable[[Consumer, int], None],
         after_s: float,
     ) -> None:
-        self._recording, self._clock, self._plan, self._after_s = recording, clock, plan, after_s
+        self._recording = recording
+        self._clock = clock
+        self._plan = plan
+        self._after_s = after_s
         times = [
             (time_s, job, place == 0)
             for job in jobs
@@ -50,9 +53,11 @@ class Timetable:
         if not self._times:
             return False
         time_s, job, is_first = self._times.popleft()
-        recording, schedule = self._recording, job.schedule
+        recording = self._recording
+        schedule = job.schedule
         assert schedule is not None
-        recording.consumer, recording.message = job.name, ""
+        recording.consumer = job.name
+        recording.message = ""
         self._go_to(time_s)
         planned = f"{schedule.local(time_s):%Y-%m-%d %H:%M}"
         if not is_first:

@@ -69,7 +69,10 @@ class _Note:
     __slots__ = ("held", "name", "owner", "put")
 
     def __init__(self, name: str, owner: Any, held: Any, put: Callable[[Any, Any], None]) -> None:
-        self.name, self.owner, self.held, self.put = name, owner, held, put
+        self.name = name
+        self.owner = owner
+        self.held = held
+        self.put = put
 
 
 class Memory:
@@ -103,7 +106,8 @@ class Memory:
         """Records a module that a run has just imported."""
         self._roots.add(module.__name__)
         self._seen.discard(id(module))
-        notes, ports = len(self._notes), len(self.ports)
+        notes = len(self._notes)
+        ports = len(self.ports)
         self._walk(deque([(module.__name__, module)]))
         if len(self.ports) > ports:  # the data of its stand-ins must survive crashes
             del self._notes[notes:]
@@ -282,7 +286,8 @@ def _now(owner: Any) -> Mapping[Any, Any]:
 
 
 def _differs(note: _Note) -> bool:
-    owner, held = note.owner, note.held
+    owner = note.owner
+    held = note.held
     if isinstance(owner, random.Random):
         return bool(owner.getstate() != held)
     if note.put is _put_attributes:

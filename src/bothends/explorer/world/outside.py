@@ -45,12 +45,14 @@ class OutsideWorld:
 
     def call(self, call: OutsideCall, do: Callable[[], Any], held: Callable[[], bytes | None] = lambda: None) -> Any:
         """Makes the call as the plan says. ``held`` returns the data of the port."""
-        fault, before = self._arrive(call), held()
+        fault = self._arrive(call)
+        before = held()
         result = do()
         return self._leave(call, fault, before, held(), result)
 
     async def call_async(self, call: OutsideCall, do: Callable[[], Any], held: Callable[[], bytes | None]) -> Any:
-        fault, before = self._arrive(call), held()
+        fault = self._arrive(call)
+        before = held()
         result = await do()
         return self._leave(call, fault, before, held(), result)
 

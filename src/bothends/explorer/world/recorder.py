@@ -79,7 +79,8 @@ class Recording:
         """Dead letters by (consumer, message)."""
         self.raised_at: Where | None = None
         """The line at which a loop or a function of the user's last raised an error."""
-        self._detailed, self._is_users = detailed, is_users
+        self._detailed = detailed
+        self._is_users = is_users
         self.keys: dict[str, tuple[str, bytes | None]] = {}
         """Topic and key of each message that was delivered."""
         self.versions: set[tuple[str, str]] = set()
@@ -109,8 +110,10 @@ class Recording:
 
     def resume(self, before: Recording) -> None:
         """Continues from the state of ``before``, whose boundaries and names this run shares."""
-        self.boundaries, self.occurrences = list(before.boundaries), list(before.occurrences)
-        self._names, self._members = dict(before._names), dict(before._members)
+        self.boundaries = list(before.boundaries)
+        self.occurrences = list(before.occurrences)
+        self._names = dict(before._names)
+        self._members = dict(before._members)
 
     # Names
 

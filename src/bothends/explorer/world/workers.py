@@ -97,7 +97,9 @@ class _UntilIdle(threading.Event):
 
     def __init__(self, idle: Callable[[], bool], clock: Clock) -> None:
         super().__init__()
-        self._idle, self._clock, self._looks = idle, clock, 0
+        self._idle = idle
+        self._clock = clock
+        self._looks = 0
 
     def is_set(self) -> bool:
         self._looks += 1
@@ -151,8 +153,13 @@ class ExploredIntake:
         guard: OutsideGuard,
         changed: Callable[[], Sequence[str]],
     ) -> None:
-        self.consumer, self.store, self._broker, self._recording, self._clock = consumer, store, broker, recording, clock
-        self._run_async, self._guard = run_async, guard
+        self.consumer = consumer
+        self.store = store
+        self._broker = broker
+        self._recording = recording
+        self._clock = clock
+        self._run_async = run_async
+        self._guard = guard
         self._changed = changed
         """Returns the names of data that handlers have left in the process's memory."""
         self._remembered = set(changed())
@@ -337,7 +344,8 @@ class ExploredIntake:
 
     def retry(self) -> bool:
         """Retries each key that is due. Returns whether there was any. Raises Crash."""
-        self._recording.consumer, self._recording.message = self.consumer.name, ""
+        self._recording.consumer = self.consumer.name
+        self._recording.message = ""
         leases = self.ask(
             self.store.inbox.lease_due(self.plan.number, self.plan.worker, lease_s=self.plan.lease_s, most=LEASES_MAX)
         )
@@ -398,9 +406,11 @@ class ExploredIntake:
                 commits = command is Control.COMMIT or isinstance(command, Commit)
                 recording.running = isinstance(command, HandlerCall) or (commits and self._calls_back)
                 try:
-                    answer, error = (yield command), None
+                    answer = yield command
+                    error = None
                 except BaseException as raised:
-                    answer, error = None, raised
+                    answer = None
+                    error = raised
                 recording.running = False
                 if isinstance(command, HandlerCall):
                     self._guard.end()
@@ -414,7 +424,8 @@ class ExploredIntake:
 
     def _before(self, first: Delivery, labels: Sequence[str]) -> None:
         """Records the start of a handler's run."""
-        recording, handler = self._recording, first.handler
+        recording = self._recording
+        handler = first.handler
         assert handler is not None
         assert first.message is not None
         recording.handler, recording.message = defined_at(handler.function), recording.together(labels)

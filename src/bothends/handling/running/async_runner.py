@@ -47,7 +47,8 @@ def _stepping(coroutine: Coroutine[Any, Any, None], run: Callable[..., Any]) -> 
         try:
             step, given = coroutine.send, (yield waited_for)
         except BaseException as error:
-            step, given = coroutine.throw, error
+            step = coroutine.throw
+            given = error
 
 
 def _has_lost_transaction(guard: Guard) -> bool:
@@ -71,7 +72,8 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
 
     async def drive(self, commands: Commands[None]) -> None:
         """Does the same as ``Runner.drive``."""
-        self._task, self.cancelled = asyncio.current_task(), False
+        self._task = asyncio.current_task()
+        self.cancelled = False
         try:
             await self.connect()
             await _stepping(drive_async(commands, self.perform), self._timed)

@@ -64,7 +64,8 @@ class HandlerScope:
     _replied = False
 
     def __init__(self, runner: Waiter, link: Link[Connection | AsyncConnection], delivery: Delivery) -> None:
-        self.runner, self._link = runner, link
+        self.runner = runner
+        self._link = link
         self._delivery = delivery
         self._deliveries: Sequence[Delivery] = (delivery,)
         self._emitted = 0
@@ -115,7 +116,8 @@ class HandlerScope:
 
     def _emit(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> str:
         self._only_within("emit()")
-        message, consumer = delivery.message, self.runner.config.consumer
+        message = delivery.message
+        consumer = self.runner.config.consumer
         assert message is not None
         for name, inherited in (("correlation_id", message.correlation_id or message.id), ("traceparent", message.traceparent)):
             if arguments.get(name) is None:
@@ -265,7 +267,8 @@ class EffectsScope(HandlerScope):
                 f"ctx.once({name!r}) got a coroutine function, which this handler cannot await; no call was made: give a plain "
                 f"function, or make the handler `async def`"
             )
-        steps, spans = self._once(name, call, result=result, key=key, if_unknown=if_unknown), traces.active()
+        steps = self._once(name, call, result=result, key=key, if_unknown=if_unknown)
+        spans = traces.active()
         return self.runner.ask(steps if spans is None else traced_once(spans, name, self._delivery, steps), self)
 
     def _once(self, name: str, call: Any, **options: Any) -> Any:

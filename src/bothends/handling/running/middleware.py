@@ -33,7 +33,8 @@ def check_middleware(config: ConsumerConfig) -> None:
 def surrounded(config: ConsumerConfig, handler: Handler) -> Callable[[Any, Any], Any]:
     """Returns the handler wrapped in the service's middleware, the first one outermost. For an asynchronous consumer it
     returns coroutines."""
-    function, is_async = handler.function, config.consumer.is_async
+    function = handler.function
+    is_async = config.consumer.is_async
     call: Callable[[Any, Any], Any] = function if handler.takes_context else (lambda event, ctx: function(event))
     call = _awaited(call) if is_async else _run(call)
     for middleware in () if config.consumer.built_in or handler is EXPIRED else reversed(config.consumer.service.middleware):

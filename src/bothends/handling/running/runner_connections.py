@@ -253,8 +253,10 @@ class LinkOwner(ABC, Generic[K]):
 
     def _take(self, opened: Opened | None) -> None:
         assert opened is not None
-        guard, orm = opened.guard, self._own_orm()
-        guard.user, guard.thread = self, None
+        guard = opened.guard
+        orm = self._own_orm()
+        guard.user = self
+        guard.thread = None
         guard.lend(partial(add_emitted, self.config))
         self.link = Link(opened.connection, guard, orm)
         orm.borrow(opened.connection.driver, opened.attachment)
@@ -270,7 +272,9 @@ class LinkOwner(ABC, Generic[K]):
             return
         guard = link.guard
         guard.put_back()
-        guard.user, guard.raised, self.link = NOBODY, None, None
+        guard.user = NOBODY
+        guard.raised = None
+        self.link = None
         link.orm.give_back()
         borrower.give_back()
 
@@ -291,7 +295,8 @@ class LinkOwner(ABC, Generic[K]):
         return connection
 
     def _set_up(self, connection: Any) -> Calls[Link[K]]:
-        guard, orm = guard_of(connection.driver), self._own_orm()
+        guard = guard_of(connection.driver)
+        orm = self._own_orm()
         guard.user = None if self._borrower is None else self
         try:
             yield partial(self.ask, self.permit.connected(guard, connection.driver), connection)

@@ -90,7 +90,10 @@ class RunnerCore(LinkOwner[K]):
 
     def _handle(self, command: HandlerCall, link: Link[K]) -> Calls[HandlerResult]:
         """Runs one handler, and collects the facts for the verdict."""
-        deliveries, guard, orm, waited_s = command.deliveries, link.guard, link.orm, self.waited_s
+        deliveries = command.deliveries
+        guard = link.guard
+        orm = link.orm
+        waited_s = self.waited_s
         handler = deliveries[0].handler
         assert handler is not None
 
@@ -116,7 +119,8 @@ class RunnerCore(LinkOwner[K]):
             error: BaseException | None = yield partial(self._run_user_code, run, orm, deliveries)
         finally:
             RUNNING.set(None)
-            scope.over, self._outside = True, False
+            scope.over = True
+            self._outside = False
             not_awaited = forgotten(scope.expected) if scope.expected else None
 
         error = not_awaited if error is None else error
@@ -178,7 +182,8 @@ class RunnerCore(LinkOwner[K]):
     def _arguments(self, deliveries: Sequence[Delivery], scope: HandlerScope, *, batch: bool) -> tuple[object, object]:
         """Returns the arguments of the handler: the event or events, and the context."""
         of_one, of_batch = type(self).contexts
-        first, resources = deliveries[0], self.resources
+        first = deliveries[0]
+        resources = self.resources
         if batch:
             messages = [one.message for one in deliveries]
             return [one.event for one in deliveries], of_batch(
@@ -208,7 +213,8 @@ class RunnerCore(LinkOwner[K]):
     def _handle_traced(self, command: HandlerCall, link: Link[K]) -> Calls[HandlerResult]:
         if not self.permit.begin():
             raise NotBegun
-        calls, spans = self._handle(command, link), traces.active()
+        calls = self._handle(command, link)
+        spans = traces.active()
         return calls if spans is None else traced_call(spans, self.group, command.deliveries, calls)
 
     # Other commands
@@ -260,7 +266,10 @@ class RunnerCore(LinkOwner[K]):
         """Ends the transaction."""
         guard = link.guard
         guard.move(Phase.FREE)
-        guard.emitted, guard.unwritten, guard.contended, guard.raised = [], None, None, None
+        guard.emitted = []
+        guard.unwritten = None
+        guard.contended = None
+        guard.raised = None
         yield end
         if not committed:
             yield link.orm.release  # of a run that was cancelled

@@ -26,7 +26,8 @@ def traced_call(
     calls: Calls[HandlerResult],
 ) -> Calls[HandlerResult]:
     """Runs a handler within a ``process`` span."""
-    first, hide = deliveries[0], partial(hide_all, deliveries)
+    first = deliveries[0]
+    hide = partial(hide_all, deliveries)
     messages = [one.message for one in deliveries if one.message is not None]
     redrives = 0 if first.stored is None else first.stored.redrives
     with spans.process(consumer, messages, first.attempts + 1, redrives) as span:

@@ -194,9 +194,11 @@ class _AsFound:
     connection, and SQLAlchemy has no public way to take options or unknown listeners back."""
 
     def __init__(self, connection: Any) -> None:
-        self._connection, self._options = connection, connection._execution_options
+        self._connection = connection
+        self._options = connection._execution_options
         self._engines_options = connection.engine._execution_options
-        self._info, self._entries = connection.info, dict(connection.info)
+        self._info = connection.info
+        self._entries = dict(connection.info)
         connection._has_events = False  # a listener on this connection sets it; those of the engine are called in any case
 
     def put_back(self) -> None:
@@ -206,7 +208,8 @@ class _AsFound:
         self._info.update(self._entries)
         if connection._has_events:
             del connection.dispatch
-            connection.dispatch, connection._has_events = connection.dispatch._join(connection.engine.dispatch), False
+            connection.dispatch = connection.dispatch._join(connection.engine.dispatch)
+            connection._has_events = False
 
 
 class _Sessions(Orm):
@@ -216,7 +219,10 @@ class _Sessions(Orm):
     _found: _AsFound
 
     def __init__(self, consumer: str, factory: Callable[..., Any], url: str) -> None:
-        self._consumer, self._factory, self._url, self._warned = consumer, factory, url, False
+        self._consumer = consumer
+        self._factory = factory
+        self._url = url
+        self._warned = False
 
     def attachment(self) -> object:
         return self._engine

@@ -105,7 +105,8 @@ def redriven(config: ConsumerConfig, delivery: Delivery, known: Known) -> Steps[
     number = wanted(delivery.record, config.group)
     if not number:
         return None
-    admin, body = config.store.admin, delivery.record.value
+    admin = config.store.admin
+    body = delivery.record.value
     message = {"consumer": config.number, "source": delivery.name[0], "id": delivery.name[1]}
     where = "where consumer = :consumer and message_id = :id and source = :source"
     if known.state not in (InboxState.DEAD.value, InboxState.DISCARDED.value):

@@ -145,7 +145,8 @@ class Delivery(msgspec.Struct, eq=False):
         if not self.redactor or self.message is None:
             return text
         if self._hide is None:
-            message, headers = self.message, self.record.headers
+            message = self.message
+            headers = self.record.headers
             self._hide = self.redactor.quoting(message.body, headers)  # serves an upcaster that logs, too
             decoded = self.event is not None or self.problem is not None
             if self.handler is not None and decoded and (others := list(readings(message, self.handler.event))):
@@ -202,7 +203,9 @@ class Delivery(msgspec.Struct, eq=False):
         """Counts the run that has just failed."""
         self.company = 0
         self.failure = replace(failure, fingerprint=cause_of_task(failure.fingerprint, task_of(self.message)))
-        self.attempts, self.crashes, self.history = failure.attempts, failure.crashes, failure.history
+        self.attempts = failure.attempts
+        self.crashes = failure.crashes
+        self.history = failure.history
 
 
 def problem_with(consumer: Consumer | None, record: Record, body: bytes | None) -> str | None:
@@ -286,7 +289,8 @@ def read_stored(consumer: Consumer, stored: StoredMessage) -> Delivery:
 
 def with_body(delivery: Delivery) -> Delivery:
     """Decodes the body of a message, if it has a handler."""
-    message, handler = delivery.message, delivery.handler
+    message = delivery.message
+    handler = delivery.handler
     if message is None or handler is None:
         return delivery
     if (message.version or 1) > handler.event.version:
@@ -299,11 +303,14 @@ def with_body(delivery: Delivery) -> Delivery:
     try:
         delivery.event = event_of(message, handler.event)
         if delivery.event is DROPPED:
-            delivery.decoded, delivery.event, delivery.dropped = DecodeResult.IGNORE, None, True
+            delivery.decoded = DecodeResult.IGNORE
+            delivery.event = None
+            delivery.dropped = True
         elif handler.refine is not None:
             delivery.handler = handler.refine(delivery.event, message)
     except Undecodable as error:
-        delivery.decoded, delivery.problem = DecodeResult.BROKEN, error
+        delivery.decoded = DecodeResult.BROKEN
+        delivery.problem = error
     if handler.event.sequence is not None and delivery.decoded is DecodeResult.RUN:
         _read_sequence(delivery, handler)
     return delivery
@@ -329,7 +336,8 @@ def hide_all(deliveries: Sequence[Delivery], text: str) -> str:
 def log_fields(consumer: str, deliveries: Sequence[Delivery], attempt: int | None = None) -> dict[str, object]:
     """Returns the fields that log lines have about the messages being handled. For several messages (a batch handler's)
     these are their ids and what they share."""
-    first, message = deliveries[0], deliveries[0].message
+    first = deliveries[0]
+    message = deliveries[0].message
     shared = {"consumer": consumer, "type": message.type if message is not None else None}
     if (task := task_of(message)) is not None:
         shared["task"] = task

@@ -55,7 +55,8 @@ class Discards:
     def given_back(self, reason: Callable[[], str]) -> None:
         """Notes that the work has ended. ``reason`` is called only if that has cost a run."""
         ran = [*self._failed, *(delivery for call in self.runs for delivery in call)]
-        self.runs, self._failed = [], []
+        self.runs = []
+        self._failed = []
         if unstored := [delivery for delivery in ran if delivery.outcome is None]:
             self._found.append(Discard(unstored, reason(), False))
 

@@ -27,7 +27,9 @@ _log = logs.get("worker")
 
 def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = None) -> None:
     """Plans at most one run, and none while another one is open. A test's ``now_s`` replaces the database's clock."""
-    schedule, inbox, sequences = config.consumer.schedule, config.store.inbox, config.store.sequences
+    schedule = config.consumer.schedule
+    inbox = config.store.inbox
+    sequences = config.store.sequences
     assert schedule is not None
     last_s, is_open, database_s = run(sequences.job(config.number), connection)
     now_s = database_s if now_s is None else now_s
@@ -56,7 +58,8 @@ def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = Non
 
 
 def _park(config: ConsumerConfig, planned: datetime) -> Steps[None]:
-    inbox, planned_s = config.store.inbox, int(planned.timestamp())
+    inbox = config.store.inbox
+    planned_s = int(planned.timestamp())
     envelope = {"id": f"{planned.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}", "source": config.group, "type": describe(JobRun).type}
     delivery = read(
         config.consumer,

@@ -175,7 +175,9 @@ class KeyRetry(HandlerTransaction):
             undo = self.inbox.put_back if _is_known(delivery) else self.inbox.take_out
             yield from undo(self.config.number, [delivery.name])
         if turn.outcome is Outcome.PARKED and turn.stored is not None and turn.stored.queue == self.lease.key:
-            settled.postponed, settled.state, settled.delay_s = turn.stored, KeyState.GAP, turn.wait_s
+            settled.postponed = turn.stored
+            settled.state = KeyState.GAP
+            settled.delay_s = turn.wait_s
             settled.outcomes.append((delivery, Outcome.PARKED))
         else:
             settled.set_aside(delivery, turn)
@@ -191,10 +193,13 @@ class KeyRetry(HandlerTransaction):
             error = f"the inbox has the id {delivery.name[1]!r} with another content"
             if _is_known(delivery):  # it was parked without an inbox
                 assert delivery.stored is not None
-                outcome, reason = Outcome.CONFLICT, "conflict"
+                outcome = Outcome.CONFLICT
+                reason = "conflict"
                 fingerprint = fingerprint_of_reason(reason, delivery.stored.type)
             else:
-                outcome, reason, fingerprint = Outcome.DEAD, "no_id", fingerprint_of_reason("no_id")
+                outcome = Outcome.DEAD
+                reason = "no_id"
+                fingerprint = fingerprint_of_reason("no_id")
                 error += ": give this message another id"
             self._store(delivery, outcome, settled, reason=reason, fingerprint=fingerprint, error=error)
             return
@@ -229,7 +234,8 @@ class KeyRetry(HandlerTransaction):
             return self._fail(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), settled)
         problem = describe_error(delivery.problem or Exception(), delivery.hide)
         settled.postponed = delivery.to_stored(reason="schema", error=problem, fingerprint="")
-        settled.state, settled.delay_s = KeyState.SCHEMA, patience_s - stored.parked_s
+        settled.state = KeyState.SCHEMA
+        settled.delay_s = patience_s - stored.parked_s
         settled.outcomes.append((delivery, Outcome.PARKED))
         return False
 
@@ -237,7 +243,8 @@ class KeyRetry(HandlerTransaction):
         why = {"reason": failure.reason, "error": failure.error, "fingerprint": failure.fingerprint}
         if failure.fate == "retry":
             settled.postponed = delivery.to_stored(**why)
-            settled.state, settled.delay_s = KeyState.RETRYING, failure.delay_s
+            settled.state = KeyState.RETRYING
+            settled.delay_s = failure.delay_s
             settled.outcomes.append((delivery, Outcome.PARKED))
             return False
         self._store(delivery, Outcome.DEAD, settled, **why)
@@ -263,7 +270,8 @@ class KeyRetry(HandlerTransaction):
     def _settle_key(self, settled: _Settled) -> Commands[bool]:
         """Updates the parked messages and the key's row. Returns whether the key is free once this transaction is
         committed."""
-        number, key = self.config.number, self.lease.key
+        number = self.config.number
+        key = self.lease.key
         if not (yield from self.inbox.hold(number, self.lease)):
             raise Released("another worker has the key")
         if settled.removed:

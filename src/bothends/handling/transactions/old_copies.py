@@ -34,7 +34,8 @@ Name = tuple[str, str]
 def mark_recovered(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
     """Marks the records that the consumer may have read before the broker lost its position."""
     for delivery in deliveries:
-        origin, at_s = delivery.record.origin, delivery.record.timestamp_ms / 1000
+        origin = delivery.record.origin
+        at_s = delivery.record.timestamp_ms / 1000
         recovery = config.recovered.get(origin.topic)
         is_again = recovery is not None and origin.partition in recovery.partitions and 0 < at_s <= recovery.until
         if is_again and (delivery.resent is None or delivery.resent.resend == RESTORE):
@@ -56,13 +57,15 @@ def pass_over(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
         if (resent := delivery.resent) is None:
             continue
         if resent.probe or not _is_for(config, resent):
-            delivery.decoded, delivery.problem = DecodeResult.IGNORE, None
+            delivery.decoded = DecodeResult.IGNORE
+            delivery.problem = None
         elif resent.to is not None and delivery.message is not None and delivery.message.type in config.former_types:
             delivery.decoded = DecodeResult.BROKEN
 
 
 def _is_for(config: ConsumerConfig, resent: Resent) -> bool:
-    consumer, prefix = config.consumer, config.prefix
+    consumer = config.consumer
+    prefix = config.prefix
     names = {config.group, consumer.name, prefix + consumer.name, *consumer.former_names(prefix)}
     return resent.to is None or not names.isdisjoint(resent.to)
 
@@ -70,7 +73,8 @@ def _is_for(config: ConsumerConfig, resent: Resent) -> bool:
 def record_probes(config: ConsumerConfig, part: Sequence[Delivery], fresh: Collection[Name]) -> Steps[None]:
     """Answers the probes among these messages. ``fresh`` are those whose inbox rows this transaction has just written."""
     for delivery in part:
-        resent, key = delivery.resent, delivery.record.key
+        resent = delivery.resent
+        key = delivery.record.key
         if resent is not None and resent.probe and key is not None and _is_for(config, resent):
             come = yield from _come(config, delivery, part, fresh)
             newest = max((place for id, place in zip(resent.later, resent.places, strict=False) if id in come), default=0)
@@ -94,7 +98,8 @@ def objection(
 ) -> Steps[tuple[str, str] | None]:
     """Returns reason and error of the dead letter that a resent event must become, or None if it may run. The inbox must not
     have had it. ``part`` are the messages of its transaction, and ``record`` is what that has read already."""
-    consumer, resent = config.consumer, delivery.resent
+    consumer = config.consumer
+    resent = delivery.resent
     if resent is None or consumer.built_in:  # a request's row recognises copies of its reply
         return None
     record = record or (yield from answered.answered(config.store.admin, config.number))
@@ -120,13 +125,15 @@ def objection(
 
 def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent, record: Answered) -> Steps[str | None]:
     """Returns why the lack of an inbox row does not prove that the event is new, or None."""
-    topic, type_ = delivery.record.origin.topic, "" if delivery.message is None else delivery.message.type
+    topic = delivery.record.origin.topic
+    type_ = "" if delivery.message is None else delivery.message.type
     if type_ in config.former_types:
         return "this consumer has no handler for it any more, and another may have"
     if (why := _unrecognised(config.consumer, delivery, resent)) is not None:
         return why
     ahead_s = max(0.0, resent.sent - record.now_s)
-    first, sent = resent.first - ahead_s, resent.sent - ahead_s
+    first = resent.first - ahead_s
+    sent = resent.sent - ahead_s
     if resent.resend == RESTORE and sent <= max(record.purged_until, record.first_start):
         # It was not published to this inbox: a reset or a new consumer reads it.
         return None if first > record.skipped_until(topic) else _NOT_ITS_TIME

@@ -49,7 +49,8 @@ class PendingWrites:
                 self.blocks.append((delivery, BlockedKey(turn.stored.queue, KeyState.GAP.value, turn.wait_s)))
 
     def write(self, config: ConsumerConfig) -> Steps[None]:
-        inbox, consumer = config.store.inbox, config.consumer
+        inbox = config.store.inbox
+        consumer = config.consumer
         yield from inbox.park(config.number, (), [block for _, block in self.blocks])
         for dead, some in groupby(self.stored, key=itemgetter(1)):
             messages = [stored for _, _, stored in some]
@@ -72,7 +73,8 @@ class PendingWrites:
 def add_emitted(config: ConsumerConfig, rows_added: Sequence[OutboxRow]) -> Steps[None]:
     """Adds emitted events. A message that is handled again emits them again with the same ids, and those that exist stay as
     they are. Without an inbox messages are often handled again, so the ids are then remembered for longer than the rows."""
-    consumer, outbox = config.consumer, config.outbox
+    consumer = config.consumer
+    outbox = config.outbox
     if consumer.commands and not (rows_added := (yield from store_replies(config, rows_added))):
         return
     if config.by_message:

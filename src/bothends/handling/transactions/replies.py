@@ -71,7 +71,8 @@ def send_replies(
             reply = _DROPPED
         if reply is None:
             continue
-        source, allowed = config.consumer.service.source, config.consumer.reply_to
+        source = config.consumer.service.source
+        allowed = config.consumer.reply_to
         if (row := reply_row(delivery.name[1], headers, reply, source=source, allowed=allowed, now=config.now())) is not None:
             rows.append(row)
     if rows:
@@ -84,7 +85,8 @@ def _failure(reason: str, error: str) -> Reply:
 
 def _stored_reply(config: ConsumerConfig, delivery: Delivery) -> Steps[Reply | None]:
     """Returns the reply to a request that the inbox knows; None while the request waits for another run."""
-    admin, where = config.store.admin, _where(config, delivery.name)
+    admin = config.store.admin
+    where = _where(config, delivery.name)
     found = yield admin.sql(f"select cast(state as text), result from {{s}}.inbox {_ROW}", **where)
     if not found.rows or found.rows[0][0] == InboxState.PARKED.value:
         return None
@@ -123,7 +125,8 @@ def expire(config: ConsumerConfig, part: Sequence[Delivery]) -> None:
     """Gives requests whose deadline has passed a handler that only says so, unless their own has ``effects=True``."""
     for delivery in part:
         if not delivery.effects and _has_deadline(delivery) and _is_over(config, delivery):
-            delivery.handler, delivery.event = EXPIRED, None
+            delivery.handler = EXPIRED
+            delivery.event = None
 
 
 def expire_unless_begun(config: ConsumerConfig, delivery: Delivery) -> Steps[bool]:
@@ -140,7 +143,8 @@ def expire_unless_begun(config: ConsumerConfig, delivery: Delivery) -> Steps[boo
         verdict="missed" if _is_over(config, delivery) else "met",
     )
     if verdict.rows[0][0] == "missed":
-        delivery.handler, delivery.event = EXPIRED, None
+        delivery.handler = EXPIRED
+        delivery.event = None
     return delivery.handler is EXPIRED
 
 

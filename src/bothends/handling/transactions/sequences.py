@@ -52,7 +52,8 @@ def out_of_turn(config: ConsumerConfig, runs: Sequence[Delivery]) -> Steps[dict[
 
 
 def _gap(config: ConsumerConfig, delivery: Delivery, entity: Entity, version: int, applied: int) -> Steps[OutOfTurn]:
-    consumer, was = config.consumer, delivery.stored
+    consumer = config.consumer
+    was = delivery.stored
     error = (
         f"{entity.key!r:.200} has version {version}, but version {applied + 1} has not been handled: redrive or resend it, or "
         f"give it up with `bothends keys advance`"

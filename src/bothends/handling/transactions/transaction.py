@@ -126,7 +126,8 @@ class HandlerTransaction(ABC):
         """Notes that the run of ``culprits`` was abandoned. The thread that has taken over calls this, and then ``commands``.
         A single culprit is charged, unless it may have waited for another message's pipelined write. From now on each
         message has a transaction of its own, so that the next timeout cannot undo the storing of this one."""
-        self._most, self.open_call = 1, None
+        self._most = 1
+        self.open_call = None
         self.config.suspects.leave(culprits[0].name)
         if not self._pipelined:
             self._blame(culprits, error)
@@ -138,7 +139,8 @@ class HandlerTransaction(ABC):
 
     def _next_part(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
         """Returns the first of these messages that may share one transaction."""
-        part, suspects = list(deliveries[: self._most]), self.config.suspects
+        part = list(deliveries[: self._most])
+        suspects = self.config.suspects
         for number, delivery in enumerate(part):
             if (
                 delivery.effects
@@ -257,7 +259,8 @@ class HandlerTransaction(ABC):
                 delivery.begin()
         except Undecodable as error:
             raise HandlerFailed(error, deliveries) from error
-        pace, head = self.config.pace, deliveries[0]
+        pace = self.config.pace
+        head = deliveries[0]
         assert head.handler is not None
         began_s = pace.clock()
         self.discards.runs.append(deliveries)
@@ -297,7 +300,8 @@ class HandlerTransaction(ABC):
     def _run(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
         """Calls the handlers of these messages. Returns those for which the transaction had no time left, or that may no
         longer begin."""
-        pace, groups = self.config.pace, self._groups(runs)
+        pace = self.config.pace
+        groups = self._groups(runs)
         until_s = self._patient_until_s()
         may_pipeline = self.config.pipeline and len(groups) > 1
         ran = 0
@@ -376,7 +380,8 @@ class HandlerTransaction(ABC):
 
         Each run looks after its own start marker is committed, so at least one of two sees the other. It waits without a
         marker, or both might wait."""
-        config, tries = self.config, 0
+        config = self.config
+        tries = 0
         until_s = config.pace.clock() + config.claim_s
         while config.pace.clock() < until_s:
             others = [run for run in (yield from self._own_sql(self.inbox.markers(config.number, ""))) if run.id != self.run]
@@ -426,7 +431,8 @@ class HandlerTransaction(ABC):
     def _part(self, part: Sequence[Delivery]) -> Commands[None]:
         """Carries out one transaction, a suspect's while nothing else runs. If it ends without a commit, decides what
         that means for its messages."""
-        head, self.open_call = part[0], None
+        head = part[0]
+        self.open_call = None
         if not (yield Control.FENCE):
             if head.failure is None or not head.begun:
                 raise NotBegun
@@ -436,8 +442,12 @@ class HandlerTransaction(ABC):
             self._charge_crashes(head, suspect)
         if self.config.consumer.at_most_once and head.begun and head.failure is None:
             self._charge(head, StoreUnavailable("the database ended the run; with at_most_once nothing is run twice"))
-        self._ran, self._together, self._pipelined = 0, len(part) > 1, []
-        self._watched, self._overran, self._cut_off = self.config.watch(), False, False
+        self._ran = 0
+        self._together = len(part) > 1
+        self._pipelined = []
+        self._watched = self.config.watch()
+        self._overran = False
+        self._cut_off = False
         try:
             if self.config.consumer.commands:
                 expire(self.config, part)

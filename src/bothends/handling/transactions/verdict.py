@@ -77,7 +77,9 @@ class NotCommitted(Exception):
     def __init__(self, error: BaseException, deliveries: Sequence[Delivery] = (), *, early: bool = False) -> None:
         # A handler's text may be huge, or fail to be read. An early error is the database's, and ``ctx.begin()`` raises it.
         super().__init__(str(error) if early else type(error).__name__)
-        self.error, self.deliveries, self.early = error, deliveries, early
+        self.error = error
+        self.deliveries = deliveries
+        self.early = early
 
 
 class HandlerFailed(NotCommitted):
@@ -106,7 +108,8 @@ def verdict(
 ) -> BaseException | None:
     """Returns the error that ends the transaction after this run, or None if it goes on. ``together`` says that the
     transaction has several messages, ``pipelined`` that writes may still wait in its pipeline."""
-    error, failed = run.error, partial(HandlerFailed, deliveries=deliveries)
+    error = run.error
+    failed = partial(HandlerFailed, deliveries=deliveries)
     if isinstance(error, Superseded | Released | Contended):
         return error
     if (own := _own_loss(run)) is not None:
@@ -154,7 +157,8 @@ def verdict(
 def _own_loss(run: HandlerResult) -> BaseException | None:
     """Returns how the run has lost its connection by itself, if what follows looks like an outage. An outage costs no attempt,
     so such a run would be repeated for ever."""
-    error, raised = run.error, run.raised
+    error = run.error
+    raised = run.raised
     if run.usable or raised is None or isinstance(error, HandlerTimeout):
         return None
     if not (error is None or isinstance(error, StoreUnavailable) or _says_over(error) or fault_within(error) in _ENDINGS):
@@ -175,7 +179,8 @@ def _own_loss(run: HandlerResult) -> BaseException | None:
 def _first_cause(run: HandlerResult) -> BaseException | None:
     """Returns what has ended the connection or failed the transaction, if that was no mistake of the handler, and the run's
     own error hides it: the handler has caught it, or its clean-up has failed next."""
-    error, raised = run.error, run.raised
+    error = run.error
+    raised = run.raised
     if raised is None or isinstance(error, HandlerTimeout):
         return None
     if not run.usable:

@@ -31,7 +31,8 @@ def fetch_schemas(registry: Registry | None, deliveries: Sequence[Delivery]) -> 
     """Decodes the messages that lacked their schema. It becomes a header of the record, so a parked message or dead letter
     needs the registry no more. Raises RegistryError in an outage; the thread then tries again."""
     for delivery in deliveries:
-        needed, message = delivery.problem, delivery.message
+        needed = delivery.problem
+        message = delivery.message
         if not isinstance(needed, SchemaNeeded) or message is None:
             continue
         if registry is not None:
@@ -49,7 +50,8 @@ def fetch_schemas(registry: Registry | None, deliveries: Sequence[Delivery]) -> 
         else:
             continue
         delivery.message = replace(message, headers=[*message.headers, (SCHEMA, text)])
-        delivery.decoded, delivery.problem = DecodeResult.RUN, None
+        delivery.decoded = DecodeResult.RUN
+        delivery.problem = None
         with_body(delivery)
 
 

@@ -23,12 +23,16 @@ class Reading:
     def __init__(
         self, pipeline: Pipeline, steps: LogSteps, connection: Replication, decoder: PgOutput, position: int, under: str
     ) -> None:
-        self._pipeline, self._steps, self._connection, self._decoder = pipeline, steps, connection, decoder
+        self._pipeline = pipeline
+        self._steps = steps
+        self._connection = connection
+        self._decoder = decoder
         self.position = position
         """The stored position. The server may delete the log before it."""
         self._under = under
         self._store_at = 0.0
-        pipeline.log_position, pipeline.log_cursor = position, None
+        pipeline.log_position = position
+        pipeline.log_cursor = None
 
     def fetch(self) -> bool:
         """Reads one page and sends it. Returns whether it has sent one."""
@@ -77,7 +81,8 @@ class Reading:
             raise LogUnreadable("the publication was changed while it was read")
         if marker is not None:
             self._decoder.markers[marker.encode()] = found.cursor
-        pipeline.log_published, pipeline.log_cursor = 0, None
+        pipeline.log_published = 0
+        pipeline.log_cursor = None
         self._store_at = now + (STORE_BUSY_S if pipeline.window or published else STORE_IDLE_S)
         self.position = position
         self.tell()

@@ -69,7 +69,10 @@ class WalSource(Polling):
     ) -> None:
         super().__init__(pipeline)
         self._pooled = pooled
-        self._me, self._run, self._replicate, self._observe = pipeline.me, pipeline.run, replicate, observe
+        self._me = pipeline.me
+        self._run = pipeline.run
+        self._replicate = replicate
+        self._observe = observe
         source = self._settings.source
         self._messages = source == "message"
         self._steps = pipeline.steps.log(messages=self._messages)
@@ -154,13 +157,15 @@ class WalSource(Polling):
         reader = self._run(self._steps.reader(self._family))
         if reader.relay is None and self._run(self._steps.take(self._me)):
             reader = self._run(self._steps.reader(self._family))  # again, since an unused slot may have been dropped meanwhile
-            self._ready, self._shown = reader.ready, reader.slot
+            self._ready = reader.ready
+            self._shown = reader.slot
         leads = reader.relay == self._me
         if self.leads and not leads:
             raise FencedOff
         if leads and not self.leads:
             self.reason = BEGINS
-        self.leads, self.standby = leads, not leads and reader.ready
+        self.leads = leads
+        self.standby = not leads and reader.ready
         self.all_lanes = leads and self._ready and not reader.pollers
         if not leads:
             self.reason = STANDS_BY if self.standby else LEAD
@@ -200,7 +205,8 @@ class WalSource(Polling):
             if self._reading is reading:  # else spilling has failed, which ended this reading
                 self._guard(lambda: reading.turn(now))
             if reading.position > self._position:
-                self._position, self._failures = reading.position, 0
+                self._position = reading.position
+                self._failures = 0
 
     def _guard(self, action: Callable[[], T]) -> T | None:
         """Returns what ``action`` returns, or None if the log cannot be read."""
@@ -242,7 +248,8 @@ class WalSource(Polling):
         """Goes back to polling, from the stored cursor on. Batches in flight stay in flight."""
         reading = self.streaming
         self._close()
-        self.phase, self._seam = Phase.POLLING, None
+        self.phase = Phase.POLLING
+        self._seam = None
         self._failures += 1
         wait_s = AGAIN.after(self._failures) if pause_s is None else pause_s
         self._again_at = time.monotonic() + wait_s
@@ -263,7 +270,8 @@ class WalSource(Polling):
         slot = self._slot if self._keeps else self._shown  # a slot left by relay_source=wal must still be watched
         if (ready, slot) != (self._ready, self._shown) and not self._run(self._steps.announce(self._me, ready, slot)):
             raise FencedOff
-        self._ready, self._shown = ready, slot
+        self._ready = ready
+        self._shown = slot
 
     # From polling to reading
 
@@ -303,7 +311,8 @@ class WalSource(Polling):
             except ConfigError as error:  # PostgreSQL 18 and later can do without a publication
                 _log.warning("publication_missing", error=error)
         if todo.reason and facts.position is not None:
-            after, until = facts.position, facts.slot.confirmed
+            after = facts.position
+            until = facts.slot.confirmed
             _log.error(
                 "events_lost",
                 slot=self._slot,
@@ -314,8 +323,11 @@ class WalSource(Polling):
             )
             self._run(self._steps.record_loss(self._slot, after, until, todo.reason))
         done = 0 if facts.ahead else facts.position or 0
-        self._position, self._seam, self._under = max(done, facts.slot.confirmed), None, facts.published
-        self.phase, self.reason = Phase.CLAIMING, TAKES_OVER
+        self._position = max(done, facts.slot.confirmed)
+        self._seam = None
+        self._under = facts.published
+        self.phase = Phase.CLAIMING
+        self.reason = TAKES_OVER
         self._announce(True)
 
     def _create(self, facts: Facts, todo: Plan) -> None:
@@ -346,11 +358,13 @@ class WalSource(Polling):
                 "and a new one is made. Or a child table of the outbox is unlogged: set it to logged"
             )
             return
-        self._under, self._distrusted = under, ""
+        self._under = under
+        self._distrusted = ""
         self._announce(self._ready)  # first, so that other relays know a slot that this one leaves just when it is ready
         self._connection = self._replicate()
         self._connection.create(self._slot, keeps=self._keeps)
-        self.phase, self.reason = Phase.CREATING, "the slot waits for open transactions"
+        self.phase = Phase.CREATING
+        self.reason = "the slot waits for open transactions"
 
     def _created(self, now: float) -> None:
         assert self._connection is not None
@@ -364,7 +378,9 @@ class WalSource(Polling):
         if self._gap is not None:
             (after, why), self._gap = self._gap, None
             self._run(self._steps.record_loss(self._slot, after, self._position, why))
-        self.phase, self._claimed_at, self.reason = Phase.CLAIMING, now, SEAM
+        self.phase = Phase.CLAIMING
+        self._claimed_at = now
+        self.reason = SEAM
         self._announce(True)
 
     def _covered(self) -> bool:
@@ -405,7 +421,8 @@ class WalSource(Polling):
         assert self._reading is not None
         if self._connection.answer() is None:
             return
-        self.phase, self.reason = Phase.STREAMING, ""
+        self.phase = Phase.STREAMING
+        self.reason = ""
         self._say()
         self._reading.store(now)
 
@@ -437,7 +454,8 @@ class WalSource(Polling):
 
     def end(self) -> None:
         if self.streaming and self._reading is not None:
-            reading, now = self._reading, time.monotonic()
+            reading = self._reading
+            now = time.monotonic()
             self._guard(lambda: reading.store(now))
         if self._messages and self.phase is Phase.CREATING:
             _log.warning(
@@ -485,7 +503,9 @@ class Leftover:
     be dropped. The slot of ``relay_source="message"`` must never be dropped here, since its events are nowhere else."""
 
     def __init__(self, steps: RelaySteps, run: Run, budget_mb: int) -> None:
-        self._steps, self._run, self._budget_mb = steps.log(messages=False), run, budget_mb
+        self._steps = steps.log(messages=False)
+        self._run = run
+        self._budget_mb = budget_mb
         self._watch_at = 0.0
 
     def watch(self, now: float) -> None:

@@ -82,7 +82,8 @@ class HostSteps:
     """Seconds after which a worker says again that it is alive."""
 
     def __init__(self, store: _Store) -> None:
-        self._store, self._texts = store, store.admin
+        self._store = store
+        self._texts = store.admin
 
     def look(self, consumers: Collection[int]) -> Steps[Look]:
         """Only reads. Called every second."""

@@ -108,7 +108,8 @@ class MarkerSteps:
 
     def _find(self, key: MarkerKey) -> Steps[bool]:
         """Looks up the consumer's row. Returns whether it has one."""
-        rows, names = (yield from recorded(self._admin.table)), (key.consumer, *key.former)
+        rows = yield from recorded(self._admin.table)
+        names = (key.consumer, *key.former)
         row = by_name(rows, *names) or next((one for name in names for one in rows if _with_prefix(one, name)), None)
         self._groups[key.consumer] = key.consumer if row is None else row.group
         return row is not None

@@ -137,7 +137,8 @@ class _Psycopg(Guard):
 
     def use(self, adapters: AdaptersMap, cursor_factory: type[Any]) -> None:
         """Gives handlers an ORM's adapters and cursors. Must be called before ``keep``."""
-        self._registered, self.cursor_factory = _Adapters(adapters), cursor_factory
+        self._registered = _Adapters(adapters)
+        self.cursor_factory = cursor_factory
 
     def keep(self, *arguments: Any, **options: Any) -> None:
         super().keep(*arguments, **options)

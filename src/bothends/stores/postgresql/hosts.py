@@ -127,7 +127,8 @@ class PostgresqlHosts(HostSteps):
         )
         if not 0 < len(found.rows) < _SOURCES_MAX:
             return set()
-        known, now_s = defaultdict(list), found.rows[0][-1]
+        known = defaultdict(list)
+        now_s = found.rows[0][-1]
         for consumer, *row, _ in found.rows:
             known[consumer].append(received_manifests.source_of(Source(*row), now_s))
         later = {

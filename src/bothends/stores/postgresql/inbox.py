@@ -103,7 +103,8 @@ class PostgresqlInbox(InboxSteps):
     def admit(self, consumer: int, entries: Sequence[Entry], *, lock_timeout_ms: int | None, lease_s: float) -> Steps[Admitted]:
         """Writes rows in the order of their key, so that two batches never wait for each other in a circle."""
         ordered = sorted(entries, key=attrgetter("id", "source"))
-        sources, ids = [entry.source for entry in ordered], [entry.id for entry in ordered]
+        sources = [entry.source for entry in ordered]
+        ids = [entry.id for entry in ordered]
         result = yield Sql(
             self._admit,
             {

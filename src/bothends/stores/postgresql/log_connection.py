@@ -50,7 +50,8 @@ class LogConnection:
         """What the server has warned of during the latest statement, about its wait for a standby."""
         self.notices: set[str | None] = set()
         """The codes of the latest statement's notices."""
-        warnings, notices = self.warnings, self.notices
+        warnings = self.warnings
+        notices = self.notices
         self._driver.add_notice_handler(
             lambda notice: warnings.append(notice.message_primary or "") if _is_about_standby(notice) else None
         )
@@ -74,7 +75,8 @@ class LogConnection:
         self._answer(timeout_s)
 
     def _answer(self, timeout_s: float) -> list[Any]:
-        pgconn, deadline = self._pgconn, time.monotonic() + timeout_s
+        pgconn = self._pgconn
+        deadline = time.monotonic() + timeout_s
         rows: list[Any] = []
         refusal = None
         while True:

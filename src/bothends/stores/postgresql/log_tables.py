@@ -101,7 +101,8 @@ class PostgresqlLogTables:
     """Implements ``LogTables``. ``time_left`` shortens the seconds for which an answer is awaited."""
 
     def __init__(self, url: str, time_left: Callable[[float], float]) -> None:
-        self._url, self._time_left = url, time_left
+        self._url = url
+        self._time_left = time_left
         self._connection: LogConnection | None = None
         self._format_known = self._can_upgrade = self.listens = False
 
@@ -132,7 +133,8 @@ class PostgresqlLogTables:
             raise
 
     def _explained(self, error: Any) -> PublishError:
-        code, said = sqlstate_of(error) or "", str(error).partition("\n")[0]
+        code = sqlstate_of(error) or ""
+        said = str(error).partition("\n")[0]
         if code in OF_A_TOPIC:
             topic = error.diag.message_detail
             reason, act = (

@@ -65,7 +65,8 @@ def statements(rows_added: Sequence[OutboxRow]) -> Iterator[Sequence[OutboxRow]]
         size += len(row.body or b"") + sum(len(name) + len(value) for name, value in row.headers)
         if end - begin == ROWS_MAX or size >= BYTES_MAX:
             yield rows_added[begin:end]
-            begin, size = end, 0
+            begin = end
+            size = 0
     if begin < len(rows_added):
         yield rows_added[begin:]
 

@@ -69,7 +69,8 @@ class Pipeline:
             if params is not None and len(self._queries) < _TEXTS_MAX:
                 self._queries[text] = query
         prepared, name = self._connection._prepared.get(query)
-        size, values = self._bytes, []
+        size = self._bytes
+        values = []
         for value in query.params or ():
             copied = None if value is None else bytes(value)  # a handler may change its bytearray
             values.append(copied)
@@ -100,8 +101,12 @@ class Pipeline:
 
     def sending(self) -> Generator[Any, Any, None]:
         """Sends the writes, and raises the error of the first that fails. A generator for the driver's ``wait``."""
-        pgconn, failed, syncs, piece = self._connection.pgconn, None, 1, 0
-        writes, self._bytes = [self.writes.popleft() for _ in range(len(self.writes))], 0
+        pgconn = self._connection.pgconn
+        failed = None
+        syncs = 1
+        piece = 0
+        writes = [self.writes.popleft() for _ in range(len(self.writes))]
+        self._bytes = 0
         _log.debug("pipeline_sent", writes=len(writes))
         send = pgconn.send_query_params if self._pooled else pgconn.send_query_prepared
         pgconn.enter_pipeline_mode()
@@ -109,7 +114,8 @@ class Pipeline:
             for arguments, size in writes:
                 if (piece := piece + size) > _PIECE_BYTES:
                     pgconn.pipeline_sync()
-                    syncs, piece = syncs + 1, size
+                    syncs = syncs + 1
+                    piece = size
                 send(*arguments)
             pgconn.pipeline_sync()
             yield from generators.send(pgconn)
@@ -132,7 +138,8 @@ class UnsentCursor:
     __slots__ = ("_pipeline", "_text")
 
     def __init__(self, pipeline: Pipeline, text: str) -> None:
-        self._pipeline, self._text = pipeline, text
+        self._pipeline = pipeline
+        self._text = text
 
     def _needed(self, *_: object) -> NoReturn:
         self._pipeline.result_needed(self._text)

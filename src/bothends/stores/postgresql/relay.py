@@ -55,7 +55,8 @@ class PostgresqlLeases(LeaseSteps):
 
     def __init__(self, texts: PostgresqlAdmin) -> None:
         super().__init__(texts)
-        self._admin, self._s = texts, texts.quoted
+        self._admin = texts
+        self._s = texts.quoted
         self._survey = f"with renewed as ({self._renew}){texts.write(_SURVEY)}"
 
     def register(self, *, former: int | None, **registration: Any) -> Steps[int]:
@@ -100,7 +101,8 @@ class PostgresqlLeases(LeaseSteps):
 
     def cursors(self, lanes: int) -> Steps[dict[int, Cursor]]:
         found: dict[int, Cursor] = {}
-        missing, before = lanes, 1 << 62
+        missing = lanes
+        before = 1 << 62
         while missing:
             page = yield Sql(
                 f"select id, lanes, hwm, snapshot::text from {self._s}.relay_progress "

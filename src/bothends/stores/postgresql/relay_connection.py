@@ -48,7 +48,8 @@ class RelayExecutor:
     """Executes one statement at a time, after those that were sent ahead. Each is a transaction of its own."""
 
     def __init__(self, connection: Connection) -> None:
-        self._connection, self._driver = connection, connection.driver
+        self._connection = connection
+        self._driver = connection.driver
         self._codec = codec_of(self._driver.info.parameter_status("server_encoding") or "UTF8")
         self._asked: deque[_Question] = deque()
         self.pooler = pooler_of(self._driver)

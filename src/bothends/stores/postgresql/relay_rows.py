@@ -58,7 +58,8 @@ class PostgresqlRows:
     def fetch(self, streams: Sequence[Stream], *, limit: int) -> Steps[Page]:
         """Reads all streams in one statement. It has one snapshot, so no row is missed between the streams."""
         params: dict[str, Any] = {"rows": limit, "bytes": PAGE_BYTES}
-        streams, shapes = list(streams), []
+        streams = list(streams)
+        shapes = []
         until: dict[int, int] = {}
         """For each stream with late rows beyond this page: the number up to which the page has looked for them."""
         for n, stream in enumerate(streams):
@@ -78,8 +79,10 @@ class PostgresqlRows:
             params |= {f"{name}_{n}": value for name, value in own.items()}
             shapes.append(_Shape(stream.hwm > 0, stream.lanes != EVERY_LANE, stream.target is not None, n not in until))
         found = (yield Sql(_fetch_text(self._texts, tuple(shapes)), params)).rows
-        head, rows = found[0], found[1:]
-        last, now = head[1], head[4]
+        head = found[0]
+        rows = found[1:]
+        last = head[1]
+        now = head[4]
         if len(streams) == 1 and not until and (not rows or rows[0][0] == 1):  # no late rows: nearly always
             cut = is_full(rows, limit, _BODY)
             after, _ = advance(streams[0], (), rows, late_full=False, new_full=cut, now=now, last=last, seq=_SEQ)
@@ -91,8 +94,10 @@ class PostgresqlRows:
         moved = []
         full = False
         for n, stream in enumerate(streams):
-            late, new = parts[2 * n], parts[2 * n + 1]
-            late_full, new_full = is_full(late, limit, _BODY), is_full(new, limit, _BODY)
+            late = parts[2 * n]
+            new = parts[2 * n + 1]
+            late_full = is_full(late, limit, _BODY)
+            new_full = is_full(new, limit, _BODY)
             after, with_new = advance(stream, late, new, late_full=late_full, new_full=new_full, now=now, last=last, seq=_SEQ)
             if n in until and not late_full:  # the spans had rows of lanes that were given up since
                 after = stream._replace(after=until[n])

@@ -46,7 +46,8 @@ class SqliteConnection:
     """Takes ``turns`` with the file's other writers, if they are given."""
 
     def __init__(self, driver: sqlite3.Connection, turns: Turns | None = None) -> None:
-        self.driver, self.turns = driver, turns
+        self.driver = driver
+        self.turns = turns
         self._executor = SqliteExecutor(driver)
         self._closed = False
 
@@ -104,7 +105,8 @@ class SqliteConnection:
 
 class SqliteAsyncConnection:
     def __init__(self, driver: Any, turns: Turns | None = None) -> None:
-        self.driver, self.turns = driver, turns
+        self.driver = driver
+        self.turns = turns
         self._inner: sqlite3.Connection = driver._conn
         self._executor = AiosqliteExecutor(driver)
         self._closed = False

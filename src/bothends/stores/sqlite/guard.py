@@ -91,7 +91,8 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         super().keep(driver, *arguments, **options)
         if driver is self:
             return
-        self._wrapper, execute = driver, driver._execute
+        self._wrapper = driver
+        execute = driver._execute
 
         async def checked(*arguments: Any, **options: Any) -> Any:
             self.stay()
@@ -107,7 +108,8 @@ class GuardedSqlite(Guard, sqlite3.Connection):
     async def _outlast(self, execute: Callable[[Callable[[], None]], Awaitable[None]]) -> None:
         """Waits for a statement whose caller was cancelled, since aiosqlite's thread goes on with it. An interruption can roll
         the transaction back, so the statement gets one only when the run is ``overdue``."""
-        ended, interrupted = asyncio.ensure_future(execute(lambda: None)), False
+        ended = asyncio.ensure_future(execute(lambda: None))
+        interrupted = False
         while not ended.done():
             overdue = self.overdue()
             with suppress(sqlite3.ProgrammingError):  # the cancelled call has closed the connection

@@ -195,7 +195,8 @@ class SqliteRows:
         return (yield from fenced(me, changes))
 
     def _delete(self, seqs: Sequence[int]) -> Sql:
-        first, last = min(seqs), max(seqs)
+        first = min(seqs)
+        last = max(seqs)
         if last - first == len(seqs) - 1:  # no gap: deleting a range takes only two thirds of the time
             return Sql(
                 "delete from bothends_outbox where seq between :first and :last", {"first": first, "last": last}, rows=False

@@ -48,7 +48,8 @@ class Turns:
             driver.execute("rollback")  # it has waited for the transaction after which the gap begins
             if time.monotonic() > until_s:
                 error = sqlite3.OperationalError("database is locked")
-                error.sqlite_errorcode, error.sqlite_errorname = sqlite3.SQLITE_BUSY, "SQLITE_BUSY"
+                error.sqlite_errorcode = sqlite3.SQLITE_BUSY
+                error.sqlite_errorname = "SQLITE_BUSY"
                 raise error
 
     def ended(self, driver: sqlite3.Connection) -> None:
@@ -74,7 +75,8 @@ class Turns:
                 return False
             if now_s - self._freed_s >= GAP_S:
                 self._held_s = 0.0
-            self._holder, self._taken_s = id(driver), now_s
+            self._holder = id(driver)
+            self._taken_s = now_s
             return True
 
     def _count(self, now_s: float) -> None:
@@ -84,7 +86,8 @@ class Turns:
         took_s, self._taken_s, self._freed_s = now_s - self._taken_s, None, now_s
         self._held_s += took_s
         if self._held_s + took_s >= HELD_MAX_S:
-            self._held_s, self._gap_ends_s = 0.0, now_s + GAP_S
+            self._held_s = 0.0
+            self._gap_ends_s = now_s + GAP_S
 
     def _gap_left_s(self, driver: sqlite3.Connection, now_s: float) -> float:
         waits = isinstance(driver, Guard) or self._holder == id(driver)

@@ -115,7 +115,8 @@ class BrokerConformance(GroupConformance):
     def test_an_empty_key_is_a_key(self, broker: Broker, make_topic: MakeTopic) -> None:
         """Fails: events with an empty key lose their order."""
         topic = make_topic(4)
-        composed, decomposed = "é".encode(), "e\u0301".encode()
+        composed = "é".encode()
+        decomposed = "e\u0301".encode()
         keys = (None, b"", composed, decomposed)
         publish(broker, [Outgoing(topic, key, b"%d" % n, []) for n in range(100) for key in keys])
         places: dict[bytes | None, set[int]] = defaultdict(set)

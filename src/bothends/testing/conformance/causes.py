@@ -50,7 +50,8 @@ class CauseConformance(Bench):
     @concerns(many_writers=True)
     def test_workers_do_not_wait_for_each_others_counts(self, workers: Callable[[], Work], consumer: int) -> None:
         """Fails: when many messages fail, workers wait for each other's handlers, or deadlock."""
-        one, other = workers(), workers()
+        one = workers()
+        other = workers()
         one.transact(_die(one, consumer, "a", "m"))
         with one.transaction(), other.transaction():
             for n, (work, cause) in enumerate([(one, "a"), (other, "b"), (one, "b"), (other, "a")]):
@@ -63,7 +64,8 @@ class CauseConformance(Bench):
     @concerns(many_writers=True)
     def test_a_transaction_gives_way(self, workers: Callable[[], Work]) -> None:
         """Fails: a redrive job that waits for one handler keeps the keys of its whole batch locked."""
-        one, other = workers(), workers()
+        one = workers()
+        other = workers()
         with one.transaction():
             one.do(one.store.admin.lock("taken"))
             other.connection.begin()

@@ -33,7 +33,8 @@ class GroupConformance(LogSuite):
     def test_two_members_share(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
         """Fails: a second worker gets nothing, or the same messages as the first."""
         topic = make_topic(4)
-        first, second = Reader(broker, group, topic), Reader(broker, group, topic)
+        first = Reader(broker, group, topic)
+        second = Reader(broker, group, topic)
         until(lambda: [first.poll(), second.poll()] and len(first.held) == len(second.held) == 2, "two partitions each")
         assert not first.held & second.held
         publish(broker, numbered(topic, 0, 200, keys=40))
@@ -143,7 +144,8 @@ class GroupConformance(LogSuite):
         """Fails: the messages of a slow handler are given to another worker, and run twice at the same time. While a member
         polls, no other member may get its records."""
         topic = make_topic(1)
-        first, second = Reader(broker, group, topic), Reader(broker, group, topic)
+        first = Reader(broker, group, topic)
+        second = Reader(broker, group, topic)
         until(lambda: [first.poll(), second.poll()] and len(first.held) + len(second.held) == 1, "one of them has it")
         publish(broker, numbered(topic, 0, 2000))
         until(lambda: first.poll(10) or second.poll(10), "the first records")
@@ -290,7 +292,8 @@ class GroupConformance(LogSuite):
     def test_a_group_belongs_to_one_database(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
         """Fails: staging and production share a consumer group, and each handles half of the events."""
         topic = make_topic(1)
-        mine, other = DatabaseId("1", "db://mine"), DatabaseId("2", "db://other")
+        mine = DatabaseId("1", "db://mine")
+        other = DatabaseId("2", "db://other")
         broker.claim(group, mine)
         reader = Reader(broker, group, topic, database=mine)
         reader.ready(1)

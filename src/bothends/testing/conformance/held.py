@@ -154,8 +154,10 @@ class HeldConformance(Bench):
     def test_whatever_happens_the_first_of_each_key_has_its_turn(self, work: Work, relays: Relays, seed: int) -> None:
         """Fails: after some sequence of refusals and releases, a key waits for ever, or two of its events are tried at once.
         The store itself must keep whose turn it is, after every change."""
-        chance, relay = random.Random(seed), relays()
-        steps, keys = relay.steps.held, ("17", "18")
+        chance = random.Random(seed)
+        relay = relays()
+        steps = relay.steps.held
+        keys = ("17", "18")
         rows = [(f"e{n}", chance.choice(keys), chance.choice(("retrying", "behind", "unavailable"))) for n in range(12)]
         seqs = self.held(work, relay, *rows)
         model = {id: (key, state, False) for id, key, state in rows}

@@ -207,9 +207,12 @@ class InboxConformance(Bench):
     @concerns(has_server=True)
     def test_a_frozen_worker_is_ended_by_those_who_wait_for_it(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a worker that was frozen stops all others for as long as the server allows silent transactions."""
-        sessions, frozen, other = work.store.sessions, workers(), workers()
+        sessions = work.store.sessions
+        frozen = workers()
+        other = workers()
         session = frozen.do(sessions.open(frozen.connection.driver, LEASE_S))
-        watch, clock = SessionWatch(LEASE_S), itertools.count(step=LEASE_S / 4).__next__
+        watch = SessionWatch(LEASE_S)
+        clock = itertools.count(step=LEASE_S / 4).__next__
         if session is None:  # then only the limit of `admit` ends it
             assert (work.do(sessions.heartbeats()), work.do(sessions.end_frozen(watch, clock))) == ([], 0)
             return
@@ -228,7 +231,9 @@ class InboxConformance(Bench):
         self, work: Work, workers: Workers, consumer: int
     ) -> None:
         """Fails: a running message is taken for a crash suspect once the connection that marked it is closed."""
-        sessions, pulse, lent = work.store.sessions.of("w1"), workers(), workers()
+        sessions = work.store.sessions.of("w1")
+        pulse = workers()
+        lent = workers()
         if (session := pulse.do(sessions.open(pulse.connection.driver, LEASE_S))) is None:
             return
         lent.do(work.store.inbox.mark_start(consumer, "w1", '[["shop","m1"]]'))
@@ -245,7 +250,8 @@ class InboxConformance(Bench):
     @concerns(has_server=True)
     def test_a_session_is_ended_from_another_connection(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a handler that has run out of time keeps its locks, and its message cannot be tried again."""
-        sessions, stuck = work.store.sessions, workers()
+        sessions = work.store.sessions
+        stuck = workers()
         session = stuck.do(sessions.open(stuck.connection.driver, LEASE_S))
         if session is not None:
             stuck.connection.begin()
@@ -311,7 +317,8 @@ class InboxConformance(Bench):
 
     def test_a_worker_whose_marker_is_gone_commits_nothing(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a worker that was taken for dead wakes up and commits messages that another one is running."""
-        inbox, other = work.store.inbox, workers()
+        inbox = work.store.inbox
+        other = workers()
         for end in (inbox.unmark_start, lambda markers: inbox.void("w1", markers)):
             marker = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]'))
             other.do(end([marker]))
@@ -324,7 +331,8 @@ class InboxConformance(Bench):
 
     def test_a_marker_whose_messages_are_done_suspects_none(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: after a crash, messages that had been handled before run one by one, each in a process of its own."""
-        inbox, other = work.store.inbox, workers()
+        inbox = work.store.inbox
+        other = workers()
         self.process(work, consumer, "m1")
         work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]'))
         open_ = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"],["shop","m2"]]'))

@@ -56,7 +56,8 @@ class MarkerConformance(Bench):
     @concerns(many_writers=True)
     def test_a_named_lock_ends_with_its_transaction(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: one consumer gets two inboxes, or a request is refused for ever."""
-        admin, other = work.store.admin, workers()
+        admin = work.store.admin
+        other = workers()
         with work.transaction():
             work.do(admin.lock("a"))
             assert [other.transact(admin.try_lock(name)) for name in "ab"] == [False, True]

@@ -103,7 +103,8 @@ class NeighbourConformance(LogSuite):
     @pytest.mark.parametrize("wrong_s", [_MONTH_S, -_MONTH_S])
     def test_a_wrong_clock_removes_nothing(self, broker: Broker, make_topic: MakeTopic, group: str, wrong_s: int) -> None:
         """Fails: a relay removes records that only its own clock calls old, or its records expire at once."""
-        topic, now_ns = make_topic(1), time.time_ns
+        topic = make_topic(1)
+        now_ns = time.time_ns
         publish(broker, numbered(topic, 0, 3))
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(time, "time_ns", lambda: now_ns() + wrong_s * 10**9)
@@ -118,7 +119,8 @@ class NeighbourConformance(LogSuite):
 
     def test_a_full_server_is_still_read(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
         """Fails: a worker needs a write to start or to read, so the backlog expires unread."""
-        topic, identity = make_topic(1), broker.cluster_id()
+        topic = make_topic(1)
+        identity = broker.cluster_id()
         publish(broker, numbered(topic, 0, 5))
         with self.full(broker):
             broker.ping(WITHIN_S)

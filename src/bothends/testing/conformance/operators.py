@@ -123,7 +123,9 @@ class OperatorConformance(Bench):
     def test_an_unknown_effect_needs_a_decision(self, work: Work, consumer: int) -> None:
         """Fails: a redrive charges a card again although the first charge may have happened."""
         number = self.dies(work, consumer, reason="outcome_unknown")
-        admin, effects, effect = work.store.admin, work.store.effects, EffectKey(consumer, "shop", "m1", "charge")
+        admin = work.store.admin
+        effects = work.store.effects
+        effect = EffectKey(consumer, "shop", "m1", "charge")
         work.do(effects.start(effect, key="k", worker="w1", lease_s=LEASE_S))
         work.do(effects.fail(effect, worker="w1", runs=1, state="unknown", error="timeout"))
         with pytest.raises(Refused, match="charge"):
@@ -170,7 +172,8 @@ class OperatorConformance(Bench):
 
     def test_a_paused_consumer_is_told_so(self, work: Work, consumer: int) -> None:
         """Fails: ``bothends consumers pause`` does not stop the workers."""
-        admin, inbox = work.store.admin, work.store.inbox
+        admin = work.store.admin
+        inbox = work.store.inbox
         assert not work.do(inbox.consumed(consumer, 0)).paused
         assert [work.transact(consumers.set_paused(admin, NAME, True, ACTOR)) for _ in range(2)] == [True, False]
         assert work.do(inbox.consumed(consumer, 0)).paused
@@ -221,7 +224,9 @@ class PurgeConformance(Bench):
 
     def test_history_goes_but_no_effect_before_its_message(self, work: Work, consumer: int) -> None:
         """Fails: a copy of an old message calls another system again, or closed dead letters stay for ever."""
-        inbox, effects, admin = work.store.inbox, work.store.effects, work.store.admin
+        inbox = work.store.inbox
+        effects = work.store.effects
+        admin = work.store.admin
         for id in ("kept", "gone"):
             effect = EffectKey(consumer, "shop", id, "charge")
             work.do(effects.start(effect, key="k", worker="w1", lease_s=LEASE_S))
@@ -251,7 +256,8 @@ class PurgeConformance(Bench):
 
     def test_a_request_keeps_its_first_reply(self, work: Work) -> None:
         """Fails: a caller gets a late reply, a second one, or that of another service's request."""
-        admin, first = work.store.admin, Reply("yes", 1, b"\0first")
+        admin = work.store.admin
+        first = Reply("yes", 1, b"\0first")
         for id, timeout_s in (("in time", DAY_S), ("late", -1.0), ("open", DAY_S)):
             assert work.do(requests.add_request(admin, "shop", id, type="ask", hash=b"h", timeout_s=timeout_s))
         for id, reply in (("in time", first), ("in time", Reply("no", 1, b"")), ("late", first)):

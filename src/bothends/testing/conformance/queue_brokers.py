@@ -67,7 +67,10 @@ class Taker(Reader):
     def __init__(
         self, broker: Broker, group: str, *topics: str, ordered: bool = True, database: DatabaseId | None = None
     ) -> None:
-        self.held, self.records, self.given, self.taken = set(), [], [], []
+        self.held = set()
+        self.records = []
+        self.given = []
+        self.taken = []
         self.on_revoked = lambda partitions: None
         self.subscription = _queues(broker).subscribe(
             group, topics, ordered=ordered, database=database, assigned=self._assigned, revoked=self._revoked
@@ -170,7 +173,8 @@ class QueueConformance:
 
     def test_a_queue_belongs_to_one_database(self, broker: Broker, topic: str, group: str) -> None:
         """Fails: two deployments each get a part of the events, and both look healthy."""
-        one, other = DatabaseId("a" * 32, "postgresql://one/shop"), DatabaseId("b" * 32, "postgresql://other/shop")
+        one = DatabaseId("a" * 32, "postgresql://one/shop")
+        other = DatabaseId("b" * 32, "postgresql://other/shop")
         publish(broker, events(topic, 0, 1))
         with closing(Taker(broker, group, topic, database=one)) as taker:
             taker.read(1)

@@ -31,7 +31,8 @@ class QueueConformance(Bench):
 
     def test_a_key_of_bytes_and_a_message_without_key_are_two_queues(self, work: Work, consumer: int) -> None:
         """Fails: a message without a key holds up a key that looks like its id."""
-        keyed, alone = OrderingKey("orders", True, b"m1"), OrderingKey("orders", False, b"m1")
+        keyed = OrderingKey("orders", True, b"m1")
+        alone = OrderingKey("orders", False, b"m1")
         self.park(work, consumer, message("m1", queue=alone))
         with work.transaction():
             assert work.do(work.store.inbox.blocked(consumer, [keyed, alone])) == {alone: "retrying"}
@@ -175,7 +176,8 @@ class QueueConformance(Bench):
         self, work: Work, workers: Callable[[], Work], consumer: int
     ) -> None:
         """Fails: a message is parked and its key no longer waits, so that it never runs."""
-        inbox, other = work.store.inbox, workers()
+        inbox = work.store.inbox
+        other = workers()
         self.park(work, consumer, message("m1"))
         (lease,) = self.lease(work, consumer)
         (head,) = work.do(inbox.heads(consumer, KEY, 1))
@@ -200,7 +202,8 @@ class QueueConformance(Bench):
     def test_a_former_lease_changes_nothing(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
         """Fails: a worker that was taken for dead wakes up and ends the lease of its successor, and a third one runs the same
         message beside it."""
-        inbox, successor = work.store.inbox, workers()
+        inbox = work.store.inbox
+        successor = workers()
         self.park(work, consumer, message("m1"))
         (former,) = self.lease(work, consumer)
         self.forward(work, LEASE_S + 1)

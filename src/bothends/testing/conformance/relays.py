@@ -58,7 +58,8 @@ class RowConformance(Bench):
     ) -> None:
         """Fails: an event is lost whenever its transaction commits after one that began later. Numbers are given before the
         commit, so "all up to the highest number" may not be passed by, nor deleted."""
-        relay, late = relays(), workers()
+        relay = relays()
+        late = workers()
         late.connection.begin()
         late.do(late.store.outbox.add([added("late")]))
         self.add(work, added("early", "18"))
@@ -78,7 +79,8 @@ class RowConformance(Bench):
     def test_a_late_transaction_is_found_by_the_next_relay_too(self, work: Work, workers: Workers, relays: Relays) -> None:
         """Fails: an event is lost if its transaction commits late and the relay is replaced meanwhile. What is stored must be
         enough to find it."""
-        relay, late = relays(), workers()
+        relay = relays()
+        late = workers()
         late.connection.begin()
         late.do(late.store.outbox.add([added("late")]))
         self.add(work, added("early", "18"))
@@ -93,7 +95,8 @@ class RowConformance(Bench):
         self, work: Work, workers: Workers, relays: Relays
     ) -> None:
         """Fails: events of one key are published out of order after a long import."""
-        relay, late = relays(), workers()
+        relay = relays()
+        late = workers()
         late.connection.begin()
         late.do(late.store.outbox.add([added(f"e{n:03}") for n in range(130)]))
         self.add(work, added("other", "18"))
@@ -107,7 +110,8 @@ class RowConformance(Bench):
         """Fails: there is an order of commits, rollbacks, pages and restarts in which the store loses, repeats or reorders
         events. Each key belongs to one writer, so that its order is known. A page within a large late transaction stores
         nothing yet, and may come again."""
-        chance, relay = random.Random(seed), relays()
+        chance = random.Random(seed)
+        relay = relays()
         writers = [workers() for _ in range(4 if relay.store.dialect.many_writers else 1)]
         open_ids: list[list[str]] = [[] for _ in writers]
         committed: list[str] = []
@@ -115,7 +119,8 @@ class RowConformance(Bench):
         read: list[str] = []
         for step in range(200):
             number = chance.randrange(len(writers))
-            writer, drawn = writers[number], chance.random()
+            writer = writers[number]
+            drawn = chance.random()
             if drawn < 0.5:
                 if not writer.connection.in_transaction():
                     writer.connection.begin()
@@ -170,7 +175,8 @@ class RowConformance(Bench):
 
     def test_a_relay_reads_its_own_lanes_alone(self, work: Work, relays: Relays) -> None:
         """Fails: two relays publish the same events, and a key gets out of order."""
-        first, second = relays(lanes=20), relays()
+        first = relays(lanes=20)
+        second = relays()
         keys = [str(n) for n in range(100)]
         self.add(work, *(added(key, key) for key in keys))
         mine = [key for key in keys if first.lanes >> lane(key.encode()) & 1]
@@ -214,7 +220,8 @@ class RowConformance(Bench):
     @concerns(many_writers=True)
     def test_an_open_transaction_keeps_its_space(self, work: Work, workers: Workers, relays: Relays) -> None:
         """Fails: events of a transaction that is open while space is freed are deleted."""
-        relay, late = relays(), workers()
+        relay = relays()
+        late = workers()
         late.connection.begin()
         late.do(late.store.outbox.add([added("late")]))
         self.add(work, added("early", "18"))
@@ -231,13 +238,16 @@ class LeaseConformance(Bench):
 
     def test_a_lane_has_one_relay(self, relays: Relays) -> None:
         """Fails: two relays publish the same keys, out of order."""
-        first, second, third = relays(lanes=40), relays(lanes=40), relays()
+        first = relays(lanes=40)
+        second = relays(lanes=40)
+        third = relays()
         assert (first.lanes.bit_count(), second.lanes.bit_count(), third.lanes) == (40, 24, 0)
         assert first.lanes & second.lanes == 0
 
     def test_lanes_that_are_given_up_are_free(self, relays: Relays) -> None:
         """Fails: after a relay has started or ended, some keys have no relay until a lease runs out."""
-        first, second = relays(), relays()
+        first = relays()
+        second = relays()
         mine = [0, 5, 63]
         second.do(second.steps.leases.give_up(second.me, mine))
         assert second.take() == [], "those of another relay stay"
@@ -249,7 +259,8 @@ class LeaseConformance(Bench):
     @concerns()
     def test_a_lease_that_is_over_frees_its_lanes(self, work: Work, relays: Relays) -> None:
         """Fails: the events of a relay whose machine died are never published."""
-        dead, alive = relays(lanes=10), relays(lanes=0)
+        dead = relays(lanes=10)
+        alive = relays(lanes=0)
         assert alive.expire() == (2, LANES - 10)
         self.relay_leases_pass(work, RELAY_LEASE_S + 1)
         assert alive.renew()
@@ -260,7 +271,8 @@ class LeaseConformance(Bench):
     @concerns()
     def test_a_lease_that_is_renewed_stays(self, work: Work, relays: Relays) -> None:
         """Fails: relays that live lose their lanes again and again."""
-        relay, other = relays(lanes=10), relays(lanes=0)
+        relay = relays(lanes=10)
+        other = relays(lanes=0)
         for _ in range(2):
             self.relay_leases_pass(work, RELAY_LEASE_S * 0.6)
             assert relay.renew()
@@ -276,13 +288,15 @@ class LeaseConformance(Bench):
 
     def test_relays_see_one_another(self, relays: Relays) -> None:
         """Fails: a relay whose process has died on the same machine is waited for."""
-        first, second = relays(lanes=0), relays(lanes=0)
+        first = relays(lanes=0)
+        second = relays(lanes=0)
         assert first.do(first.steps.leases.others(first.me)) == [(second.me, "here:1:1")]
 
     @concerns()
     def test_a_renewal_hides_no_lease_that_is_over(self, work: Work, relays: Relays) -> None:
         """Fails: an idle relay never takes over from one that has died, or goes on after it was taken for dead."""
-        dead, alive = relays(lanes=10), relays(lanes=0)
+        dead = relays(lanes=10)
+        alive = relays(lanes=0)
         found = alive.survey()
         assert found is not None
         assert (list(found.others), found.shares or alive.expire()) == ([(dead.me, "here:1:1")], (2, LANES - 10))

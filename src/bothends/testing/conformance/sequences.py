@@ -14,7 +14,10 @@ class SequenceConformance(Bench):
 
     def test_a_stored_version_wakes_only_the_next_one(self, work: Work, consumer: int) -> None:
         """Fails: an old version of an entity is applied, or a message goes on waiting although its gap is closed."""
-        sequences, inbox, entity, version = work.store.sequences, work.store.inbox, Entity("orders", "7"), 2**60
+        sequences = work.store.sequences
+        inbox = work.store.inbox
+        entity = Entity("orders", "7")
+        version = 2**60
         keys = [entity.gap_key(version + ahead, ("shop", "m1")) for ahead in (1, 2)]
         with work.transaction():
             assert work.do(sequences.lock(consumer, [entity, entity])) == {entity: 0}

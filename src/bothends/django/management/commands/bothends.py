@@ -27,7 +27,8 @@ class Command(BaseCommand):
 
     def run_from_argv(self, argv: list[str]) -> None:
         """Leaves all arguments to bothends, ``--help`` too, except for those that Django has read already."""
-        arguments, given = [], iter(argv[2:])
+        arguments = []
+        given = iter(argv[2:])
         for one in given:
             if one in ("--settings", "--pythonpath"):
                 next(given, None)

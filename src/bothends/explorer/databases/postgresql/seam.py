@@ -89,7 +89,8 @@ class Seam:
     refused."""
 
     def __init__(self, scene: Scene, name: str, urls: list[str]) -> None:
-        self._scene, self._name = scene, name
+        self._scene = scene
+        self._name = name
         self._known: set[str] = set().union(*(places(url) | places(url, dbname=name) for url in urls))
         self._dead = pq.PGconn.connect_start(b"host=/")
         self._dead.finish()
@@ -168,12 +169,14 @@ class Seam:
     def adopt(self, driver: Any) -> None:
         """Marks a connection as opened by the explorer or by bothends, not by the user's code."""
         link = link_of(driver)
-        link.users, link.ours = False, True
+        link.users = False
+        link.ours = True
         self.users.remove(driver)
 
     def let_go(self, driver: Any) -> None:
         """Ends a connection in order. If no transaction is open, its session is cleaned, so that a later run can use it."""
-        pgconn, key = driver.pgconn, link_of(driver).key
+        pgconn = driver.pgconn
+        key = link_of(driver).key
         if pgconn.status != pq.ConnStatus.OK:
             return
         if pgconn.transaction_status != _IDLE or pgconn.pipeline_status:
@@ -381,7 +384,8 @@ def _statements(seam: Seam, plain: Any, execute: Any) -> Any:
         if not isinstance(text, str) and hasattr(text, "as_string"):
             text = text.as_string(self)
         if not isinstance(text, str):  # a template string: takes the text between its values
-            text, said = "".join(query.strings), query
+            text = "".join(query.strings)
+            said = query
         else:
             said = lent(text)
         return (

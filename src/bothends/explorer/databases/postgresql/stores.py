@@ -87,8 +87,12 @@ class ExploredPostgresqlStore:
     """The store ``inner``, with connections that pass through the recording."""
 
     def __init__(self, inner: Store, scene: Scene, seam: Seam) -> None:
-        self._inner, self._scene, self._seam = inner, scene, seam
-        self.url, self.schema, self.dialect = inner.url, inner.schema, inner.dialect
+        self._inner = inner
+        self._scene = scene
+        self._seam = seam
+        self.url = inner.url
+        self.schema = inner.schema
+        self.dialect = inner.dialect
         self._open: list[tuple[str, _Psycopg]] = []
 
     def __getattr__(self, group: str) -> Any:

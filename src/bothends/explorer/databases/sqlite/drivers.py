@@ -243,8 +243,11 @@ class ExploredSqliteStore:
     """The store ``inner``, with connections that pass through the recording."""
 
     def __init__(self, inner: Store, scene: Scene) -> None:
-        self._inner, self._scene = inner, scene
-        self.url, self.schema, self.dialect = inner.url, inner.schema, inner.dialect
+        self._inner = inner
+        self._scene = scene
+        self.url = inner.url
+        self.schema = inner.schema
+        self.dialect = inner.dialect
         self._open: list[tuple[str, ExploredSqlite | ExploredAiosqlite]] = []
 
     def end(self, process: str, run_async: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
@@ -275,7 +278,8 @@ class ExploredSqliteStore:
     async def connect_async(self, *, name: str = "bothends", factory: type[Any] | None = None) -> AsyncConnection:
         base: Any = factory or sqlite3.Connection
         inner: Any = await self._inner.connect_async(name=name, factory=probed_sqlite(base))
-        driver, inner.turns = inner.driver, None
+        driver = inner.driver
+        inner.turns = None
         await driver._execute(self._prepare, driver._conn)  # runs in aiosqlite's thread
         return self._kept(ExploredAiosqlite(inner, self._scene))
 

@@ -32,7 +32,8 @@ def _read(cursor: sqlite3.Cursor) -> Snapshot:
     ).fetchall()
     steps: list[Any] = [partial(_execute, "pragma foreign_keys = off")]
     for name, sql in [(name, sql) for kind, name, sql in objects if kind == "table"]:
-        rows, names = [], []
+        rows = []
+        names = []
         if not sql.lower().startswith("create virtual"):  # its rows are in tables of its own
             columns = cursor.execute("select name from pragma_table_xinfo(?) where not hidden", [name]).fetchall()
             names = [quoted(column) for (column,) in columns]

@@ -62,8 +62,13 @@ def inserts(relation: int) -> Callable[[bytes], Row | None]:
     names = kind = rest = b""
     source = type = topic = ""
     content_type: str | None = None
-    version, attributes, headers, deliver_at = 1, None, None, None
-    head, id_length, key_at = _head(0, 0), -1, 0
+    version = 1
+    attributes = None
+    headers = None
+    deliver_at = None
+    head = _head(0, 0)
+    id_length = -1
+    key_at = 0
 
     def learn(data: bytes) -> None:
         nonlocal names, source, type, topic, head, id_length, key_at
@@ -73,14 +78,17 @@ def inserts(relation: int) -> Callable[[bytes], Row | None]:
         second, at = _value(data, at)
         third, at = _value(data, at)
         names, source, type, topic = data[begin:at], _text(first), _text(second), _text(third)
-        head, key_at = _head(id_length, len(names)), at + 5
+        head = _head(id_length, len(names))
+        key_at = at + 5
 
     def insert(data: bytes) -> Row | None:
         nonlocal kind, content_type, rest, version, attributes, headers, deliver_at
         try:
             known, seq, xid, length, id, here, given, size = head(data, _RELATION)
         except StructError:  # this row is shorter than the beginning of the last one
-            known, length, here = int.from_bytes(data[_RELATION : _RELATION + 4], "big"), -2, b""
+            known = int.from_bytes(data[_RELATION : _RELATION + 4], "big")
+            length = -2
+            here = b""
         if known != relation:
             return None
         if here != names or length != id_length:

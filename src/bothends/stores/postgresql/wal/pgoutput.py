@@ -61,7 +61,8 @@ class PgOutput:
         rows: list[Row] = []
         before = self.position
         cursor: Cursor | None = None
-        consumed, size = False, 0
+        consumed = False
+        size = 0
         decode, covers, append = self._row, self.covers, rows.append  # local names, since the loop runs for every event
         while len(rows) < limit and size < PAGE_BYTES:
             count, view = receive(1)

@@ -78,7 +78,8 @@ class Replication:
 
     def send(self, *commands: str) -> None:
         """Sends commands, one after the other; ``answer`` returns their rows. Raises ReplicationFailed."""
-        self._todo, self._rows = deque(commands), []
+        self._todo = deque(commands)
+        self._rows = []
         self._next()
 
     def _next(self) -> None:
@@ -178,7 +179,8 @@ class Replication:
             self._connection.finish()
 
     def _cancel(self) -> None:
-        connection, until_s = self._connection, time.monotonic() + _CANCEL_S
+        connection = self._connection
+        until_s = time.monotonic() + _CANCEL_S
         with closing(psycopg.Connection(connection)) as driver, selectors.DefaultSelector() as selector:
             selector.register(connection.socket, selectors.EVENT_READ)
             while connection.is_busy() and (left_s := until_s - time.monotonic()) > 0:

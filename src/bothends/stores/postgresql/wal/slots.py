@@ -130,7 +130,8 @@ class SlotSteps:
     def waiting(self, most: int) -> Steps[list[tuple[str, str, str, bytes | None, bytes]]]:
         """Returns source, type, topic, key and id of the first events in the slot of messages, and leaves them there. No relay
         may run."""
-        slot, head = (yield from self.name()), prefix(self._schema).encode() + b"\0"
+        slot = yield from self.name()
+        head = prefix(self._schema).encode() + b"\0"
         if (yield from self.retained(slot)) is None:
             return []
         yield from self.free(slot)
