@@ -15,25 +15,24 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 from importlib import import_module
-from importlib.util import find_spec
 from typing import Any
 
 from bench.shop import Sold, service
 from bench.timing import TimedStore
-from bothends import Retry
+from bothends import Retry, wiring
 from bothends.brokers import open_broker
 from bothends.brokers.contract import BatchReport, Broker, Outgoing, Partition, Publisher, StartAt
 from bothends.core.consuming import describe_error
 from bothends.errors import BothendsError
 from bothends.handling.transactions.delivery import read
 from bothends.relay import Relay
-from bothends.relay.observations import LanesChanged, Published, SourceChanged
+from bothends.relay.events import LanesChanged, Published, SourceChanged
 from bothends.relay.settings import RelaySettings
 from bothends.runtime.child import settle_memory
 from bothends.service import Consumer
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from bothends.worker.observations import Delivered
+from bothends.worker.events import Delivered
 
 __all__ = ["consumer_of", "main"]
 
@@ -130,11 +129,6 @@ class _StampedPublisher:
         return reports
 
 
-def _wired(argument: str, name: str) -> dict[str, Any]:
-    """An older version has its features built in."""
-    return {argument: getattr(import_module("bothends.wiring"), name)} if find_spec("bothends.wiring") else {}
-
-
 def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     broker: Any = open_broker(task["broker"])
     confirmed: dict[int, float] = {}
@@ -156,7 +150,7 @@ def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
         TimedStore(store, noted) if task.get("timed") else store,
         Stamped(broker, confirmed) if task.get("stamp") else broker,
         observe=observe,
-        **_wired("hooks", "relay_hooks"),
+        hooks=wiring.relay_hooks,
         settings=RelaySettings(source=task.get("source", "poll"), **keeps),
     ).run(stop)
     broker.close()

@@ -17,11 +17,11 @@ from bench.shop import Sold
 from bothends import Service, wiring
 from bothends.brokers import open_broker
 from bothends.relay import Relay
-from bothends.relay.observations import Published
+from bothends.relay.events import Published
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.worker import Worker
-from bothends.worker.observations import Delivered
+from bothends.worker.events import Delivered
 
 ROUNDS = 3
 EVENTS, EVENTS_QUICK = 20_000, 600

@@ -9,8 +9,8 @@ from unittest import mock
 import pytest
 
 from bothends import Service
-from bothends.config import resolver
-from bothends.config.resolver import (
+from bothends.config import resolving
+from bothends.config.resolving import (
     app_name,
     need_broker,
     need_database,
@@ -34,7 +34,7 @@ def settings(
     toml: dict[str, Any] | None = None,
     **service: Any,
 ) -> Settings:
-    read = mock.patch.object(resolver, "read_toml", return_value=toml or {})
+    read = mock.patch.object(resolving, "read_toml", return_value=toml or {})
     with mock.patch.dict(os.environ, environ or {}, clear=True), read:
         return resolve(Service(name, **service), flags)
 

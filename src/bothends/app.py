@@ -11,7 +11,7 @@ from types import ModuleType
 from typing import cast
 
 from bothends.asking.caller import DatabaseCaller
-from bothends.config.resolver import need_database, need_source, resolve_all, unused_tables
+from bothends.config.resolving import need_database, need_source, resolve_all, unused_tables
 from bothends.config.settings import Settings, Source
 from bothends.core.redaction import Redactor
 from bothends.errors import ConfigError

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn, ParamSpec
 
 from bothends.codecs.json import body_hash, codec_for, encode
 from bothends.codecs.outbox_rows import check_text
-from bothends.config.resolver import need_database, resolve
+from bothends.config.resolving import need_database, resolve
 from bothends.contexts import RUNNING, AsyncBatchContext, BatchContext
 from bothends.errors import ConfigError, HandlerEndedTransaction, InvalidEvent, NoResult, PayloadConflict
 from bothends.events import UNSET, check_consumer_name
@@ -23,7 +23,7 @@ from bothends.stores.common.markers import MarkerKey, MarkerSteps
 from bothends.stores.steps import Steps, run
 
 if TYPE_CHECKING:
-    from bothends.config.resolver import Configured
+    from bothends.config.resolving import Configured
     from bothends.outbox import AsyncTransaction, SyncTransaction
 
 __all__ = ["RESULT_MAX", "Inbox", "InboxState"]

@@ -381,7 +381,7 @@ class Outbox:
         return made.id, statement
 
     def _read_source(self) -> None:
-        from bothends.config.resolver import relay_source
+        from bothends.config.resolving import relay_source
 
         self.tell(relay_source(self.service, self._relay_source))
 

@@ -17,7 +17,7 @@ from bothends.brokers.log.subscription import STORE_EVERY_S
 from bothends.core.retention import inbox_keep_s
 from bothends.core.risks import Risk
 from bothends.errors import Blame, ConfigError
-from bothends.relay.observations import BrokerPaused, DeadLettered, Rejected
+from bothends.relay.events import BrokerPaused, DeadLettered, Rejected
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.testing.conformance.members import Reader, publish, reports_of

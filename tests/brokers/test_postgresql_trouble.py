@@ -22,7 +22,7 @@ from bothends.brokers.contract import Partition
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.relay import Relay, RelaySettings
-from bothends.relay.observations import Published
+from bothends.relay.events import Published
 from bothends.stores import open_store
 from bothends.stores.steps import run
 from bothends.testing.conformance.members import Reader, publish

@@ -16,7 +16,7 @@ from bothends.demo.forgetful import Forgetting
 from bothends.demo.producer import place_all
 from bothends.demo.seeded import make_orders
 from bothends.relay import Relay, RelaySettings
-from bothends.relay.observations import SourceChanged
+from bothends.relay.events import SourceChanged
 from tests.waiting import HANG_S, until
 
 ORDERS = make_orders(5, 40)

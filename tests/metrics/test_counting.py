@@ -18,7 +18,7 @@ from bothends.core.states import Outcome
 from bothends.events import event
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.message import Message, Record, RecordPosition
-from bothends.relay.observations import DeadLettered, Published, Rejected
+from bothends.relay.events import DeadLettered, Published, Rejected
 from bothends.runtime import probes as probing
 from bothends.runtime.child_link import Link, Report, split
 from bothends.runtime.meter import Meter
@@ -26,7 +26,7 @@ from bothends.runtime.probes import LOOKS, Probes
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.telemetry.metrics import TASKS_MAX, TOPICS_MAX, text
-from bothends.worker.observations import Delivered
+from bothends.worker.events import Delivered
 from tests.cli.test_processes import Project
 from tests.metrics.scraping import samples
 from tests.ports import reserved_port

@@ -39,7 +39,7 @@ from bothends.errors import RegistryError
 from bothends.events import describe
 from bothends.message import Record
 from bothends.registry import Registry
-from bothends.relay.observations import Rejected, TopicAway
+from bothends.relay.events import Rejected, TopicAway
 from bothends.stores.rows import unpack_headers
 from bothends.testing import Harness, context
 from tests.registry.conftest import CODECS, Line, Proxy, paid

@@ -10,7 +10,7 @@ import pytest
 
 from bothends.brokers.contract import BatchReport
 from bothends.core.relay_rules import PAGE_BYTES
-from bothends.relay.observations import LanesChanged, Published, SourceChanged
+from bothends.relay.events import LanesChanged, Published, SourceChanged
 from bothends.relay.page_fetcher import Fetcher
 from bothends.stores.postgresql.connection import PostgresqlConnection
 from bothends.stores.postgresql.relay_connection import RelayExecutor

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from bothends.errors import Blame
-from bothends.relay.observations import DeadLettered, Registered
+from bothends.relay.events import DeadLettered, Registered
 from tests.relay.conftest import NEVER_S, Rig
 from tests.relay.unruly import refuse
 

@@ -8,7 +8,7 @@ import pytest
 
 from bothends.core.redaction import SEARCHED_MAX, Redactor
 from bothends.errors import Blame, PublishError
-from bothends.relay.observations import DeadLettered, StoreLost
+from bothends.relay.events import DeadLettered, StoreLost
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.relay.conftest import Rig

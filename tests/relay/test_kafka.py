@@ -20,7 +20,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from bothends.brokers import open_broker
 from bothends.brokers.kafka.publisher import KafkaPublisher
 from bothends.relay import Relay, RelaySettings
-from bothends.relay.observations import DeadLettered, Published, TopicAway
+from bothends.relay.events import DeadLettered, Published, TopicAway
 from bothends.stores import Store, open_store
 from bothends.stores.schema import apply
 from tests.conftest import fresh_database

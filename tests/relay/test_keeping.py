@@ -8,7 +8,7 @@ import psycopg
 import pytest
 
 from bothends.codecs import manifests
-from bothends.relay.observations import SourceChanged, StoreLost
+from bothends.relay.events import SourceChanged, StoreLost
 from bothends.relay.records import BODY
 from bothends.stores import open_store
 from bothends.stores.steps import Sql

@@ -15,7 +15,7 @@ import pytest
 
 from bothends.core.relay_rules import EVERY_LANE, Stream
 from bothends.core.snapshots import Snapshot
-from bothends.relay.observations import Fenced, Published, Registered, SourceChanged, StoreLost
+from bothends.relay.events import Fenced, Published, Registered, SourceChanged, StoreLost
 from bothends.relay.wal.source import Phase, WalSource
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection

@@ -13,7 +13,7 @@ from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.retry import Retry
 from bothends.errors import Blame
 from bothends.message import Record
-from bothends.relay.observations import BrokerPaused, Published, SourceChanged
+from bothends.relay.events import BrokerPaused, Published, SourceChanged
 from bothends.stores.postgresql.wal.messages import EVENTS_MAX, pack, prefix
 from bothends.stores.steps import Sql
 from bothends.system.wakeup import WakeUp

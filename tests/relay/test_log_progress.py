@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from bothends.relay.observations import Fenced, SourceChanged
+from bothends.relay.events import Fenced, SourceChanged
 from bothends.relay.wal.source import WalSource
 from bothends.stores.steps import Sql
 from tests.relay.conftest import NEVER_S, Rig

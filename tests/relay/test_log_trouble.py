@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from bothends.relay.observations import SourceChanged, StoreLost
+from bothends.relay.events import SourceChanged, StoreLost
 from bothends.stores import open_store
 from bothends.stores.postgresql.wal.pgoutput import PgOutput
 from bothends.stores.postgresql.wal.replication import Replication

@@ -15,7 +15,7 @@ import pytest
 
 from bothends.config.urls import normal_database
 from bothends.errors import ConfigError
-from bothends.relay.observations import SourceChanged, StoreLost
+from bothends.relay.events import SourceChanged, StoreLost
 from bothends.stores import open_store
 from bothends.stores.postgresql.connection import dsn
 from bothends.stores.schema import apply, script

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from bothends.relay.observations import LanesChanged, Published, Registered, Rejected, SourceChanged, StoreLost
+from bothends.relay.events import LanesChanged, Published, Registered, Rejected, SourceChanged, StoreLost
 from bothends.stores import open_store
 from bothends.system.wakeup import WakeUp, database_of, notify, postgresql_of
 from tests.ports import reserved_port

@@ -6,7 +6,7 @@ import random
 from pathlib import Path
 
 from bothends.errors import ConfigError
-from bothends.relay.observations import Published, Stopped
+from bothends.relay.events import Published, Stopped
 from bothends.system.wakeup import database_of, notify
 from tests.relay.conftest import NEVER_S, Rig
 

@@ -11,7 +11,7 @@ from bothends.brokers.contract import Outgoing
 from bothends.core.relay_rules import BODY_MAX, EVERY_LANE, TOO_LARGE, Hold, Stream
 from bothends.core.retry import Retry
 from bothends.errors import Blame, PublishError
-from bothends.relay.observations import DeadLettered, Published, Registered, Rejected
+from bothends.relay.events import DeadLettered, Published, Registered, Rejected
 from bothends.relay.records import BODY, FLAG
 from bothends.stores.steps import run
 from tests.relay.conftest import NEVER_S, QUICK, Rig

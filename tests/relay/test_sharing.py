@@ -14,7 +14,7 @@ from bothends.core.lanes import lane
 from bothends.core.relay_rules import EVERY_LANE, Segment
 from bothends.errors import ConfigError
 from bothends.relay import Relay
-from bothends.relay.observations import Fenced, LanesChanged, Published, Registered
+from bothends.relay.events import Fenced, LanesChanged, Published, Registered
 from bothends.relay.pipeline import FencedOff
 from bothends.stores import open_store
 from bothends.stores.steps import Sql, run

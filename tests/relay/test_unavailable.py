@@ -12,8 +12,8 @@ from bothends.brokers.contract import Outgoing
 from bothends.core.backoff import Backoff
 from bothends.core.retry import Retry
 from bothends.errors import Blame
+from bothends.relay.events import BrokerPaused, BrokerResumed, Registered, Rejected, TopicAway, TopicBack
 from bothends.relay.lease import RelayLease
-from bothends.relay.observations import BrokerPaused, BrokerResumed, Registered, Rejected, TopicAway, TopicBack
 from tests.relay.conftest import Rig
 from tests.relay.unruly import refuse
 

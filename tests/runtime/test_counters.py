@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from bothends.relay import observations
+from bothends.relay import events
 from bothends.runtime import counters as counting
 from bothends.runtime.counters import Counters
-from bothends.worker.observations import Delivered, Failed
+from bothends.worker.events import Delivered, Failed
 from tests.waiting import HANG_S, until
 
 
@@ -28,7 +28,7 @@ def test_counts_are_what_came_since_the_last_line(caplog: pytest.LogCaptureFixtu
     for outcomes in ({"processed": 3, "duplicate": 1}, {"processed": 2}):
         counters.observe(Delivered("a.b", outcomes, 0.1))
     counters.observe(Delivered("a.c", {"dead": 1}, 0.1))
-    counters.observe(observations.Published(7))
+    counters.observe(events.Published(7))
     counters.flush()
     assert said(caplog, "consumer", "processed", "duplicate", "dead", "published") == [
         ("counts", None, None, None, None, 7),
@@ -41,8 +41,8 @@ def test_counts_are_what_came_since_the_last_line(caplog: pytest.LogCaptureFixtu
 
 def test_what_a_relay_reads_is_said_with_the_reason(caplog: pytest.LogCaptureFixture) -> None:
     counters = Counters(60)
-    counters.observe(observations.SourceChanged(7, "wal", ""))
-    counters.observe(observations.SourceChanged(7, "poll", "the slot was dropped"))
+    counters.observe(events.SourceChanged(7, "wal", ""))
+    counters.observe(events.SourceChanged(7, "poll", "the slot was dropped"))
     assert said(caplog, "source", "reason", "relay") == [
         ("relay_source", "wal", None, None),
         ("relay_source", "poll", "the slot was dropped", None),
@@ -51,9 +51,9 @@ def test_what_a_relay_reads_is_said_with_the_reason(caplog: pytest.LogCaptureFix
 
 def test_news_is_logged_at_once(caplog: pytest.LogCaptureFixture) -> None:
     counters = Counters(60)
-    counters.observe(observations.TopicAway("orders", "missing"))
-    counters.observe(observations.TopicBack("orders"))
-    counters.observe(observations.DeadLettered("orders", "too_large", True))
+    counters.observe(events.TopicAway("orders", "missing"))
+    counters.observe(events.TopicBack("orders"))
+    counters.observe(events.DeadLettered("orders", "too_large", True))
     assert said(caplog, "topic", "reason", "consumer") == [
         ("topic_unavailable", "orders", "missing", None),
         ("topic_available", "orders", None, None),
@@ -114,7 +114,7 @@ def test_it_flushes_until_it_is_stopped(caplog: pytest.LogCaptureFixture) -> Non
     thread.start()
     try:
         assert ready.wait(HANG_S)
-        counters.observe(observations.Published(1))
+        counters.observe(events.Published(1))
         until(lambda: caplog.records)
     finally:
         stop.set()

@@ -26,7 +26,7 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import ConfigError, InvalidEvent, NoResult, NoTransaction, PayloadConflict, Service
-from bothends.config.resolver import resolve
+from bothends.config.resolving import resolve
 from bothends.repairs.purge import Purged, purge
 from bothends.repairs.retentions import Retention
 from bothends.stores import open_store

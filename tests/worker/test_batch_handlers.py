@@ -13,7 +13,7 @@ from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import HandlerCall
 from bothends.ids import derived_id
 from bothends.stores import Store
-from bothends.worker.observations import failed_together
+from bothends.worker.events import failed_together
 from tests.worker.conftest import Booked, Desk, Placed
 
 CALLS = list[list[str]]

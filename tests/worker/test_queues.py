@@ -25,7 +25,7 @@ from bothends.stores import Store
 from bothends.stores.consumers import LOST_TOPIC
 from bothends.telemetry import outages
 from bothends.worker import Worker
-from bothends.worker.observations import Delivered
+from bothends.worker.events import Delivered
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk
 from tests.worker.looking import assigned

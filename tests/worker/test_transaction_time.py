@@ -27,7 +27,7 @@ from bothends.message import Record
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
 from bothends.worker import slot
-from bothends.worker.observations import Delivered
+from bothends.worker.events import Delivered
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.test_crashes import each_death

@@ -16,8 +16,8 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import PositionLost
 from bothends.worker import Worker
+from bothends.worker.events import Failed
 from bothends.worker.in_flight import InFlight, Phase
-from bothends.worker.observations import Failed
 from bothends.worker.thread_pool import ABANDONED_MAX, EXIT_STUCK
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed

@@ -14,7 +14,7 @@ from bothends.admin.time_limit import limited
 from bothends.app import App, load
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
-from bothends.config.resolver import app_name, need_broker, need_database
+from bothends.config.resolving import app_name, need_broker, need_database
 from bothends.config.urls import mask
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.errors import ConfigError, PublishError, StoreUnavailable

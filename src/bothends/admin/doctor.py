@@ -14,7 +14,7 @@ from bothends.admin.topics import in_use, known_events, needs_broker
 from bothends.app import App
 from bothends.brokers.contract import Broker
 from bothends.codecs import manifests
-from bothends.config.resolver import unknown_variables
+from bothends.config.resolving import unknown_variables
 from bothends.config.urls import mask
 from bothends.core.error_texts import text_of
 from bothends.core.risks import Risk

@@ -8,7 +8,7 @@ from bothends.admin.console import Console
 from bothends.admin.troubles import crashes_of
 from bothends.asking.reply_rows import reply_row
 from bothends.codecs.requests import REPLY_TO, failure
-from bothends.config.resolver import need_source
+from bothends.config.resolving import need_source
 from bothends.core.capped_counts import at_least, with_capped
 from bothends.core.content_hash import content_hash
 from bothends.core.display import shown

@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import Any, NamedTuple
 
 from bothends.app import App
-from bothends.config.resolver import need_database
+from bothends.config.resolving import need_database
 from bothends.config.urls import mask
 from bothends.core.capped_counts import at_least
 from bothends.core.display import amount, size

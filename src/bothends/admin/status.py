@@ -1,6 +1,7 @@
 """Reads the numbers of ``status`` from databases and brokers, so that they are known even if no relay or worker runs.
 
-Counts stop at a limit (see ``outcome_counts.py``), so that ``status`` stays fast with a large backlog. Those of dead letters are exact.
+Counts stop at a limit (see ``core/capped_counts.py``), so that ``status`` stays fast with a large backlog. Those of dead
+letters are exact.
 """
 
 from __future__ import annotations

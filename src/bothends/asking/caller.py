@@ -11,7 +11,7 @@ from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any, Protocol
 
 from bothends.asking.request import Request
-from bothends.config.resolver import need_database, resolve
+from bothends.config.resolving import need_database, resolve
 from bothends.errors import ConfigError, PayloadConflict, StoreUnavailable, hint
 from bothends.stores import Store, open_store
 from bothends.stores.common.requests import ended_requests
@@ -21,7 +21,7 @@ from bothends.stores.steps import run
 from bothends.system.wakeup import database_of, notify
 
 if TYPE_CHECKING:
-    from bothends.config.resolver import Configured
+    from bothends.config.resolving import Configured
     from bothends.config.settings import Settings
 
 __all__ = ["Caller", "DatabaseCaller"]

@@ -77,7 +77,7 @@ def check(
     APP is a function as it is, such as tasks:charge_order, or an application whose cases are marked with
     @bothends.explorer.case. Exit 1 where something is found, 2 where there is no case.
     """
-    from bothends.config.resolver import app_name
+    from bothends.config.resolving import app_name
     from bothends.explorer.check_targets import code_named
     from bothends.explorer.findings.reports import as_text
     from bothends.explorer.world.interrupts import ending_at_once

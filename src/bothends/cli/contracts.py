@@ -12,7 +12,7 @@ from bothends.admin.contracts import Contract, compare
 from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json
 from bothends.cli.output import as_json, complain, copyable, say
-from bothends.config.resolver import app_name
+from bothends.config.resolving import app_name
 from bothends.core.compatibility import Compat
 
 __all__ = ["app"]

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal
 import typer
 
 from bothends.cli.options import AppArgument, AppOption, ServiceOption, duration_option
-from bothends.config.resolver import app_name, resolve
+from bothends.config.resolving import app_name, resolve
 from bothends.runtime.child_link import CANNOT, WORKS, SpareProcess, spawn
 from bothends.runtime.supervisor import Supervisor, Task
 from bothends.telemetry import logs

@@ -10,7 +10,7 @@ from bothends.admin import schema as operations
 from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import WrongUse, as_json, ask, note, progress, say, table
-from bothends.config.resolver import app_name
+from bothends.config.resolving import app_name
 from bothends.config.urls import mask
 from bothends.stores import schema
 

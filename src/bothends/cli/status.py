@@ -16,7 +16,7 @@ from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
 from bothends.cli.running import print_long_runs
-from bothends.config.resolver import app_name, shown, unknown_variables
+from bothends.config.resolving import app_name, shown, unknown_variables
 from bothends.core.display import amount, size
 from bothends.deprecated import json_fields
 

@@ -9,7 +9,7 @@ import typer
 from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json
 from bothends.cli.output import as_json
-from bothends.config.resolver import app_name
+from bothends.config.resolving import app_name
 from bothends.telemetry import logs
 
 __all__ = ["web"]

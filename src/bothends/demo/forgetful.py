@@ -96,7 +96,7 @@ def main() -> None:
     from bothends import wiring
     from bothends.app import load
     from bothends.brokers import open_broker
-    from bothends.config.resolver import need_broker
+    from bothends.config.resolving import need_broker
     from bothends.relay import Relay, RelaySettings
     from bothends.stores import open_store
 

@@ -94,7 +94,7 @@ def main() -> None:
     from bothends import wiring
     from bothends.app import load
     from bothends.brokers import open_broker
-    from bothends.config.resolver import need_broker, need_database
+    from bothends.config.resolving import need_broker, need_database
     from bothends.stores import open_store
     from bothends.worker import Worker
 

@@ -9,7 +9,7 @@ from typing import Any
 from django.core import checks
 from django.db import connections, router
 
-from bothends.config.resolver import resolve
+from bothends.config.resolving import resolve
 from bothends.django import tasks
 from bothends.django.conf import configured, project_service
 from bothends.errors import ConfigError, hint

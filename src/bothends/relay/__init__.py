@@ -11,9 +11,9 @@ from bothends.brokers.contract import Broker
 from bothends.core.backoff import Backoff
 from bothends.errors import ConfigError, PublishError, StoreUnavailable
 from bothends.relay.broker_receipts import Receipts
+from bothends.relay.events import BrokerPaused, Fenced, Observe, StoreLost
 from bothends.relay.hooks import RelayHooks
 from bothends.relay.lease import MakeHooks, RelayLease
-from bothends.relay.observations import BrokerPaused, Fenced, Observe, StoreLost
 from bothends.relay.pipeline import FencedOff
 from bothends.relay.settings import RelaySettings
 from bothends.stores import Store, restores, schema
@@ -38,7 +38,7 @@ _AGAIN = Backoff(0.05, 2.0)
 class Relay:
     """Publishes one outbox to one broker. Any number of relays, on any machines, can share an outbox.
 
-    ``observe`` is called in the relay's thread with the records of ``relay/observations.py``; it must not block.
+    ``observe`` is called in the relay's thread with the records of ``relay/events.py``; it must not block.
     ``hooks`` makes those of each registration; ``wiring.relay_hooks`` gives a relay its features.
     """
 

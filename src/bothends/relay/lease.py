@@ -17,9 +17,9 @@ from bothends.core.relay_rules import fair_share, lanes_of, mask_of, surplus
 from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch
 from bothends.relay.broker_receipts import Receipts
+from bothends.relay.events import BrokerPaused, BrokerResumed, LanesChanged, Observe, Published, Registered, Stopped
 from bothends.relay.frozen_workers import FrozenWorkers
 from bothends.relay.hooks import RelayHooks
-from bothends.relay.observations import BrokerPaused, BrokerResumed, LanesChanged, Observe, Published, Registered, Stopped
 from bothends.relay.pipeline import FencedOff, Pipeline
 from bothends.relay.records import LANE, TOPIC
 from bothends.relay.retries import ASK_S, Retries

@@ -14,7 +14,7 @@ from bothends.core.error_texts import uncut
 from bothends.core.relay_rules import TOO_LARGE
 from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch, too_large
-from bothends.relay.observations import DeadLettered, Observe, Rejected, TopicAway, TopicBack
+from bothends.relay.events import DeadLettered, Observe, Rejected, TopicAway, TopicBack
 from bothends.relay.pipeline import Pipeline
 from bothends.relay.records import ATTEMPTS, FLAG, KEY, LANE, SEQ, STATE, TOPIC, Row
 

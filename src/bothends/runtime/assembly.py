@@ -18,14 +18,14 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
 from bothends.brokers.database import DatabaseBroker
 from bothends.codecs.manifests import group_for
-from bothends.config.resolver import need_broker, need_database, need_source
+from bothends.config.resolving import need_broker, need_database, need_source
 from bothends.config.settings import Settings
 from bothends.config.urls import mask
 from bothends.core.capacity import Room
 from bothends.errors import ConfigError
 from bothends.registry import Registry
 from bothends.relay import Relay, RelaySettings
-from bothends.relay.observations import TopicAway
+from bothends.relay.events import TopicAway
 from bothends.repairs.retentions import retentions_beside
 from bothends.runtime.child_link import Report
 from bothends.runtime.counters import Counters

@@ -21,7 +21,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from bothends.app import App, load
-from bothends.config.resolver import need_database
+from bothends.config.resolving import need_database
 from bothends.core.stop_times import whole_stop_s
 from bothends.errors import BothendsError, ConfigError
 from bothends.runtime.assembly import Assembly, prepare

@@ -12,9 +12,9 @@ import time
 from collections import Counter
 from dataclasses import dataclass
 
-from bothends.relay import observations as relayed
+from bothends.relay import events as relayed
 from bothends.telemetry import logs, sentry
-from bothends.worker.observations import Delivered, Failed
+from bothends.worker.events import Delivered, Failed
 
 __all__ = ["Counters"]
 

@@ -11,10 +11,10 @@ from datetime import datetime
 from functools import cache
 
 from bothends.core.states import Outcome
-from bothends.relay.observations import DeadLettered, Published, Rejected
+from bothends.relay.events import DeadLettered, Published, Rejected
 from bothends.service import Consumer, name_of
 from bothends.telemetry.metrics import BUCKETS_S, OTHER, Collector, Series, Tally, Values, client
-from bothends.worker.observations import Delivered
+from bothends.worker.events import Delivered
 
 __all__ = ["Meter", "of_application"]
 

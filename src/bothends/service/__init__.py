@@ -16,7 +16,7 @@ from bothends.asking.caller import Caller, DatabaseCaller
 from bothends.asking.replies import declare_replies
 from bothends.asking.request import Request
 from bothends.codecs.confluent import format_of
-from bothends.config.resolver import broker_url
+from bothends.config.resolving import broker_url
 from bothends.config.settings import Source
 from bothends.core.redaction import Redactor, Rule
 from bothends.core.retention import retry_horizon_s

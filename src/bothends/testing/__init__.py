@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "harness": "Dead Harness",
-    "unit_contexts": "AsyncRecordingBatchContext AsyncRecordingContext RecordingBatchContext RecordingContext async_batch_context "
-    "async_context batch_context context",
+    "unit_contexts": "AsyncRecordingBatchContext AsyncRecordingContext RecordingBatchContext RecordingContext "
+    "async_batch_context async_context batch_context context",
     "scenario": "Scenario",
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names.split()}

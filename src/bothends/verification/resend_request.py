@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from bothends.admin.console import Console, Database
 from bothends.config.durations import seconds_of
-from bothends.config.resolver import need_source
+from bothends.config.resolving import need_source
 from bothends.core.display import parse
 from bothends.core.gaps import ranges_of
 from bothends.core.times import rfc3339

@@ -13,7 +13,7 @@ if not all(map(find_spec, ("starlette", "jinja2"))):
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from bothends.app import observed
-from bothends.config.resolver import resolve
+from bothends.config.resolving import resolve
 from bothends.service import Service
 from bothends.web.access import Access, Login, User, tokens_of
 from bothends.web.backend import Backend

@@ -16,7 +16,7 @@ from bothends.admin.console import Database
 from bothends.admin.consumers import workers
 from bothends.admin.redrive_preview import expired_requests, preview
 from bothends.admin.running import longest_first, runs, traced
-from bothends.config.resolver import shown, unknown_variables
+from bothends.config.resolving import shown, unknown_variables
 from bothends.core.display import parse
 from bothends.errors import ConfigError, hint
 from bothends.repairs import dead_letters, redrive_jobs

@@ -1,4 +1,5 @@
-"""Runs the pulse (``heartbeat.py``) and the chores (``maintenance_thread.py``) for the workers of one process that use the same store."""
+"""Runs the pulse (``heartbeat.py``) and the chores (``maintenance_thread.py``) for the workers of one process that use the
+same store."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from bothends.handling.transactions.discarded_runs import DEADLOCK
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.service import name_of
 from bothends.telemetry import logs, sentry, traces
-from bothends.worker.observations import Delivered, failed_of, failed_together, failure_of
+from bothends.worker.events import Delivered, failed_of, failed_together, failure_of
 from bothends.worker.shared_state import SharedState
 
 __all__ = ["tell", "tell_discards"]

@@ -85,7 +85,7 @@ class Worker:
     """Consumes the messages of one consumer.
 
     ``loop`` runs coroutine handlers. ``member`` is this worker's name for brokers with static membership. ``observe``
-    gets the records of ``worker/observations.py``. With ``by_message`` emitted events go into PostgreSQL's write-ahead log
+    gets the records of ``worker/events.py``. With ``by_message`` emitted events go into PostgreSQL's write-ahead log
     alone. With ``adopt`` the worker takes over a consumer group that is recorded for another database. ``room`` limits
     the parked messages. ``services`` names those of the application, so that a renamed one is noticed.
     ``host`` is shared with the process's other workers on this store; without it the worker has one of its own.

@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Protocol, TypeVar
 
-from bothends.config.resolver import resolve
+from bothends.config.resolving import resolve
 from bothends.config.urls import normal_database
 from bothends.explorer.databases.connections import Scene
 from bothends.explorer.databases.saved_states import SavedState

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from bothends.config.resolver import resolve
+from bothends.config.resolving import resolve
 from bothends.errors import ConfigError
 from bothends.explorer.databases.connections import Scene
 from bothends.service import Service

@@ -16,7 +16,7 @@ from bothends.core.relay_rules import EVERY_LANE
 from bothends.core.snapshots import Snapshot, covers
 from bothends.core.sources import AGAIN, BEGINS, LEAD, POOLED, SEAM, STANDS_BY, TAKES_OVER, Facts, Plan, over_budget, plan
 from bothends.errors import ConfigError
-from bothends.relay.observations import Observe, SourceChanged
+from bothends.relay.events import Observe, SourceChanged
 from bothends.relay.pipeline import FencedOff, Pipeline
 from bothends.relay.table_source import Polling
 from bothends.relay.wal.reader import Reading

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import StartAt
-from bothends.config.resolver import resolve
+from bothends.config.resolving import resolve
 from bothends.stores import open_store
 from tests.releases.stored.depot import app, story
 from tests.releases.stored.depot.story import command, send, sql, wait_for, while_running

@@ -9,7 +9,7 @@ from typing import Any, TypeVar, cast
 
 import psycopg
 
-from bothends.config.resolver import resolve
+from bothends.config.resolving import resolve
 from bothends.explorer.databases.anchored import Anchored
 from bothends.explorer.databases.connections import Scene
 from bothends.explorer.databases.postgresql import kept, server_clock
