@@ -341,7 +341,7 @@ def _watch(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(TroubleReport, "report", counted)
     if Stage.current is None:
         clock = SimpleNamespace(monotonic=lambda: site.passed_s, time=lambda: time.time() + site.passed_s)
-        for module in ("worker.troubles", "telemetry.outages", "admin.status"):
+        for module in ("worker.stall_detector", "telemetry.outages", "admin.status"):
             monkeypatch.setattr(f"bothends.{module}.time", clock)
         monkeypatch.setattr("bothends.telemetry.outages._outages", {})
         for name in ("maintenance._IDLE_S", "maintenance._OUTAGE_S", "worker._START_AGAIN_S"):

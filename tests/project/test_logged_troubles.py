@@ -6,7 +6,7 @@ from pathlib import Path
 import bothends
 
 SOURCE = Path(bothends.__file__).parent
-LOGGING = ("worker", "relay", "brokers", "handling", "runtime", "telemetry/outages.py")
+LOGGING = ("worker", "relay", "brokers", "handling", "legacy", "verification", "runtime", "telemetry/outages.py")
 FINDING = (
     "admin/failovers.py",
     "admin/health.py",

@@ -23,19 +23,19 @@ from bothends.stores.steps import Sql
 from tests.waiting import HANG_S, until
 
 QUICK = {
-    "relay.listing.EVERY_S": 0.05,
+    "verification.manifest_writer.EVERY_S": 0.05,
     "codecs.manifests.HEARTBEAT_S": 0.3,
-    "worker.verifier.ROUND_S": 0.05,
-    "worker.verifier.LOOK_S": 0.05,
-    "worker.verifier.LOOK_MAX_S": 0.5,
-    "worker.verifier.REPORTED_S": 0.0,
-    "worker.verifier.QUIET_S": 3.0,
-    "worker.comparing._START_S": 0.0,
+    "verification.verifier.ROUND_S": 0.05,
+    "verification.verifier.LOOK_S": 0.05,
+    "verification.verifier.LOOK_MAX_S": 0.5,
+    "verification.verifier.REPORTED_S": 0.0,
+    "verification.verifier.QUIET_S": 3.0,
+    "verification.inbox_comparison._START_S": 0.0,
     "worker.maintenance._REPORT_S": 0.05,
     "worker.maintenance._HOURLY_COUNTS_S": 0.05,
     "admin.console._PING_S": HANG_S,
     "admin.metrics.WAIT_S": HANG_S,
-    "relay.keeping.OFF_S": 0.5,
+    "verification.keeper.OFF_S": 0.5,
     "stores.answered.NO_INBOX_S": 0.0,
 }
 

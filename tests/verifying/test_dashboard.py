@@ -25,7 +25,7 @@ ODD = "b <img src=x> 'bothends status' 1000 s; $(x)"
 @pytest.fixture
 def dashboard(ends, monkeypatch):
     """Returns an operator's client of the dashboard of these services: by default, both."""
-    for name in ("backend.QUERY_S", "resending.CUT_OFF_S"):
+    for name in ("backend.QUERY_S", "resend.CUT_OFF_S"):
         monkeypatch.setattr(f"bothends.web.{name}", HANG_S)
 
     def client(*services):

@@ -44,7 +44,7 @@ _SHORT_PAUSES = {
     "worker.worker._START_AGAIN_S": 0.05,
     "worker.maintenance._IDLE_S": 0.1,
     "worker.maintenance._REPORT_S": 0.2,
-    "worker.place._DATABASE_AGAIN": Backoff(0.01, 0.1),
+    "worker.slot._DATABASE_AGAIN": Backoff(0.01, 0.1),
 }
 
 

@@ -6,6 +6,7 @@ import io
 import json
 import time
 from datetime import UTC, datetime, timedelta
+from importlib.util import find_spec
 from unittest.mock import patch
 
 import bothends
@@ -33,13 +34,22 @@ QUICK = {
     "worker.verifier.LOOK_MAX_S": 0.5,
     "admin.console._PING_S": HANG_S,
 }
+_MOVED = {
+    "relay.listing": "verification.manifest_writer",
+    "worker.verifier": "verification.verifier",
+    "worker.comparing": "verification.inbox_comparison",
+}
+"""Today's paths of the modules that constants are named by. The release has the old ones."""
 
 
 @contextlib.contextmanager
 def changed(constants):
     with contextlib.ExitStack() as stack:
         for name, value in constants.items():
-            stack.enter_context(patch(f"bothends.{name}", value))
+            module, _, constant = name.rpartition(".")
+            if find_spec("bothends.verification"):
+                module = _MOVED.get(module, module)
+            stack.enter_context(patch(f"bothends.{module}.{constant}", value))
         yield
 
 
