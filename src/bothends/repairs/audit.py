@@ -1,18 +1,19 @@
-"""Writes the audit row in the transaction of each change. Also has short ways to write SQL for operators' commands."""
+"""Writes the audit row in the transaction of each change."""
 
 from __future__ import annotations
 
 import getpass
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from bothends.core.capped_counts import at_least
-from bothends.errors import Blame, BothendsError, ConfigError
+from bothends.errors import ConfigError
+from bothends.repairs.errors import NotThere, Refused, TooSlow
 from bothends.stores.consumers import Recorded, by_name, recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.steps import Result, Steps
+from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted, listed, named
+from bothends.stores.steps import Steps
 
 __all__ = [
     "COUNT_MAX",
@@ -30,25 +31,7 @@ __all__ = [
     "os_user",
 ]
 
-COUNT_MAX = 10_000
-SCAN_MAX = 200_000
-"""Counts stop at the first, so that they are quick with a large backlog. At the second stop the reading of the outbox, and the
-counts of parked messages and their keys: it is above the default of ``parked_max``."""
 TEXT_MAX = 1_000
-
-
-class NotThere(BothendsError):
-    """The object that the operator names does not exist."""
-
-
-class Refused(BothendsError):
-    """The command would break a guarantee. The message says what to do instead."""
-
-
-class TooSlow(BothendsError):
-    """The database did not answer within the time limit, so the statement was cancelled."""
-
-    blame = Blame.DATABASE
 
 
 def os_user() -> str:
@@ -69,24 +52,6 @@ class Actor:
     def __post_init__(self) -> None:
         if not self.by or len(self.by) > TEXT_MAX or len(self.reason) > TEXT_MAX:
             raise ConfigError("--by needs a name, and --by and --reason at most 1,000 characters")
-
-
-def listed(params: dict[str, Any], name: str, values: Sequence[Any]) -> str:
-    """Adds ``values`` to ``params`` and returns their placeholders, ``:name_0, :name_1``, which all databases accept."""
-    keys = [f"{name}_{n}" for n in range(len(values))]
-    params.update(zip(keys, values, strict=True))
-    return ", ".join(f":{key}" for key in keys)
-
-
-def named(found: Result, names: str) -> list[dict[str, Any]]:
-    """Returns the rows as dicts. ``names`` are those of the columns, with spaces between."""
-    return [dict(zip(names.split(), row, strict=True)) for row in found.rows]
-
-
-def counted(admin: AdminSteps, rows: str, *, cap: int = COUNT_MAX, **params: Any) -> Steps[int]:
-    """Counts ``rows`` (a table, with its conditions). At ``cap`` it stops, and returns an ``AtLeast``."""
-    found = yield admin.sql(f"select count(*) from (select 1 from {rows} limit :cap) counted", cap=cap, **params)
-    return at_least(int(found.rows[0][0]), found.rows[0][0] >= cap)
 
 
 def audit(admin: AdminSteps, actor: Actor, verb: str, target: str, detail: Mapping[str, Any]) -> Steps[None]:

@@ -1,0 +1,21 @@
+"""Has the errors with which an operator's command fails."""
+
+from __future__ import annotations
+
+from bothends.errors import Blame, BothendsError
+
+__all__ = ["NotThere", "Refused", "TooSlow"]
+
+
+class NotThere(BothendsError):
+    """The object that the operator names does not exist."""
+
+
+class Refused(BothendsError):
+    """The command would break a guarantee. The message says what to do instead."""
+
+
+class TooSlow(BothendsError):
+    """The database did not answer within the time limit, so the statement was cancelled."""
+
+    blame = Blame.DATABASE

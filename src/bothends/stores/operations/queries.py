@@ -1,0 +1,35 @@
+"""Has short ways to write the queries of operators, and the limits at which their counts stop."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from bothends.core.capped_counts import at_least
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.steps import Result, Steps
+
+__all__ = ["COUNT_MAX", "SCAN_MAX", "counted", "listed", "named"]
+
+COUNT_MAX = 10_000
+SCAN_MAX = 200_000
+"""Counts stop at the first, so that they are quick with a large backlog. At the second stop the reading of the outbox, and the
+counts of parked messages and their keys: it is above the default of ``parked_max``."""
+
+
+def listed(params: dict[str, Any], name: str, values: Sequence[Any]) -> str:
+    """Adds ``values`` to ``params`` and returns their placeholders, ``:name_0, :name_1``, which all databases accept."""
+    keys = [f"{name}_{n}" for n in range(len(values))]
+    params.update(zip(keys, values, strict=True))
+    return ", ".join(f":{key}" for key in keys)
+
+
+def named(found: Result, names: str) -> list[dict[str, Any]]:
+    """Returns the rows as dicts. ``names`` are those of the columns, with spaces between."""
+    return [dict(zip(names.split(), row, strict=True)) for row in found.rows]
+
+
+def counted(admin: AdminSteps, rows: str, *, cap: int = COUNT_MAX, **params: Any) -> Steps[int]:
+    """Counts ``rows`` (a table, with its conditions). At ``cap`` it stops, and returns an ``AtLeast``."""
+    found = yield admin.sql(f"select count(*) from (select 1 from {rows} limit :cap) counted", cap=cap, **params)
+    return at_least(int(found.rows[0][0]), found.rows[0][0] >= cap)
