@@ -10,8 +10,9 @@ from bothends.admin.console import Database
 from bothends.admin.status import consumer_status
 from bothends.errors import ConfigError
 from bothends.repairs import dead_letters, purge, redrive_jobs
-from bothends.repairs.audit import Actor, NotThere, TooSlow, audit
+from bothends.repairs.audit import Actor, audit
 from bothends.repairs.dead_letters import Filter
+from bothends.repairs.errors import NotThere, TooSlow
 from bothends.stores.consumers import LOST_TOPIC
 from bothends.stores.schema import apply
 from bothends.stores.steps import Result, Sql, Steps, run

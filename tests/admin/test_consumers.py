@@ -3,7 +3,8 @@
 import pytest
 
 from bothends.admin import consumers
-from bothends.repairs.audit import Actor, NotThere, Refused
+from bothends.repairs.audit import Actor
+from bothends.repairs.errors import NotThere, Refused
 from bothends.repairs.purge import Purged, purge_history
 from tests.admin.shelf import Shelf
 

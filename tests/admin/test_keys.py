@@ -6,8 +6,9 @@ import pytest
 
 from bothends.admin import keys, outbox
 from bothends.core.content_hash import content_hash
-from bothends.repairs.audit import Actor, NotThere, Refused
+from bothends.repairs.audit import Actor
 from bothends.repairs.dead_letters import discard
+from bothends.repairs.errors import NotThere, Refused
 from bothends.stores.steps import run
 from tests.admin.shelf import Shelf
 

@@ -7,8 +7,9 @@ import pytest
 
 from bothends.core.content_hash import content_hash
 from bothends.errors import ConfigError
-from bothends.repairs.audit import Actor, NotThere, Refused
+from bothends.repairs.audit import Actor
 from bothends.repairs.dead_letters import Filter, discard, edit, show
+from bothends.repairs.errors import NotThere, Refused
 from bothends.repairs.redrive import decision, redrive
 from bothends.repairs.redrive_jobs import advance, start
 from bothends.stores import Store

@@ -16,7 +16,7 @@ from hypothesis.stateful import precondition, rule
 
 from bothends.codecs import manifests, resent
 from bothends.relay.records import ID
-from bothends.repairs.audit import Refused
+from bothends.repairs.errors import Refused
 from bothends.stores import kept_events
 from bothends.stores.steps import run
 from bothends.verification.resend import Sending, resend

@@ -16,7 +16,8 @@ from bothends.admin import keys as admin_keys
 from bothends.brokers.contract import Outgoing
 from bothends.message import Record
 from bothends.repairs import dead_letters
-from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.audit import Actor
+from bothends.repairs.errors import Refused
 from bothends.repairs.redrive import decision, redrive
 from bothends.stores.transactions import in_transaction
 from bothends.worker import Worker

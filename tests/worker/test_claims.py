@@ -16,7 +16,8 @@ from bothends.admin.console import Database
 from bothends.admin.consumers import consumer_row
 from bothends.brokers.contract import Broker, StartAt
 from bothends.brokers.memory import MemoryBroker
-from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.audit import Actor
+from bothends.repairs.errors import Refused
 from bothends.stores.common import inbox
 from bothends.stores.steps import run
 from bothends.system.processes import this_process

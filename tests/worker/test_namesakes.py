@@ -6,7 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent
-from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.audit import Actor
+from bothends.repairs.errors import Refused
 from bothends.repairs.redrive import redrive
 from bothends.stores.transactions import in_transaction
 

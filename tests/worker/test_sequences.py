@@ -21,8 +21,9 @@ from bothends.explorer import explore
 from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.message import Record
 from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.audit import Actor
 from bothends.repairs.dead_letters import Filter
+from bothends.repairs.errors import Refused
 from bothends.repairs.redrive import redrive
 from bothends.stores import Store
 from bothends.testing import Harness

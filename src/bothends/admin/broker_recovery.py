@@ -8,7 +8,8 @@ from bothends.admin import resets
 from bothends.admin.console import Console, Database
 from bothends.brokers.contract import Broker, StartAt
 from bothends.events import queue_of
-from bothends.repairs.audit import Actor, Refused, audit
+from bothends.repairs.audit import Actor, audit
+from bothends.repairs.errors import Refused
 from bothends.service import Service
 from bothends.stores.answered import note_recovery
 from bothends.stores.common.leases import BROKER, broker_stamp

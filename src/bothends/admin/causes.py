@@ -16,10 +16,12 @@ from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.core.display import users_line
 from bothends.core.message_names import TASK_TYPE, is_cause_of
 from bothends.errors import ConfigError
-from bothends.repairs.audit import Actor, NotThere, audit, consumer_row, listed
+from bothends.repairs.audit import Actor, audit, consumer_row
 from bothends.repairs.dead_letters import Filter, conditions, is_old_copy
+from bothends.repairs.errors import NotThere
 from bothends.stores.contract import AdminSteps
 from bothends.stores.message_names import name_in, of_task
+from bothends.stores.operations.queries import listed
 from bothends.stores.steps import Steps
 
 __all__ = ["causes", "hold", "of_consumer", "release", "until_of"]

@@ -18,8 +18,9 @@ from bothends.config.resolving import app_name, need_broker, need_database
 from bothends.config.urls import mask
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.errors import ConfigError, PublishError, StoreUnavailable
-from bothends.repairs.audit import Actor, NotThere, Refused, os_user
+from bothends.repairs.audit import Actor, os_user
 from bothends.repairs.dead_letters import owners
+from bothends.repairs.errors import NotThere, Refused
 from bothends.service import Consumer, Service
 from bothends.stores import Store, open_store, schema
 from bothends.stores.connection import Connection

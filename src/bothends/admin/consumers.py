@@ -10,7 +10,8 @@ from bothends.admin.console import Console
 from bothends.admin.left_behind import is_replaced
 from bothends.core.display import amount
 from bothends.errors import ConfigError, PublishError
-from bothends.repairs.audit import Actor, Refused, audit, consumer_row, counted, listed, named
+from bothends.repairs.audit import Actor, audit, consumer_row
+from bothends.repairs.errors import Refused
 from bothends.service import Service
 from bothends.service.rules import GAP_PATIENCE_MAX
 from bothends.stores import answered
@@ -18,6 +19,7 @@ from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import wait_longer
 from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S, Recorded, functions_of, seen
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations.queries import counted, listed, named
 from bothends.stores.steps import Steps
 
 __all__ = [

@@ -13,14 +13,16 @@ from bothends.core.capped_counts import at_least, with_capped
 from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
 from bothends.message import Record
-from bothends.repairs.audit import COUNT_MAX, Actor, NotThere, Refused, audit, consumer_row, counted, listed, named
+from bothends.repairs.audit import Actor, audit, consumer_row
 from bothends.repairs.dead_letters import INBOX, edit, go_on, holding, record_from, record_of
+from bothends.repairs.errors import NotThere, Refused
 from bothends.repairs.redrive import redrive
 from bothends.service import Consumer
 from bothends.stores.common.parked_messages import KEY
 from bothends.stores.common.sequences import Entity, SequenceSteps
 from bothends.stores.contract import AdminSteps, OutboxSteps
 from bothends.stores.message_names import name_in, of_task
+from bothends.stores.operations.queries import COUNT_MAX, counted, listed, named
 from bothends.stores.rows import queue_key, unpack_headers
 from bothends.stores.steps import Steps
 

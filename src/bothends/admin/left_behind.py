@@ -9,10 +9,10 @@ from typing import Any, Literal
 from bothends.admin import causes
 from bothends.admin.health import HealthFinding
 from bothends.core.display import amount
-from bothends.repairs.audit import counted
 from bothends.service import Consumer
 from bothends.stores.consumers import WORKER_GONE_S, Recorded
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations.queries import counted
 from bothends.stores.steps import Steps
 
 __all__ = ["is_replaced", "left_behind"]

@@ -16,9 +16,9 @@ from bothends.admin import missing, status
 from bothends.admin.console import Console
 from bothends.admin.health import unreachable
 from bothends.app import App
-from bothends.repairs.audit import counted
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations.queries import counted
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import CONTENT_TYPE, OTHER, TOPICS_MAX, Series, Values, client, text

@@ -12,10 +12,12 @@ from typing import Any, Literal
 from bothends.codecs.requests import failure
 from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
-from bothends.repairs.audit import Actor, NotThere, Refused, audit, listed, named
+from bothends.repairs.audit import Actor, audit
+from bothends.repairs.errors import NotThere, Refused
 from bothends.stores.common.requests import record_reply
 from bothends.stores.contract import AdminSteps
 from bothends.stores.message_names import is_named, name_in, of_task
+from bothends.stores.operations.queries import listed, named
 from bothends.stores.steps import Steps
 
 __all__ = ["dead", "keys", "replace", "request", "request_key"]

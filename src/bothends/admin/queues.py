@@ -15,7 +15,7 @@ from bothends.codecs.manifests import group_for, topic_for
 from bothends.core.risks import Risk
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.events import queue_of
-from bothends.repairs.audit import Refused
+from bothends.repairs.errors import Refused
 from bothends.service import Consumer, Service
 from bothends.service.verifiable import manifest_topics
 from bothends.stores.consumers import Recorded

@@ -10,8 +10,8 @@ from bothends.admin.topics import known_events
 from bothends.codecs.requests import FAILED
 from bothends.core.capped_counts import at_least
 from bothends.core.display import amount
-from bothends.repairs.audit import COUNT_MAX
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.steps import Steps
 
 __all__ = ["command_findings", "requests"]

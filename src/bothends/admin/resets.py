@@ -18,7 +18,8 @@ from bothends.core.liveness import SessionWatch
 from bothends.errors import ConfigError, Undecodable
 from bothends.legacy.formats import as_carried
 from bothends.message import Message, Record, RecordPosition
-from bothends.repairs.audit import Actor, Refused, audit
+from bothends.repairs.audit import Actor, audit
+from bothends.repairs.errors import Refused
 from bothends.repairs.topic_records import pages
 from bothends.service import Consumer
 from bothends.stores import Store, answered

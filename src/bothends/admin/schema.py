@@ -11,9 +11,9 @@ from bothends.config.resolving import need_database
 from bothends.config.urls import mask
 from bothends.core.capped_counts import at_least
 from bothends.core.display import amount, size
-from bothends.repairs.audit import COUNT_MAX, SCAN_MAX, counted
 from bothends.stores import Store, open_store, schema
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
 from bothends.stores.steps import Steps, run
 
 __all__ = ["Tables", "apply", "losses", "not_rolling", "tables_of"]

@@ -27,7 +27,6 @@ from bothends.core.capacity import drain_s, rate_per_s
 from bothends.core.capped_counts import at_least, with_capped
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.events import queue_of
-from bothends.repairs.audit import COUNT_MAX, SCAN_MAX, counted, named
 from bothends.service import Consumer, Service
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import kept_events
@@ -45,6 +44,7 @@ from bothends.stores.consumers import (
 )
 from bothends.stores.contract import AdminSteps
 from bothends.stores.inbox_types import LAPSES_MAX
+from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted, named
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import OUTBOX, Noted, Trouble, noted, unreadable
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TypeVar
 
-from bothends.repairs.audit import TooSlow
+from bothends.repairs.errors import TooSlow
 from bothends.stores.connection import Connection
 from bothends.stores.faults import fault_of
 from bothends.stores.steps import Steps

@@ -18,10 +18,11 @@ from bothends.core.display import amount
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.events import EventType, find_event_type
 from bothends.jobs import JobRun
-from bothends.repairs.audit import COUNT_MAX, SCAN_MAX, Actor, audit
+from bothends.repairs.audit import Actor, audit
 from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Service
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
 from bothends.stores.steps import Steps
 
 __all__ = [

@@ -22,7 +22,7 @@ from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.ids import derived_id
 from bothends.legacy.formats import as_carried
 from bothends.message import Message, Record
-from bothends.repairs.audit import SCAN_MAX, consumer_row, listed, named
+from bothends.repairs.audit import consumer_row
 from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Consumer
 from bothends.stores.carried_over import carried, id_name
@@ -30,6 +30,7 @@ from bothends.stores.common.parked_messages import KEY
 from bothends.stores.consumers import Recorded, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.message_names import name_in, of_task
+from bothends.stores.operations.queries import SCAN_MAX, listed, named
 from bothends.stores.rows import queue_key, unpack_headers
 from bothends.stores.steps import Steps
 

@@ -18,7 +18,8 @@ from bothends.config.urls import mask
 from bothends.core.capped_counts import with_capped
 from bothends.core.display import amount
 from bothends.errors import hint
-from bothends.repairs.audit import Refused, consumer_row
+from bothends.repairs.audit import consumer_row
+from bothends.repairs.errors import Refused
 from bothends.repairs.purge import Purged, purge_forgotten
 
 __all__ = ["app"]

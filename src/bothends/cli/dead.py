@@ -42,8 +42,9 @@ from bothends.core.display import amount, letters_of
 from bothends.deprecated import json_fields
 from bothends.errors import ConfigError
 from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import Actor, NotThere
+from bothends.repairs.audit import Actor
 from bothends.repairs.dead_letters import LIST_MAX, DeadLetter, Filter, discard, edit, letters, record_of, seen_now, show
+from bothends.repairs.errors import NotThere
 from bothends.repairs.redrive import Decision, Outcome, decision, redrive, sort
 from bothends.stores.steps import Steps, run
 

@@ -11,7 +11,7 @@ from bothends.admin.requests import requests
 from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, Json, ServiceOption
 from bothends.cli.output import as_json, fields, note_cut, table
-from bothends.repairs.audit import NotThere
+from bothends.repairs.errors import NotThere
 
 __all__ = ["app"]
 

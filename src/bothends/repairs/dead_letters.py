@@ -16,10 +16,12 @@ from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
 from bothends.errors import ConfigError
 from bothends.message import Record, RecordPosition
-from bothends.repairs.audit import Actor, NotThere, Refused, audit, consumer_row, listed, named
+from bothends.repairs.audit import Actor, audit, consumer_row
+from bothends.repairs.errors import NotThere, Refused
 from bothends.stores.common.parked_messages import KEY
 from bothends.stores.contract import AdminSteps
 from bothends.stores.message_names import is_named, name_in, of_task
+from bothends.stores.operations.queries import listed, named
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 

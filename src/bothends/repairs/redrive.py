@@ -22,8 +22,9 @@ from bothends.brokers.contract import Broker
 from bothends.codecs.cloudevents import is_name
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import Headers
-from bothends.repairs.audit import Actor, Refused, audit, consumer_row
+from bothends.repairs.audit import Actor, audit, consumer_row
 from bothends.repairs.dead_letters import INBOX, DeadLetter, is_held, let_key_go, locked, other_holds
+from bothends.repairs.errors import Refused
 from bothends.repairs.topic_records import pages
 from bothends.stores.common.parked_messages import KEY
 from bothends.stores.connection import Connection

@@ -16,12 +16,14 @@ from functools import partial
 from typing import Any
 
 from bothends.errors import ConfigError
-from bothends.repairs.audit import Actor, NotThere, Refused, audit, named
+from bothends.repairs.audit import Actor, audit
 from bothends.repairs.dead_letters import Filter, conditions
+from bothends.repairs.errors import NotThere, Refused
 from bothends.repairs.redrive import Decision, decision, redrive
 from bothends.stores.connection import Connection
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.operations.queries import named
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 

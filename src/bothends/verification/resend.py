@@ -17,7 +17,8 @@ from bothends.codecs.outbox_rows import OutboxRow
 from bothends.codecs.resent import Resent
 from bothends.core.lanes import LANES
 from bothends.errors import ConfigError
-from bothends.repairs.audit import Actor, Refused, audit
+from bothends.repairs.audit import Actor, audit
+from bothends.repairs.errors import Refused
 from bothends.stores import Store, dated_rows, kept_events
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps, run

@@ -14,7 +14,7 @@ from bothends.core.display import parse
 from bothends.core.gaps import ranges_of
 from bothends.core.times import rfc3339
 from bothends.errors import ConfigError
-from bothends.repairs.audit import NotThere
+from bothends.repairs.errors import NotThere
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import kept_events
 from bothends.stores.steps import run

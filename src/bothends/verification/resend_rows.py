@@ -15,7 +15,7 @@ from bothends.codecs.resent import Resent
 from bothends.core.times import rfc3339
 from bothends.ids import uuid7
 from bothends.relay.records import SOURCE, added_at, outgoing
-from bothends.repairs.audit import Refused
+from bothends.repairs.errors import Refused
 from bothends.stores import Store
 from bothends.stores import kept_events as kept
 from bothends.stores.resend_plan import Planned, ResendPlan

@@ -10,7 +10,8 @@ from bothends.admin import causes, consumers, keys, missing, outbox
 from bothends.core.display import amount, parse
 from bothends.errors import ConfigError
 from bothends.repairs import dead_letters, redrive_jobs
-from bothends.repairs.audit import NotThere, Refused, consumer_row
+from bothends.repairs.audit import consumer_row
+from bothends.repairs.errors import NotThere, Refused
 from bothends.repairs.redrive import decision
 from bothends.repairs.redrive import redrive as redrive_letter
 from bothends.stores.contract import AdminSteps

@@ -22,8 +22,9 @@ from bothends.admin.health import findings
 from bothends.admin.metrics import DatabaseMetrics
 from bothends.admin.requests import command_findings
 from bothends.app import App
-from bothends.repairs.audit import Actor, NotThere
+from bothends.repairs.audit import Actor
 from bothends.repairs.dead_letters import owners
+from bothends.repairs.errors import NotThere
 from bothends.web.access import User
 
 __all__ = ["Backend", "Visit", "missing_of"]

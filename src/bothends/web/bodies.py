@@ -13,7 +13,7 @@ from bothends.core.redaction import Redactor
 from bothends.errors import ConfigError
 from bothends.handling.transactions.delivery import problem_with
 from bothends.message import Record
-from bothends.repairs.audit import Refused
+from bothends.repairs.errors import Refused
 
 __all__ = ["Edited", "body_of", "editable", "edited"]
 

@@ -19,7 +19,7 @@ from bothends.admin.console import Console
 from bothends.admin.metrics import CONTENT_TYPE
 from bothends.core.command_texts import what_and_fix
 from bothends.errors import Blame, BothendsError, MissingExtra, hint
-from bothends.repairs.audit import NotThere, Refused, TooSlow
+from bothends.repairs.errors import NotThere, Refused, TooSlow
 from bothends.stores.faults import StoreFault, fault_of, sqlstate_of
 from bothends.telemetry import logs
 from bothends.web import formats, inputs

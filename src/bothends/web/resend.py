@@ -18,7 +18,7 @@ from bothends.app import App
 from bothends.config.durations import seconds_of
 from bothends.core.display import parse, shown
 from bothends.errors import ConfigError, hint
-from bothends.repairs.audit import Refused, TooSlow
+from bothends.repairs.errors import Refused, TooSlow
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run
 from bothends.verification import resend_request

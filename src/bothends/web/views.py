@@ -20,7 +20,8 @@ from bothends.config.resolving import shown, unknown_variables
 from bothends.core.display import parse
 from bothends.errors import ConfigError, hint
 from bothends.repairs import dead_letters, redrive_jobs
-from bothends.repairs.audit import NotThere, TooSlow, audit_rows
+from bothends.repairs.audit import audit_rows
+from bothends.repairs.errors import NotThere, TooSlow
 from bothends.repairs.redrive import sorting
 from bothends.web import inputs, resend
 from bothends.web.backend import Visit, missing_of

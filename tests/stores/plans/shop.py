@@ -16,9 +16,9 @@ from starlette.testclient import TestClient
 
 from bothends import Permanent, Retry, Service, command, event, running
 from bothends.app import of
-from bothends.repairs.audit import counted
 from bothends.runtime.purger import Purger
 from bothends.stores import open_store, schema
+from bothends.stores.operations.queries import counted
 from bothends.web.access import Access, User
 from bothends.web.backend import Backend
 from bothends.web.dashboard import Dashboard

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from bothends.explorer.databases import ExploredDatabase
-from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.audit import Actor
+from bothends.repairs.errors import Refused
 from bothends.repairs.redrive import redrive
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps

@@ -18,8 +18,9 @@ from bothends.core.states import InboxState, Outcome
 from bothends.handling.transactions.delivery import Delivery
 from bothends.ids import uuid7
 from bothends.message import Record
-from bothends.repairs.audit import Actor, Refused
+from bothends.repairs.audit import Actor
 from bothends.repairs.dead_letters import edit
+from bothends.repairs.errors import Refused
 from bothends.repairs.redrive import redrive
 from bothends.stores.inbox_types import Known
 from bothends.stores.rows import KEY_MAX, StoredMessage

@@ -14,7 +14,8 @@ from bothends.core.relay_rules import Hold
 from bothends.errors import DuplicateEventId
 from bothends.relay.records import SEQ
 from bothends.repairs import dead_letters, purge, redrive
-from bothends.repairs.audit import Actor, NotThere, Refused, audit_rows
+from bothends.repairs.audit import Actor, audit_rows
+from bothends.repairs.errors import NotThere, Refused
 from bothends.stores.common import requests
 from bothends.stores.rows import BlockedKey, EffectKey
 from bothends.testing.clock import earlier, table
