@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from bothends.stores import open_store
-from bothends.stores.meta_names import BEGINS, beginning
+from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Sql
 from tests.conftest import fresh_database
 

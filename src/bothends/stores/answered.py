@@ -18,7 +18,7 @@ from typing import NamedTuple
 from bothends.codecs import manifests
 from bothends.codecs.cloudevents import is_name
 from bothends.core.times import believable
-from bothends.stores import dated_rows
+from bothends.stores import dated_rows, meta
 from bothends.stores.consumers import seen
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
@@ -48,7 +48,6 @@ NEVER = -1.0
 """A time before every event."""
 NO_INBOX_S = 30.0
 _ROWS_MAX = 10_000
-_STARTS, _HANDLERS, _RECOVERED, _RETIRED = "reads", "answers", "recovered", "retired:"
 
 
 class Stretch(NamedTuple):
@@ -160,7 +159,7 @@ def answered(texts: SqlTexts, consumer: int) -> Steps[Answered]:
         "select {unix}, purged_until, {age:started_at}, start_at from {s}.consumers where id = :id", id=consumer
     )
     now_s, purged_until, age_s, declared = found.rows[0] if found.rows else (0.0, 0.0, 0.0, "")
-    by_topic = yield from _read(texts, _HANDLERS, consumer)
+    by_topic = yield from _read(texts, meta.ANSWERS, consumer)
     return Answered(
         now_s,
         purged_until,
@@ -180,11 +179,11 @@ def _reading(row: dated_rows.DatedRow) -> Reading:
 
 def rows_of(consumer: int) -> list[str]:
     """Returns patterns for the consumer's rows in ``meta``."""
-    return [f"{kind}:{consumer}:%" for kind in (_STARTS, _HANDLERS, _RECOVERED)]
+    return [meta.topic_row(kind, consumer, "%") for kind in (meta.READS, meta.ANSWERS, meta.RECOVERED)]
 
 
 def _read(texts: SqlTexts, kind: str, consumer: int) -> Steps[dict[str, dated_rows.DatedRow]]:
-    prefix = f"{kind}:{consumer}:"
+    prefix = meta.topic_row(kind, consumer, "")
     return {row.name.removeprefix(prefix): row for row in (yield from dated_rows.read(texts, prefix, _ROWS_MAX))}
 
 
@@ -193,7 +192,7 @@ def _read(texts: SqlTexts, kind: str, consumer: int) -> Steps[dict[str, dated_ro
 
 def note_reading(texts: SqlTexts, consumer: int, topic: str, reading: Reading) -> Steps[None]:
     """Inside, under the lock of a registration. Replaces what is recorded for the topic."""
-    yield from dated_rows.write(texts, f"{_HANDLERS}:{consumer}:{topic}", reading)
+    yield from dated_rows.write(texts, meta.topic_row(meta.ANSWERS, consumer, topic), reading)
 
 
 def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = False, ahead_s: float = 0.0) -> Steps[None]:
@@ -201,12 +200,12 @@ def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = Fa
     was = (yield from _starts(texts, consumer)).get(topic, Start(0.0))
     at = (yield texts.sql("select {unix}")).rows[0][0] + ahead_s
     until = max(was.skipped_until, at if skipped else NEVER)
-    yield from dated_rows.write(texts, f"{_STARTS}:{consumer}:{topic}", [until > NEVER, max(was.at, at), until])
+    yield from dated_rows.write(texts, meta.topic_row(meta.READS, consumer, topic), [until > NEVER, max(was.at, at), until])
 
 
 def _starts(texts: SqlTexts, consumer: int) -> Steps[dict[str, Start]]:
     """Has no entry for a topic that the consumer has read since its first start, unless the broker has given it an id."""
-    return {topic: _start(row.at_s, *row.fields[:3]) for topic, row in (yield from _read(texts, _STARTS, consumer)).items()}
+    return {topic: _start(row.at_s, *row.fields[:3]) for topic, row in (yield from _read(texts, meta.READS, consumer)).items()}
 
 
 def _start(written: float, skipped: bool, at: float, until: float | None = None) -> Start:
@@ -227,12 +226,14 @@ def note_no_inbox(texts: SqlTexts, consumer: int, topics: Sequence[str]) -> Step
 def note_retired(texts: SqlTexts, types: Iterable[str]) -> Steps[None]:
     """Records that a consumer with handlers for these types is being forgotten. The rows stay for ever."""
     for type_ in sorted(set(types)):
-        yield from dated_rows.write(texts, _RETIRED + type_, [])
+        yield from dated_rows.write(texts, meta.RETIRED + type_, [])
 
 
 def retired(texts: SqlTexts) -> Steps[dict[str, float]]:
     """Returns by type when a consumer that had a handler for it was last forgotten."""
-    return {row.name.removeprefix(_RETIRED): row.at_s for row in (yield from dated_rows.read(texts, _RETIRED, _ROWS_MAX))}
+    return {
+        row.name.removeprefix(meta.RETIRED): row.at_s for row in (yield from dated_rows.read(texts, meta.RETIRED, _ROWS_MAX))
+    }
 
 
 # Single events
@@ -288,10 +289,10 @@ def note_recovery(
     if lost or not set(was.partitions).isdisjoint(chosen):
         until = (yield from last_read(texts, consumer)) if lost else was.until
         partitions = sorted({*was.partitions, *lost}.difference(chosen))
-        yield from dated_rows.write(texts, f"{_RECOVERED}:{consumer}:{topic}", Recovery(until, partitions))
+        yield from dated_rows.write(texts, meta.topic_row(meta.RECOVERED, consumer, topic), Recovery(until, partitions))
 
 
 def recoveries(texts: SqlTexts, consumer: int) -> Steps[dict[str, Recovery]]:
     """Returns them by topic."""
-    found = yield from _read(texts, _RECOVERED, consumer)
+    found = yield from _read(texts, meta.RECOVERED, consumer)
     return {topic: Recovery(*row.fields[:2]) for topic, row in found.items() if row.fields[1]}

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from bothends.message import Record
-from bothends.stores import json_rows
+from bothends.stores import json_rows, meta
 from bothends.stores.consumers import Recorded
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
@@ -59,18 +59,20 @@ NOTE = Carried | list[str]
 
 def note_row(consumer: int) -> str:
     """Returns the name of the note's row in ``meta``."""
-    return f"carried_over:{consumer}"
+    return meta.carried_over_row(consumer)
 
 
 def carried(texts: SqlTexts, consumer: Recorded, *, lock: bool = False, to_show: bool = False) -> Steps[Carried | None]:
     """Returns the consumer's note, or None if it was not carried over. With ``lock`` no other transaction can change it.
     A note that cannot be read raises ConfigError, unless it is only wanted ``to_show`` something: ``status`` names it."""
-    found = yield texts.sql(f"select value from {{s}}.meta where name = :name {'{lock}' * lock}", name=note_row(consumer.id))
+    found = yield texts.sql(
+        f"select value from {{s}}.meta where name = :name {'{lock}' * lock}", name=meta.carried_over_row(consumer.id)
+    )
     if not found.rows:
         return None
     note: Carried | list[str] | None = json_rows.parsed(found.rows[0][0], NOTE)
     if note is None and not to_show:
-        raise json_rows.unreadable(note_row(consumer.id))
+        raise json_rows.unreadable(meta.carried_over_row(consumer.id))
     if not isinstance(note, list):
         return note
     return Carried(consumer.group, consumer.group[max(0, consumer.group.rfind(f"{consumer.service}.")) :], tuple(note))
@@ -80,7 +82,7 @@ def keep(texts: SqlTexts, consumer: int, note: Carried) -> Steps[None]:
     """Inside, after ``carried`` with ``lock``. Stores the note."""
     yield texts.change(
         "update {s}.meta set value = :value where name = :name",
-        name=note_row(consumer),
+        name=meta.carried_over_row(consumer),
         value=msgspec.json.encode(note).decode(),
     )
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from bothends.core.times import unix_of
 from bothends.stores.dialect import SqlTexts
-from bothends.stores.meta_names import BEGINS, beginning
+from bothends.stores.meta import BEGINS, Seen, beginning, seen_row
 from bothends.stores.steps import Sql, Steps
 from bothends.telemetry import logs
 
@@ -40,10 +40,6 @@ WORKER_GONE_S = 30.0
 """Seconds without a report after which a worker counts as gone. Workers report every ten seconds."""
 STALLED_S = 60.0
 """Seconds, beyond the time limit of a handler, for which live workers may finish nothing while a message waits."""
-Seen = Literal["application", "worker", "handler", "received", "ignored", "stall", "start", "address", "bands"]
-"""What workers report of a consumer: their application, their name, their handlers, the types of events with and without a
-handler, errors that keep them from going on, their starts, the address at which they reach the database, and their name again
-if they read bands of priority."""
 SEEN_MAX = 200
 """Names that are kept of each kind for one consumer, the latest."""
 _log = logs.get("store")
@@ -110,11 +106,6 @@ def recorded(table: Callable[[str], str]) -> Steps[list[Recorded]]:
 def is_paused(texts: SqlTexts, consumer: int) -> Steps[bool]:
     """Returns whether an operator has paused the consumer."""
     return bool((yield texts.sql("select 1 from {s}.consumers where id = :id and paused", id=consumer)).rows)
-
-
-def seen_row(kind: Seen, consumer: int, name: str) -> str:
-    """Returns the name of the row in ``meta`` that tells when a worker of the consumer last reported ``name``."""
-    return f"{kind}:{consumer}:{name}"
 
 
 def seen(texts: SqlTexts, kind: Seen, consumer: int) -> Steps[dict[str, float]]:

@@ -14,9 +14,10 @@ from typing import Any, NamedTuple
 import msgspec
 
 from bothends.core.times import unix_of
+from bothends.stores import meta
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.json_rows import unreadable
-from bothends.stores.meta_names import BEGINS, beginning
+from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps
 
 __all__ = ["KINDS", "DatedRow", "parsed", "read", "write"]
@@ -28,19 +29,19 @@ def _begins(*types: Any) -> type:
 
 
 _REPORTS = {
-    "trouble": _begins(str, str, str, str, str),
-    "warning": _begins(str, str, str, str),
-    "receipt": _begins(tuple[str, str, int, str, int], bool),
+    meta.TROUBLE: _begins(str, str, str, str, str),
+    meta.WARNING: _begins(str, str, str, str),
+    meta.RECEIPT: _begins(tuple[str, str, int, str, int], bool),
 }
 _FIELDS = _REPORTS | {
-    "reads": _begins(bool, float),
-    "answers": _begins(GenericAlias(dict, (str, _begins(str, float)))),
-    "recovered": _begins(float, list[int]),
-    "retired": _begins(),
-    "restored": _begins(int, object, float),
+    meta.READS: _begins(bool, float),
+    meta.ANSWERS: _begins(GenericAlias(dict, (str, _begins(str, float)))),
+    meta.RECOVERED: _begins(float, list[int]),
+    meta.RETIRED: _begins(),
+    meta.RESTORED: _begins(int, object, float),
 }
-"""By the first part of a row's name."""
-KINDS = tuple(f"{kind}:" for kind in _FIELDS)
+"""By the prefix of a row's name."""
+KINDS = tuple(_FIELDS)
 
 
 class DatedRow(NamedTuple):
@@ -72,7 +73,7 @@ def read(texts: SqlTexts, prefix: str, most: int) -> Steps[list[DatedRow]]:
     for name, value, now_s in found.rows:
         if (row := parsed(name, value, now_s)) is not None:
             rows.append(row)
-        elif name.partition(":")[0] not in _REPORTS:
+        elif meta.prefix_of(name) not in _REPORTS:
             raise unreadable(name)
     return rows
 
@@ -82,7 +83,7 @@ def parsed(name: str, value: str, now_s: float) -> DatedRow | None:
     at, _, text = value.partition(" ")
     try:
         fields = json.loads(text)
-        msgspec.convert(fields, _FIELDS.get(name.partition(":")[0], list))
+        msgspec.convert(fields, _FIELDS.get(meta.prefix_of(name), list))
     except (ValueError, msgspec.ValidationError, RecursionError):
         return None
     return None if (at_s := unix_of(at)) is None else DatedRow(name, fields, at_s, max(0.0, now_s - at_s))

@@ -15,11 +15,11 @@ from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.lanes import LANES, lane
 from bothends.core.times import rfc3339
 from bothends.ids import uuid7
-from bothends.stores import json_rows
+from bothends.stores import json_rows, meta
 from bothends.stores.common.held import FIELDS, Change, HeldSteps
 from bothends.stores.common.outbox import columns
 from bothends.stores.dialect import AdminSteps, SqlTexts
-from bothends.stores.meta_names import BEGINS, beginning
+from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps
 
 __all__ = [
@@ -47,7 +47,6 @@ __all__ = [
     "unlisted",
 ]
 
-_KEEP = "keep:"
 _SOURCES_MAX = _TOPICS_MAX = 10_000
 _HEADS_MAX, _READ_BYTES = 500, 8 * 1024 * 1024
 _NEVER, _FIRST_SEQ, _PUT_MAX = 1e12, -(10**12), 100
@@ -114,10 +113,10 @@ def now_s(texts: SqlTexts) -> Steps[float]:
 def keeps(texts: SqlTexts) -> Steps[dict[str, Keep]]:
     """A row that cannot be read stops no relay: all events of its source are kept, and none counts as kept whole."""
     found = yield texts.sql(
-        f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} limit :most", **beginning(_KEEP), most=_SOURCES_MAX
+        f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} limit :most", **beginning(meta.KEEP), most=_SOURCES_MAX
     )
     return {
-        name.removeprefix(_KEEP): Keep(math.inf, True, at, at) if fields is None else Keep(*astuple(fields))
+        name.removeprefix(meta.KEEP): Keep(math.inf, True, at, at) if fields is None else Keep(*astuple(fields))
         for name, value, at in found.rows
         for fields in [json_rows.parsed(value, json_rows.KeepFields)]
     }
@@ -126,7 +125,7 @@ def keeps(texts: SqlTexts) -> Steps[dict[str, Keep]]:
 def set_keep(texts: SqlTexts, source: str, declared: Keep) -> Steps[None]:
     yield texts.change(
         "insert into {s}.meta (name, value) values (:name, :value) on conflict (name) do update set value = excluded.value",
-        name=_KEEP + source,
+        name=meta.KEEP + source,
         value=json.dumps(declared),
     )
 

@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import json
 
-from bothends.stores import dated_rows
+from bothends.stores import dated_rows, meta
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives, this_process
 
 __all__ = ["claim", "told"]
 
-_PREFIX = "notice:"
 _ROWS_MAX = 1_000
 _TELLING_S = 120.0
 """Seconds after which a process counts as having failed to tell, even if it lives or is on another host."""
@@ -24,7 +23,7 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
     """Alone. Returns whether this process is the first for ``cause`` within that time, and among the first ``most`` for all
     causes. If so, ``told`` must follow. Callers at the same moment can exceed ``most``."""
     standing = 0
-    for row in (yield from dated_rows.read(admin, _PREFIX, _ROWS_MAX)):
+    for row in (yield from dated_rows.read(admin, meta.NOTICE, _ROWS_MAX)):
         # The conditions spare a row that another caller has written anew.
         if row.age_s >= within_s:
             yield admin.change(
@@ -32,7 +31,7 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
                 name=row.name,
                 before=str(int(row.at_s + within_s / 2)),
             )
-        elif row.name == _PREFIX + cause and row.fields and (row.age_s >= _TELLING_S or lives(str(row.fields[0])) is False):
+        elif row.name == meta.NOTICE + cause and row.fields and (row.age_s >= _TELLING_S or lives(str(row.fields[0])) is False):
             yield admin.change(
                 f"delete from {{s}}.meta where name = :name and {admin.contains('value', 'teller')}",
                 name=row.name,
@@ -45,7 +44,7 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
     added = yield admin.sql(
         "insert into {s}.meta (name, value) values (:name, cast({unix} as text) || ' ' || cast(:fields as text)) "
         "on conflict (name) do nothing returning name",
-        name=_PREFIX + cause,
+        name=meta.NOTICE + cause,
         fields=json.dumps([this_process()]),
     )
     return bool(added.rows)
@@ -53,4 +52,4 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
 
 def told(admin: AdminSteps, cause: str) -> Steps[None]:
     """Alone. Makes the claim last for all of its time."""
-    yield from dated_rows.write(admin, _PREFIX + cause, [])
+    yield from dated_rows.write(admin, meta.NOTICE + cause, [])

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, Protocol, runtime_checkable
 
-from bothends.stores import dated_rows
+from bothends.stores import dated_rows, meta
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
@@ -55,12 +55,12 @@ class GivesReceipts(Protocol):
 
 def store(texts: SqlTexts, relay: str, receipt: Receipt, *, final: bool) -> Steps[None]:
     """Stores a receipt with the database's time, in place of the relay's last one of the same history."""
-    yield from dated_rows.write(texts, f"receipt:{relay}:{receipt.history}", [receipt, final])
+    yield from dated_rows.write(texts, f"{meta.RECEIPT}{relay}:{receipt.history}", [receipt, final])
 
 
 def stored(texts: SqlTexts) -> Steps[list[StoredReceipt]]:
     """Returns the receipts, the latest first."""
-    found = yield from dated_rows.read(texts, "receipt:", _ROWS_MAX)
+    found = yield from dated_rows.read(texts, meta.RECEIPT, _ROWS_MAX)
     return [StoredReceipt(row, Receipt(*receipt), final, at_s, age_s) for row, (receipt, final, *_), at_s, age_s in found]
 
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from bothends.core.relay_rules import MESSAGE_SEQ
-from bothends.stores import dated_rows
+from bothends.stores import dated_rows, meta
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
@@ -14,7 +14,6 @@ __all__ = ["RECENT_S", "Restore", "due_times", "note", "note_if_quiet", "quiet_s
 
 RECENT_S = 300.0
 """Seconds within which a copy counts as a repeat after a crash, which every inbox knows. A failover takes less."""
-_ROW = "restored:"
 _RESTORES_MAX = 10
 
 
@@ -52,7 +51,9 @@ def note(texts: SqlTexts, since: float, last_seq: int | None = None) -> Steps[No
     rows, messages = (f"(select coalesce(max(seq), 0) from ({highest.replace('{side}', side)}) t)" for side in ("<", ">="))
     now_s, last_row, last_message = (yield texts.sql(f"select {{unix}}, {rows}, {messages}")).rows[0]
     if last_row or last_message:
-        yield from dated_rows.write(texts, f"{_ROW}{now_s}", [last_row if last_seq is None else last_seq, last_message, since])
+        yield from dated_rows.write(
+            texts, f"{meta.RESTORED}{now_s}", [last_row if last_seq is None else last_seq, last_message, since]
+        )
 
 
 def note_if_quiet(texts: SqlTexts) -> Steps[None]:
@@ -63,7 +64,7 @@ def note_if_quiet(texts: SqlTexts) -> Steps[None]:
 
 def recorded(texts: SqlTexts) -> Steps[list[Restore]]:
     """Returns the latest ones."""
-    rows = yield from dated_rows.read(texts, _ROW, _RESTORES_MAX)
+    rows = yield from dated_rows.read(texts, meta.RESTORED, _RESTORES_MAX)
     return [Restore(row.fields[0], row.fields[1], row.fields[2], row.at_s) for row in rows]
 
 

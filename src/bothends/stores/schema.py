@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from bothends.config.urls import mask
 from bothends.errors import BothendsError, ConfigError, StoreUnavailable
-from bothends.stores import left_positions
+from bothends.stores import left_positions, meta
 from bothends.stores.common.hosts import Connect
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
@@ -163,10 +163,10 @@ def _oldest_code(applied: Sequence[Migration]) -> int:
 
 
 def _recorded(store: Store, applied: Sequence[Migration]) -> str:
-    meta = "{s}.meta" if store.admin.quoted else store.admin.table("meta")
+    table = "{s}.meta" if store.admin.quoted else store.admin.table("meta")
     return (
-        f"insert into {meta} (name, value) values ('schema_version', '{len(applied)}'), "
-        f"('oldest_code', '{_oldest_code(applied)}') on conflict (name) do update set value = excluded.value;\n"
+        f"insert into {table} (name, value) values ('{meta.SCHEMA_VERSION}', '{len(applied)}'), "
+        f"('{meta.OLDEST_CODE}', '{_oldest_code(applied)}') on conflict (name) do update set value = excluded.value;\n"
     )
 
 

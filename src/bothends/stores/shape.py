@@ -14,6 +14,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
+from bothends.stores import meta
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 
@@ -111,12 +112,14 @@ def _read(admin: AdminSteps, latest: int) -> Steps[Shape]:
     found = yield from admin.columns()
     stamps: dict[str, str] = {}
     if (yield admin.exists()).rows[0][0] and {"name", "value"} <= found.get(_short(admin, "meta"), frozenset()):
-        read = yield admin.sql("select name, value from {s}.meta where name in ('schema_version', 'oldest_code')")
+        read = yield admin.sql(
+            f"select name, value from {{s}}.meta where name in ('{meta.SCHEMA_VERSION}', '{meta.OLDEST_CODE}')"
+        )
         stamps = dict(read.rows)
     if odd := [name for name, value in stamps.items() if not (str(value).isdecimal() and len(str(value)) < 10)]:
         return Shape(0, latest, faults=(f"the row {odd[0]} of meta has no number",))
-    version = int(stamps.get("schema_version", 0))
-    oldest_code = int(stamps.get("oldest_code", 1))
+    version = int(stamps.get(meta.SCHEMA_VERSION, 0))
+    oldest_code = int(stamps.get(meta.OLDEST_CODE, 1))
     known = _known(admin.dialect.name)
     first_line = _FIRST_LINE_VERSION <= version <= latest and "drainer" in found.get(_short(admin, "blocked_keys"), ())
     expected = _known(admin.dialect.name, first_line=True)[5] if first_line else known.get(min(version, latest), {})

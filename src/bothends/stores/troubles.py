@@ -11,11 +11,11 @@ from typing import NamedTuple
 from bothends.core.error_texts import describe_error
 from bothends.core.times import unix_of
 from bothends.errors import ConfigError, PositionLost, PublishError
-from bothends.stores import Store, dated_rows, json_rows, schema
+from bothends.stores import Store, dated_rows, json_rows, meta, schema
 from bothends.stores.carried_over import NOTE
 from bothends.stores.common.hosts import Connect
 from bothends.stores.dialect import SqlTexts
-from bothends.stores.meta_names import BEGINS, beginning
+from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
 
@@ -70,7 +70,7 @@ def note(texts: SqlTexts, place: str, reporter: str, trouble: Trouble) -> Steps[
 
 def noted(texts: SqlTexts) -> Steps[list[Noted]]:
     """Returns the stored troubles, the latest first."""
-    found = yield from dated_rows.read(texts, "trouble:", _ROWS_MAX)
+    found = yield from dated_rows.read(texts, meta.TROUBLE, _ROWS_MAX)
     return [
         Noted(row, place, reporter, Trouble(kind, what, fix), age_s)
         for row, (place, reporter, kind, what, fix, *_), _, age_s in found
@@ -79,9 +79,9 @@ def noted(texts: SqlTexts) -> Steps[list[Noted]]:
 
 def unreadable(texts: SqlTexts) -> Steps[list[Trouble]]:
     """Returns a trouble if rows of ``meta`` cannot be read. Each may tell of one, or keep a loss from being named."""
-    marks = yield texts.sql("select name, value from {s}.meta where name = 'debezium'")
+    marks = yield texts.sql(f"select name, value from {{s}}.meta where name = '{meta.DEBEZIUM}'")
     names = [name for name, value in marks.rows if unix_of(value.partition(" ")[0]) is None]
-    plain = {"keep:": json_rows.KeepFields, "retention:": json_rows.RetentionFields, "carried_over:": NOTE}
+    plain = {meta.KEEP: json_rows.KeepFields, meta.RETENTION: json_rows.RetentionFields, meta.CARRIED_OVER: NOTE}
     for kind in (*dated_rows.KINDS, *plain):
         found = yield texts.sql(
             f"select name, value from {{s}}.meta where {BEGINS} order by name limit :most", **beginning(kind), most=_ROWS_MAX
@@ -129,7 +129,7 @@ def _delete(texts: SqlTexts, rows: Sequence[str]) -> Steps[None]:
 
 
 def _row(place: str, reporter: str) -> str:
-    return f"trouble:{sha256(json.dumps([place, reporter]).encode()).hexdigest()[:32]}"
+    return f"{meta.TROUBLE}{sha256(json.dumps([place, reporter]).encode()).hexdigest()[:32]}"
 
 
 def backlog_old(queue: str, age_s: float | None, keep_s: float | None) -> Trouble | None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 
-from bothends.stores import dated_rows
+from bothends.stores import dated_rows, meta
 from bothends.stores.dialect import SqlTexts
-from bothends.stores.meta_names import BEGINS, beginning
+from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
 
@@ -36,7 +36,7 @@ def lasting(texts: SqlTexts) -> Steps[list[tuple[str, Trouble]]]:
     """Returns the warnings that have not ended, each with its place."""
     found = yield texts.sql(
         f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by name limit :most",
-        **beginning("warning:"),
+        **beginning(meta.WARNING),
         most=_ROWS_MAX,
     )
     warnings = []
@@ -48,4 +48,4 @@ def lasting(texts: SqlTexts) -> Steps[list[tuple[str, Trouble]]]:
 
 
 def _row(place: str, kind: str) -> str:
-    return f"warning:{kind}:{place}"
+    return f"{meta.WARNING}{kind}:{place}"

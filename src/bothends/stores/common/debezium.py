@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from bothends.core.times import unix_of
+from bothends.stores import meta
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
@@ -20,7 +21,7 @@ def debezium_status(texts: SqlTexts, count_max: int) -> Steps[tuple[dict[str, An
 
     The SQL of docs/how-to/debezium.md keeps a mark in ``meta``. It begins with the time at which it was set, and is renewed
     only when Debezium has confirmed the log up to there. An outbox without Debezium has no mark, and no numbers."""
-    found = yield texts.sql("select value, {unix} from {s}.meta where name = 'debezium'")
+    found = yield texts.sql(f"select value, {{unix}} from {{s}}.meta where name = '{meta.DEBEZIUM}'")
     if not found.rows or (marked_s := unix_of(found.rows[0][0].partition(" ")[0])) is None:
         return None, []
     numbers: dict[str, Any] = {"unconfirmed": None}

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from bothends.events import QUEUE_DELETED
 from bothends.stores.answered import note_start
 from bothends.stores.common.parked_messages import Name, ParkingSteps
-from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, Recorded, Seen, applications, by_name, recorded, seen_row
+from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, Recorded, applications, by_name, recorded
 from bothends.stores.inbox_types import Admitted, Consumed, Entry, Known, OpenRun, RegisteredConsumer
-from bothends.stores.meta_names import BEGINS, beginning
+from bothends.stores.meta import BEGINS, Seen, beginning, seen_row
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql, Steps
 from bothends.system.processes import lives

@@ -8,17 +8,16 @@ from typing import Any, ClassVar, NamedTuple
 
 from bothends.core.relay_rules import Cursor
 from bothends.stores.dialect import SqlTexts
+from bothends.stores.meta import BROKER, IDENTITY
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["BROKER", "IDENTITY", "OTHERS_MAX", "LeaseSteps", "Survey", "broker_stamp"]
 
-IDENTITY, BROKER = "cluster", "broker"
-"""Names of rows in the table ``meta``."""
 OTHERS_MAX = 256
 
 
 def broker_stamp(url: str, cluster_id: str) -> str:
-    """Returns the value of ``BROKER`` for a broker."""
+    """Returns the value of ``meta.BROKER`` for a broker."""
     return f"{url.partition('://')[0]}:{cluster_id}"
 
 

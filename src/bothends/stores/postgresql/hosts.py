@@ -10,9 +10,9 @@ from bothends.codecs.manifests import Manifest
 from bothends.core.times import unix_of
 from bothends.stores import received_manifests
 from bothends.stores.common.hosts import HostSteps, Report
-from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S, seen_row
+from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S
 from bothends.stores.inbox_types import Lease
-from bothends.stores.meta_names import BEGINS, beginning
+from bothends.stores.meta import BEGINS, beginning, seen_prefix, seen_row
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
 from bothends.stores.received_manifests import Source
 from bothends.stores.rows import EffectKey
@@ -75,11 +75,11 @@ class PostgresqlHosts(HostSteps):
         done = yield self._texts.sql(_ALIVE, names=texts([*workers, *theirs]))
         found = yield self._texts.sql(
             f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by value desc limit {CONSUMERS_MAX}",
-            **beginning("application:"),
+            **beginning(seen_prefix("application")),
         )
         live = defaultdict(list)
         for row, at, now_s in found.rows:
-            consumer, _, name = row.removeprefix("application:").partition(":")
+            consumer, _, name = row.removeprefix(seen_prefix("application")).partition(":")
             if (at_s := unix_of(at)) is not None and now_s - at_s <= WORKER_GONE_S:
                 live[consumer].append(name)
         return {workers[row]: sorted(live[str(workers[row])]) for (row,) in done.rows if row in workers}

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from bothends.stores.common.leases import IDENTITY
+from bothends.stores import meta
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["TABLE", "TABLE_OID", "Identity", "identity", "is_moved", "is_promotion"]
+__all__ = ["TABLE_OID", "Identity", "identity", "is_moved", "is_promotion"]
 
-TABLE, TABLE_OID = "outbox table", "'{s}.outbox'::regclass::oid::text"
-"""The row of ``meta`` with the number of the table for which the cursors hold, and the SQL for that number. It changes with
-``pg_restore --clean``, which keeps the identity. Relays up to 0.2.0 do not record it."""
+TABLE_OID = "'{s}.outbox'::regclass::oid::text"
+"""The SQL for the value of ``meta.OUTBOX_TABLE``. It changes with ``pg_restore --clean``, under the same identity."""
 
 
 class Identity(NamedTuple):
@@ -54,8 +53,8 @@ def is_moved(texts: SqlTexts) -> Steps[bool]:
     found = yield texts.sql(
         f"select exists (select from {{s}}.meta where name = :cluster and value <> :identity or name = :table and "
         f"value <> {TABLE_OID})",
-        cluster=IDENTITY,
+        cluster=meta.IDENTITY,
         identity=(yield from identity()).text,
-        table=TABLE,
+        table=meta.OUTBOX_TABLE,
     )
     return bool(found.rows[0][0])

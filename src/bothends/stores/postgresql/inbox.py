@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import Any
 
+from bothends.stores import meta
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.parked_messages import LETTER, MESSAGE, PARKED, message_values
 from bothends.stores.faults import sqlstate_of
@@ -56,7 +57,7 @@ class PostgresqlInbox(InboxSteps):
         upgraded server have another one."""
         found = yield self._texts.sql(
             "select (select system_identifier from pg_control_system())::text || '/' || oid || coalesce((select '/' || value "
-            "from {s}.meta where name = 'id'), '') from pg_database where datname = current_database()"
+            f"from {{s}}.meta where name = '{meta.DATABASE_ID}'), '') from pg_database where datname = current_database()"
         )
         return f"{found.rows[0][0]}/{self._schema}"
 

@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from typing import Any
 
 from bothends.core.relay_rules import Cursor, lanes_of
-from bothends.stores import restores
+from bothends.stores import meta, restores
 from bothends.stores.common.held import HeldSteps
-from bothends.stores.common.leases import IDENTITY, OTHERS_MAX, LeaseSteps, Survey
+from bothends.stores.common.leases import OTHERS_MAX, LeaseSteps, Survey
 from bothends.stores.contract import RelaySteps
 from bothends.stores.postgresql import moved_outbox
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
-from bothends.stores.postgresql.identity import TABLE, TABLE_OID, identity, is_promotion
+from bothends.stores.postgresql.identity import TABLE_OID, identity, is_promotion
 from bothends.stores.postgresql.relay_connection import RelayConnection, RelayExecutor
 from bothends.stores.postgresql.relay_rows import FENCE, ME, PostgresqlRows
 from bothends.stores.postgresql.wal.relay_log import LogSteps
@@ -127,9 +127,9 @@ class PostgresqlLeases(LeaseSteps):
     def is_current(self, identity: str) -> Steps[bool]:
         found = yield self._admin.sql(
             f"select count(*) from {{s}}.meta where (name, value) in ((:cluster, :identity), (:table, {TABLE_OID}))",
-            cluster=IDENTITY,
+            cluster=meta.IDENTITY,
             identity=identity,
-            table=TABLE,
+            table=meta.OUTBOX_TABLE,
         )
         return bool(found.rows[0][0] == 2)
 
@@ -140,8 +140,8 @@ class PostgresqlLeases(LeaseSteps):
         [(before, table)] = (
             yield admin.sql(f"select value, {TABLE_OID} from {{s}}.meta where name = :name {{lock}}", name=name)
         ).rows
-        former_table = yield from self.recorded(TABLE)
-        yield from self.stamp(TABLE, table)
+        former_table = yield from self.recorded(meta.OUTBOX_TABLE)
+        yield from self.stamp(meta.OUTBOX_TABLE, table)
         quiet_since = yield from restores.quiet_since(admin)
         if before == identity and former_table in (None, table):
             if former_table is None and quiet_since is not None:  # after 0.2.0 nothing tells whether the tables were restored
@@ -156,7 +156,7 @@ class PostgresqlLeases(LeaseSteps):
         if before and before.partition("/")[0] != identity.partition("/")[0]:
             yield from LogSteps(admin.schema, messages=True).forget_positions()
         yield from self.restamp(name, identity)
-        yield from self.restamp(TABLE, table)
+        yield from self.restamp(meta.OUTBOX_TABLE, table)
         return bool(before)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from bothends.stores import meta
 from bothends.stores.dialect import SqlTexts, dollar_quote
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.identity import is_moved
@@ -25,12 +26,11 @@ CURSORS = (
     "{s}.relay_progress p where ((p.lanes >> l.lane) & 1) <> 0 order by p.id desc limit 1) c"
 )
 _PROGRESS_ROWS = 65_536
-_ROW = "outbox turn"
 _CHILDREN = [f"{table}_{child}" for table in ("outbox", "relay_progress") for child in range(3)]
 _STATE = (
     f"select (select last_value / {CHILD_ROWS} from {{s}}.outbox_seq), "
     f"(select last_value / {_PROGRESS_ROWS} from {{s}}.relay_progress_seq), "
-    f"{{unix}}, (select value from {{s}}.meta where name = '{_ROW}'), "
+    f"{{unix}}, (select value from {{s}}.meta where name = '{meta.OUTBOX_TURN}'), "
     + ", ".join(f"exists (select from {{s}}.{child})" for child in _CHILDREN)
 )
 
@@ -88,7 +88,7 @@ def _turn(texts: SqlTexts, number: int, now_s: float, recorded: str | None) -> S
         yield texts.change(
             "insert into {s}.meta as m (name, value) values (:name, :value) on conflict (name) do update "
             "set value = excluded.value where m.value = :recorded",
-            name=_ROW,
+            name=meta.OUTBOX_TURN,
             value=" ".join(str(int(part)) for part in turn),
             recorded=recorded,
         )

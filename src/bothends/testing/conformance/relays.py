@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from bothends.core.lanes import LANES, lane
 from bothends.core.relay_rules import BODY_MAX, DELAYED, PAGE_BYTES, TOO_LARGE, Hold
 from bothends.relay.records import BODY, FLAG, SEQ
-from bothends.stores.common.leases import IDENTITY
+from bothends.stores.meta import IDENTITY
 from bothends.testing.conformance.bench import RELAY_LEASE_S, Bench, ManualRelay, Work, added, concerns, waiting
 
 __all__ = ["LeaseConformance", "RowConformance"]
