@@ -65,8 +65,8 @@ class Post:
         try:
             until(lambda: len(self.ran) > before or not thread.is_alive())
             assert thread.is_alive()
-            turns = worker.turns
-            until(lambda: worker.turns > turns + TURNS)
+            turns = worker.loop_count
+            until(lambda: worker.loop_count > turns + TURNS)
             yield
         finally:
             self.stop.set()

@@ -128,7 +128,7 @@ def test_a_ring_wakes_a_relay_that_sleeps(rig: Rig, short_path: Path) -> None:
     where = str(short_path)
     rig.broker.create_topic("t", 1)
     relay = rig.start(runtime_dir=where, poll_idle_s=NEVER_S, poll_busy_s=NEVER_S, renew_s=0.1)
-    rig.until(lambda: relay.relay.turns > 2)  # it has looked, and found nothing
+    rig.until(lambda: relay.relay.loop_count > 2)  # it has looked, and found nothing
 
     def published() -> bool:
         notify(database_of(rig.store.url, rig.store.schema), where)

@@ -251,8 +251,8 @@ def test_fresh_urgent_messages_do_not_hide_an_old_one_in_a_lower_queue(on_sqlite
                 until(lambda: begun)
                 send("h", 1)
                 until(lambda: has_fetched(".h"))
-                turns = worker.turns
-                until(lambda: worker.turns > turns)
+                turns = worker.loop_count
+                until(lambda: worker.loop_count > turns)
                 found = worker._maintenance.troubles._present()
             finally:
                 may_end.set()

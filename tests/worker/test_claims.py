@@ -115,8 +115,8 @@ def test_markers_are_read_again_only_while_a_record_waits(
     publish(broker, desk, [("1", "a")])
     with working(desk, broker) as worker:
         until(desk.effects)
-        before, turns = len(looks), worker.turns
-        until(lambda: worker.turns > turns + 30)
+        before, turns = len(looks), worker.loop_count
+        until(lambda: worker.loop_count > turns + 30)
     assert len(looks) == before
 
 

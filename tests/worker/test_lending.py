@@ -298,8 +298,8 @@ def test_waiting_for_a_connection_counts_for_no_timeout(process: Process, waits:
         work.waits_since_s -= 2 * HANG_S
         work.deadline_s -= 2 * HANG_S
     process.loop.time = lambda: before() + 2 * HANG_S
-    turns = worker.turns
-    until(lambda: worker.turns > turns + 2)
+    turns = worker.loop_count
+    until(lambda: worker.loop_count > turns + 2)
     asyncio.run_coroutine_threadsafe(asyncio.sleep(0.001), process.loop).result(HANG_S)
     waits.gate.set()
     until(lambda: handled(desk))

@@ -39,8 +39,8 @@ def until_it_rests(worker: Worker) -> None:
     """Waits for turns, as probes count them, between which the poll thread has not polled."""
 
     def has_rested() -> bool:
-        idle_turns, turns = worker.idle_turns, worker.turns
-        until(lambda: worker.turns > turns + 2)
+        idle_turns, turns = worker.idle_turns, worker.loop_count
+        until(lambda: worker.loop_count > turns + 2)
         return worker.idle_turns == idle_turns > 0
 
     until(has_rested)

@@ -198,8 +198,8 @@ def test_without_an_exit_stuck_handlers_stop_the_intake_until_they_end(desk: Des
     with working(desk, broker) as worker:
         assert until(worker.problem).startswith("too many handlers are stuck")
         publish(broker, desk, [("later", "a")])
-        turn = worker.turns
-        until(lambda: worker.turns > turn + 10)
+        turn = worker.loop_count
+        until(lambda: worker.loop_count > turn + 10)
         assert paused(worker) == assigned(worker) != set()
         assert (desk.effects(), lag(desk, broker)) == ([], 1)
         release.set()
@@ -398,8 +398,8 @@ def test_a_restart_does_not_let_a_paused_consumer_take_its_backlog(
         monkeypatch.setattr("bothends.worker.maintenance.Maintenance.hear", lambda *_, **__: None)
     with working(desk, broker) as worker:
         until(lambda: bool(assigned(worker)))
-        turn = worker.turns
-        until(lambda: worker.turns > turn)
+        turn = worker.loop_count
+        until(lambda: worker.loop_count > turn)
         assert (unacknowledged(worker), desk.effects()) == (0, [])
 
 

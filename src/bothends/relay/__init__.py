@@ -62,11 +62,11 @@ class Relay:
         self._refusals = Refusals(store, OUTBOX, name, "a relay")
         self._former: int | None = None
         self._has_registered = False
-        self.turns = 0
+        self.loop_count = 0
         """Grows as long as the relay's thread is not stuck."""
 
     def _turned(self) -> None:
-        self.turns += 1
+        self.loop_count += 1
 
     def run(self, stop: threading.Event, ready: threading.Event | None = None, *, stop_timeout_s: float = 20.0) -> None:
         """Publishes until ``stop`` is set, then waits at most ``stop_timeout_s`` seconds for the broker to confirm what

@@ -162,7 +162,9 @@ class Assembly:
         if topics is not None:
             component.run = topics.before(component.run)
         if self._probes is not None:
-            self._probes.loops[name] = lambda: None if component.ended or (topics and not topics.made.is_set()) else loop.turns
+            self._probes.loops[name] = lambda: (
+                None if component.ended or (topics and not topics.made.is_set()) else loop.loop_count
+            )
             if broker_of is not None:
                 self._probes.broker(broker_of.service, need_broker(broker_of), self._shared_broker(broker_of))
         return component

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import math
 from collections.abc import Callable, Collection, Sequence
 
 from bothends.errors import ConfigError
 from bothends.events import queue_of
 from bothends.service import Consumer, Handler, Service, name_of
+from bothends.stores.consumer_history import reading_history, reset_ages_s
 from bothends.stores.consumers import Recorded, applications, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
@@ -17,7 +17,6 @@ __all__ = ["check_moves", "declared_as", "handler_names"]
 
 _RECENT_S = 7 * 86_400.0
 """Seconds for which a handler whose name is not recorded counts as the same one."""
-_RESETS_MAX = 100
 
 
 def handler_names(consumer: Consumer) -> list[str]:
@@ -42,7 +41,7 @@ def check_moves(
     for other in recorded if topics else ():
         if (own is not None and other.id == own.id) or not other.handled or other.service not in ours:
             continue
-        shared = topics.intersection((*other.topics, *(yield from _history(admin, other))[1]))
+        shared = topics.intersection((*other.topics, *(yield from reading_history(admin, other.id)).topics))
         for handler in consumer.handlers.values() if shared else ():
             for topic in sorted(one for one in shared if consumer.declared_topics is not None or one == handler.event.topic):
                 age_s = yield from _had_it(admin, consumer, prefix, handler, other, topic)
@@ -82,12 +81,7 @@ def _had_it(
 def _placed(admin: AdminSteps, own: Recorded, handler: Handler, topic: str) -> Steps[float]:
     """Returns the seconds since the consumer last began with a handler of this type, or since an operator set its position in
     the topic (inf: never). What another consumer had before that is no reason to refuse."""
-    resets = yield admin.sql(
-        "select {age:at}, detail from {s}.audit where verb = 'consumers reset' and target = :name order by id desc limit :most",
-        name=own.name,
-        most=_RESETS_MAX,
-    )
-    ages_s = [float(age_s) for age_s, detail in resets.rows if f'"topic": "{topic}"' in detail]  # a long one's JSON is cut off
+    ages_s = yield from reset_ages_s(admin, own.name, topic)
     return min([math.inf, *ages_s, *(yield from functions_of(admin, own.id)).get(handler.event.type, {}).values()])
 
 
@@ -106,14 +100,8 @@ def _read_from_the_past(admin: AdminSteps, consumer: Consumer, own: Recorded | N
     topics = topics.difference(own.topics) if own.topics else set()
     if not topics:
         return topics
-    start, before = yield from _history(admin, own)
+    start, before = yield from reading_history(admin, own.id)
     return topics.intersection(before) if start == "latest" else topics  # an old position counts more than the start
-
-
-def _history(admin: AdminSteps, row: Recorded) -> Steps[tuple[str, list[str]]]:
-    """Returns the ``start`` of a consumer's first run, which stays, and every topic that it has read."""
-    found = yield admin.sql("select start_at, topic_ids from {s}.consumers where id = :id", id=row.id)
-    return next(((start, list(json.loads(ids))) for start, ids in found.rows), ("", []))
 
 
 def _moved(name: str, type_: str, other: str, topic: str, *, has_run: bool) -> ConfigError:

@@ -26,10 +26,12 @@ from bothends.stores import Store, schema
 from bothends.stores.answered import Recovery, note_no_inbox, note_recovery, recoveries
 from bothends.stores.common.hosts import Connect
 from bothends.stores.common.sequences import after_absence
+from bothends.stores.connection import Connection
+from bothends.stores.consumer_history import has_inbox_rows
 from bothends.stores.consumers import recorded
 from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.received_manifests import has_open
-from bothends.stores.steps import Steps, run
+from bothends.stores.steps import run
 from bothends.telemetry import logs
 from bothends.worker.handler_periods import Beginnings, former_types
 from bothends.worker.hooks import Inherited, MakeUpgrade
@@ -140,29 +142,48 @@ def register(
             ),
             connection,
         )
-        if consumer.topics:
-            run(beginnings.note(row.id), connection)
-            run(inbox.saw(row.id, "handler", handler_names(consumer)), connection)
-        if consumer.reads_bands:
-            run(inbox.saw(row.id, "bands", [process_name()]), connection)
-        # A release that knew no manifests may have run it without an inbox.
-        if cannot_verify(consumer) or (row.processed and not run(_has_inbox_rows(store, row.id), connection)):
-            run(note_no_inbox(store.admin, row.id, consumer.topics), connection)
-        if consumer.sequenced:
-            run(after_absence(store.admin, row.id, consumer.gap_patience.total_seconds()), connection)
+        _record_declaration(consumer, store, connection, row, beginnings)
         connection.commit()
         if row.processed and consumer.topics and (keep_s := _keep_s(consumer, broker)) is not None:
             run(note_purgeable(store.admin, row.id, keep_s), connection)
         run(inbox.wake_schema(row.id), connection)
         run(note_start(store, row.id, name, database, succeeds=succeeds), connection)
-        recovered = run(recoveries(store.admin, row.id), connection)
-        former = run(former_types(store.admin, consumer, row.id), connection)
-        is_open = run(has_open(store.admin, row.id), connection)
-        now_s = run(inbox.consumed(row.id, 0), connection).now_s
-        return Registration(row, database, inherited, now_s, recovered, former, is_open)
+        return _load_registration(consumer, store, connection, row, database, inherited)
     finally:
         connection.rollback()
         connection.close()
+
+
+def _record_declaration(
+    consumer: Consumer, store: Store, connection: Connection, row: RegisteredConsumer, beginnings: Beginnings
+) -> None:
+    """Records the handlers and options with which the consumer starts. Must be called in the registration's transaction."""
+    if consumer.topics:
+        run(beginnings.note(row.id), connection)
+        run(store.inbox.saw(row.id, "handler", handler_names(consumer)), connection)
+    if consumer.reads_bands:
+        run(store.inbox.saw(row.id, "bands", [process_name()]), connection)
+    # A release that knew no manifests may have run it without an inbox.
+    if cannot_verify(consumer) or (row.processed and not run(has_inbox_rows(store.admin, row.id), connection)):
+        run(note_no_inbox(store.admin, row.id, consumer.topics), connection)
+    if consumer.sequenced:
+        run(after_absence(store.admin, row.id, consumer.gap_patience.total_seconds()), connection)
+
+
+def _load_registration(
+    consumer: Consumer,
+    store: Store,
+    connection: Connection,
+    row: RegisteredConsumer,
+    database: DatabaseId,
+    inherited: Inherited | None,
+) -> Registration:
+    """Reads what the worker must know of a consumer that is registered, and sends its first report."""
+    recovered = run(recoveries(store.admin, row.id), connection)
+    former = run(former_types(store.admin, consumer, row.id), connection)
+    is_open = run(has_open(store.admin, row.id), connection)
+    now_s = run(store.inbox.consumed(row.id, 0), connection).now_s
+    return Registration(row, database, inherited, now_s, recovered, former, is_open)
 
 
 def _has_backlog(broker: Broker, group: str, topic: str) -> bool:
@@ -175,10 +196,6 @@ def _keep_s(consumer: Consumer, broker: Broker) -> float | None:
     except (ConfigError, PublishError) as error:  # a purge fails likewise, and reports it
         _log.debug("retention_not_checked", error=error, consumer=consumer.name)
         return None
-
-
-def _has_inbox_rows(store: Store, consumer: int) -> Steps[bool]:
-    return bool((yield store.admin.sql("select 1 from {s}.inbox where consumer = :id limit 1", id=consumer)).rows)
 
 
 def claim(

@@ -11,9 +11,9 @@ from bothends.config.urls import mask
 from bothends.errors import StoreUnavailable
 from bothends.message import Record
 from bothends.stores import Store, troubles, warnings
-from bothends.stores.consumers import STALLED_S, seen, seen_row
+from bothends.stores.consumer_history import clear_starts
+from bothends.stores.consumers import STALLED_S, seen
 from bothends.stores.faults import StoreFault, fault_of, is_refusal
-from bothends.stores.meta_names import BEGINS, beginning
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
 from bothends.telemetry import outages
@@ -148,12 +148,8 @@ class TroubleReport:
             self._written = None
         if stops and not (self._stops_cleared or self._failed):
             yield from troubles.clear_stops(self._texts, self._shared.group)
-            config = self._shared.config
             if self.reads_queues:  # in a log, the age of the next record tells idle from stuck
-                yield self._texts.change(
-                    f"delete from {{s}}.meta where {BEGINS} and name in (select name from {{s}}.meta where {BEGINS} {{skip}})",
-                    **beginning(seen_row("start", config.number, "")),
-                )
+                yield from clear_starts(self._texts, self._shared.config.number)
             self._stops_cleared = True
 
     def _present(self) -> Trouble | None:

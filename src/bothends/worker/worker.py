@@ -120,7 +120,7 @@ class Worker:
         upgrade: MakeUpgrade | None = None,
     ) -> None:
         self._make_upgrade = upgrade
-        self.turns = 0
+        self.loop_count = 0
         """Grows as long as the poll thread is not stuck. Probes read it."""
         self.idle_turns = 0
         """Grows while this worker reads, and finds nothing to do. The verifier reads it, like the next one."""
@@ -258,7 +258,7 @@ class Worker:
         return bool(self.consumer.topics) and (self.consumer.at_most_once or not self.consumer.inbox)
 
     def _goes_on(self, stop: threading.Event) -> bool:
-        self.turns += 1
+        self.loop_count += 1
         return not stop.is_set() and not self._retires
 
     # Starting
@@ -572,7 +572,7 @@ class Worker:
 
         def has_time() -> bool:
             nonlocal halt_at_s
-            self.turns += 1
+            self.loop_count += 1
             if self._is_hurried or not self._retires:
                 halt_at_s = min(halt_at_s, time.monotonic() + stop_timeout_s)
             return time.monotonic() < halt_at_s
