@@ -4,11 +4,12 @@ from pathlib import Path
 
 from bothends import Service
 from bothends.admin import topics
+from bothends.stores.operations.waiting_events import count_by_topic
 from tests.admin.shelf import Shelf
 
 
 def test_an_empty_outbox_waits_for_nothing(shelf: Shelf) -> None:
-    assert shelf.run(topics.waiting(shelf.admin)) == {}
+    assert shelf.run(count_by_topic(shelf.admin)) == {}
 
 
 def test_unpublished_held_and_delayed_events_are_counted_and_dead_ones_are_not(shelf: Shelf) -> None:
@@ -20,7 +21,7 @@ def test_unpublished_held_and_delayed_events_are_counted_and_dead_ones_are_not(s
         "insert into {s}.delayed (seq, lane, id, source, type, topic, time, version, deliver_at) "
         "values (104, 0, 'd', 'inventory', 't', 'd', 't', 1, {now})"
     )
-    assert shelf.run(topics.waiting(shelf.admin)) == {"a": 3, "b": 1, "d": 1}
+    assert shelf.run(count_by_topic(shelf.admin)) == {"a": 3, "b": 1, "d": 1}
 
 
 def test_a_service_has_its_own_topics_and_what_is_nobodys() -> None:

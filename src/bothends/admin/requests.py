@@ -12,6 +12,7 @@ from bothends.core.capped_counts import at_least
 from bothends.core.display import amount
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX
+from bothends.stores.operations.requests import RequestRow, count_unanswered, latest_requests
 from bothends.stores.steps import Steps
 
 __all__ = ["command_findings", "requests"]
@@ -21,30 +22,28 @@ _OVERDUE_S, _RECENT_S = 60.0, 3_600.0
 
 def requests(admin: AdminSteps, source: str, *, id: str | None = None, limit: int = 1) -> Steps[list[dict[str, Any]]]:
     """Returns the request ``id`` of ``source``, or its latest requests."""
-    found = yield admin.sql(
-        "select id, type, {at:asked_at}, {at:deadline}, {at:replied_at}, coalesce(replied_at, {now}) > deadline, replies, "
-        f"reply_type, {'null' if id is None else 'reply'} from {{s}}.requests r where source = :source "
-        f"{'' if id is None else 'and id = :id'} order by r.deadline desc limit :limit",
-        source=source,
-        id=id,
-        limit=limit,
-    )
     return [
         {
-            "id": id,
+            "id": row.id,
             "source": source,
-            "type": type,
-            "state": ("unanswered" if over else "waiting") if kind is None else "failed" if kind == FAILED else "answered",
-            "asked_at": asked_at,
-            "deadline": deadline,
-            "replied_at": replied_at,
-            "late": bool(over and replies),
-            "duplicates": max(0, replies - 1),
-            "reply_type": kind,
-            "reply": None if body is None else bytes(body).decode(errors="backslashreplace"),
+            "type": row.type,
+            "state": _describe_state(row),
+            "asked_at": row.asked_at,
+            "deadline": row.deadline,
+            "replied_at": row.replied_at,
+            "late": bool(row.past_deadline and row.replies),
+            "duplicates": max(0, row.replies - 1),
+            "reply_type": row.reply_type,
+            "reply": None if row.reply is None else row.reply.decode(errors="backslashreplace"),
         }
-        for id, type, asked_at, deadline, replied_at, over, replies, kind, body in found.rows
+        for row in (yield from latest_requests(admin, source, id=id, limit=limit))
     ]
+
+
+def _describe_state(row: RequestRow) -> str:
+    if row.reply_type is None:
+        return "unanswered" if row.past_deadline else "waiting"
+    return "failed" if row.reply_type == FAILED else "answered"
 
 
 def command_findings(console: Console, service: str | None, unreachable: set[str]) -> list[HealthFinding]:
@@ -70,20 +69,13 @@ def command_findings(console: Console, service: str | None, unreachable: set[str
 
 
 def _unanswered(admin: AdminSteps, source: str) -> Steps[list[HealthFinding]]:
-    found = yield admin.sql(
-        "select type, count(*) from (select type from {s}.requests where source = :source and replied_at is null "
-        "and deadline between {ago:recent_s} and {ago:overdue_s} limit :cap) counted group by type order by type",
-        source=source,
-        recent_s=_RECENT_S,
-        overdue_s=_OVERDUE_S,
-        cap=COUNT_MAX,
-    )
-    stopped = sum(count for _, count in found.rows) >= COUNT_MAX
+    counts = yield from count_unanswered(admin, source, recent_s=_RECENT_S, overdue_s=_OVERDUE_S)
+    stopped = sum(counts.values()) >= COUNT_MAX
     return [
         HealthFinding(
             f"command {type}",
             f"{amount(at_least(count, stopped), 'request')} of {source} got no reply in the last hour",
             "see that its receiver has a handler, a worker and a relay; `bothends requests list` shows the latest",
         )
-        for type, count in found.rows
+        for type, count in counts.items()
     ]

@@ -13,7 +13,6 @@ from bothends.admin.console import Console
 from bothends.brokers.contract import Broker
 from bothends.codecs import manifests
 from bothends.codecs.cloudevents import from_record
-from bothends.core.capped_counts import at_least
 from bothends.core.display import amount
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.events import EventType, find_event_type
@@ -21,9 +20,7 @@ from bothends.jobs import JobRun
 from bothends.repairs.audit import Actor, audit
 from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Service
-from bothends.stores.contract import AdminSteps
-from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
-from bothends.stores.steps import Steps
+from bothends.stores.operations.waiting_events import count_by_topic
 
 __all__ = [
     "Flow",
@@ -41,7 +38,6 @@ __all__ = [
     "readable",
     "users_of",
     "uses",
-    "waiting",
 ]
 
 _EVENTS_MAX, _FILES_MAX, _SIZE_MAX = 10_000, 2_000, 1_000_000
@@ -80,7 +76,7 @@ def in_use(console: Console, service: str | None, note: Callable[[str], object])
         try:
             if outbox[0]:
                 database = console.database(one)
-                counts = database.ask(waiting(database.store.admin))
+                counts = database.ask(count_by_topic(database.store.admin))
         except Exception as error:
             note(f"topics that only waiting events of {one.name} name are not looked for: {error}")
         others = [other for other in app.services if other is not one and outbox_of[other.name] == outbox]
@@ -168,25 +164,6 @@ def flows(console: Console, service: str | None, newest: int) -> list[Flow]:
 def _default_of(service: Service) -> str:
     """Returns the service's default topic, for events that name no topic and whose class names none."""
     return f"{service.name}.events"
-
-
-def waiting(admin: AdminSteps) -> Steps[dict[str, int]]:
-    """Counts the events in the outbox by topic, each up to 10,000: unpublished, held and delayed ones.
-
-    Dead events are not counted, since none is published until an operator acts.
-    """
-    found = yield admin.waiting(COUNT_MAX, SCAN_MAX)
-    stopped = sum(row[1] for row in found.rows) >= COUNT_MAX or not all(row[3] for row in found.rows)
-    counts = {str(row[0]): at_least(int(row[1]), stopped) for row in found.rows}
-    for rows in ("{s}.held where state <> 'dead'", "{s}.delayed"):
-        found = yield admin.sql(
-            f"select topic, count(*) from (select topic from {rows} order by seq limit :cap) counted group by topic",
-            cap=COUNT_MAX,
-        )
-        stopped = sum(count for _, count in found.rows) >= COUNT_MAX
-        for topic, count in found.rows:
-            counts[topic] = counts.get(topic, 0) + at_least(count, stopped)
-    return counts
 
 
 def uses(service: Service, waiting: Mapping[str, int], others: Iterable[Service] = ()) -> dict[str, Use]:

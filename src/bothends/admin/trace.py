@@ -7,7 +7,7 @@ The ids of caused events are derived from the event's own id, so they can be loo
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import Any, NamedTuple
@@ -17,7 +17,6 @@ from bothends.admin.running import traced
 from bothends.admin.topics import readable
 from bothends.codecs.cloudevents import from_record
 from bothends.core.display import shown
-from bothends.core.message_names import TASK_TYPE
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.ids import derived_id
 from bothends.legacy.formats import as_carried
@@ -26,80 +25,53 @@ from bothends.repairs.audit import consumer_row
 from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Consumer
 from bothends.stores.carried_over import carried, id_name
-from bothends.stores.common.parked_messages import KEY
 from bothends.stores.consumers import Recorded, recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.message_names import name_in, of_task
-from bothends.stores.operations.queries import SCAN_MAX, listed, named
-from bothends.stores.rows import queue_key, unpack_headers
+from bothends.stores.operations import trace as traces
+from bothends.stores.operations.trace import ContentTable, KeyEvent, OutboxTable
+from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
-__all__ = ["Found", "caused_earlier", "content", "in_order", "of_event", "of_key", "trace"]
+__all__ = ["caused_earlier", "content", "in_order", "of_event", "of_key", "trace"]
 
 CAUSED_MAX = 50
 """Largest number of caused events per handler run that are looked up."""
-_KEY_EVENTS_MAX = 1_000
-"""Largest number of events of one key that are returned from each table and topic."""
 _CONSUMERS_MAX = 1_000
 _INBOX = {"p": "processed", "k": "parked", "d": "dead", "x": "discarded"}
-_AT_CONSUMERS = (
-    ("inbox", "{s}.inbox where id", "source, state, {at:changed_at}", "source state at"),
-    (
-        "parked",
-        "{s}.parked where id",
-        "source, topic, record_partition, record_offset, attempts, reason, error, {at:parked_at}, " + of_task("headers"),
-        "source topic partition offset attempts reason error at name",
-    ),
-    (
-        "dead letter",
-        "{s}.dead_letters where message_id",
-        "id, source, state, topic, record_partition, record_offset, attempts, redrives, reason, error, {at:at}, "
-        + of_task("headers"),
-        "dead_letter source state topic partition offset attempts redrives reason error at name",
-    ),
-    (
-        "effect",
-        "{s}.effects where message_id",
-        "name, source, state, key, runs, {at:changed_at}",
-        "effect source state key runs at",
-    ),
-)
-"""Where a consumer has an event: the place, its rows, their columns, and the names of these."""
-_CONTENT = {
-    "outbox": "outbox where id",
-    "outbox (held)": "held where id",
-    "outbox (delayed)": "delayed where id",
-    "parked": "parked where consumer = :consumer and id",
-    "dead letter": "dead_letters where consumer = :consumer and message_id",
-}
+_IN_OUTBOX: dict[str, OutboxTable] = {"outbox": "outbox", "outbox (held)": "held", "outbox (delayed)": "delayed"}
+_WITH_CONTENT: dict[str, ContentTable] = {**_IN_OUTBOX, "parked": "parked", "dead letter": "dead_letters"}
+"""The tables, by the ``where`` of entries."""
 
 
 def trace(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
     """Returns the history of ``event_id``, one entry per place where it was found, in order of time."""
     found: list[dict[str, Any]] = []
-    for table, place in (("outbox", "outbox"), ("held", "outbox (held)"), ("delayed", "outbox (delayed)")):
-        found += yield from _added(admin, table, [event_id], {"where": place})
+    for place, table in _IN_OUTBOX.items():
+        found += yield from _find_added(admin, table, [event_id], {"where": place})
     consumers = sorted((yield from recorded(admin.table)), key=lambda one: one.name)[:_CONSUMERS_MAX]
-    for number, name, *_ in consumers:
-        for place, rows, columns, names in _AT_CONSUMERS:
-            there = yield admin.sql(
-                f"select {columns} from {rows} = :id and consumer = :consumer limit 100", consumer=number, id=event_id
-            )
-            found += [{"where": place, "consumer": name, **_with_task(row)} for row in named(there, names)]
+    for consumer in consumers:
+        found += yield from _find_at_consumer(admin, consumer, event_id)
     for source in sorted({str(entry["source"]) for entry in found})[:10]:
         for consumer in consumers:
             ids = yield from _caused(admin, consumer, source, event_id)
-            found += yield from _added(admin, "outbox", ids, {"where": "caused", "consumer": consumer.name})
-    for entry in found:
-        if entry["where"] == "inbox":
-            entry["state"] = _INBOX.get(entry["state"], entry["state"])
+            found += yield from _find_added(admin, "outbox", ids, {"where": "caused", "consumer": consumer.name})
     return in_order(found)
 
 
-def _with_task(row: dict[str, Any]) -> dict[str, Any]:
-    """Replaces what ``of_task`` has read by the task's ``name``. The entries of other messages have none."""
-    stored = row.pop("name", None)
-    return row | {"name": name_in(TASK_TYPE, stored)} if stored else row
+def _find_at_consumer(admin: AdminSteps, consumer: Recorded, event_id: str) -> Steps[list[dict[str, Any]]]:
+    inbox = yield from traces.inbox_rows(admin, consumer.id, event_id)
+    places: dict[str, Sequence[NamedTuple]] = {
+        "inbox": [row._replace(state=_INBOX.get(row.state, row.state)) for row in inbox],
+        "parked": (yield from traces.parked_rows(admin, consumer.id, event_id)),
+        "dead letter": (yield from traces.dead_letter_rows(admin, consumer.id, event_id)),
+        "effect": (yield from traces.effect_rows(admin, consumer.id, event_id)),
+    }
+    return [{"where": place, "consumer": consumer.name, **_to_entry(row)} for place, rows in places.items() for row in rows]
+
+
+def _to_entry(row: NamedTuple) -> dict[str, Any]:
+    """Only the entries of tasks have a ``name``."""
+    return {field: value for field, value in row._asdict().items() if field != "name" or value is not None}
 
 
 def _caused(admin: AdminSteps, consumer: Recorded, source: str, event_id: str) -> Steps[list[str]]:
@@ -108,14 +80,8 @@ def _caused(admin: AdminSteps, consumer: Recorded, source: str, event_id: str) -
     return [derived_id(source, event_id, name, n) for n in range(CAUSED_MAX)]
 
 
-def _added(admin: AdminSteps, table: str, ids: list[str], about: dict[str, Any]) -> Steps[list[dict[str, Any]]]:
-    params: dict[str, Any] = {}
-    rows = yield admin.sql(
-        f"select id, source, type, topic, key, time, {of_task('attributes')} from {{s}}.{table} "
-        f"where id in ({listed(params, 'id', ids)}) limit 1000",
-        **params,
-    )
-    return [{**about, **_with_task(row), "key": shown(row["key"])} for row in named(rows, "id source type topic key at name")]
+def _find_added(admin: AdminSteps, table: OutboxTable, ids: list[str], about: dict[str, Any]) -> Steps[list[dict[str, Any]]]:
+    return [{**about, **_to_entry(row), "key": shown(row.key)} for row in (yield from traces.added_events(admin, table, ids))]
 
 
 def caused_earlier(databases: list[Database], event_id: str, life: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -127,7 +93,7 @@ def caused_earlier(databases: list[Database], event_id: str, life: list[dict[str
                 row = database.ask(consumer_row(database.store.admin, entry["consumer"]))
                 possible |= dict.fromkeys(database.ask(_caused(database.store.admin, row, entry["source"], event_id)), entry)
     ids = sorted(possible.keys() - {entry.get("id") for entry in life})
-    found = {id_: source for one in databases if ids for id_, source in one.ask(_received(one.store.admin, ids))}
+    found = {id_: source for one in databases if ids for id_, source in one.ask(_find_received(one.store.admin, ids))}
     return [
         {
             **{name: entry[name] for name in ("service", "consumer", "at")},
@@ -141,41 +107,23 @@ def caused_earlier(databases: list[Database], event_id: str, life: list[dict[str
     ]
 
 
-def _received(admin: AdminSteps, ids: list[str]) -> Steps[list[tuple[Any, ...]]]:
-    found = list[tuple[Any, ...]]()
-    params = dict[str, Any]()
-    names = listed(params, "id", ids[:10_000])
+def _find_received(admin: AdminSteps, ids: list[str]) -> Steps[list[tuple[str, str]]]:
+    found: list[tuple[str, str]] = []
     for consumer in (yield from recorded(admin.table)):
-        rows = yield admin.sql(
-            f"select id, source from {{s}}.inbox where consumer = :consumer and id in ({names}) limit 1000",
-            consumer=consumer.id,
-            **params,
-        )
-        found += rows.rows
+        found += yield from traces.received_sources(admin, consumer.id, ids[:10_000])
     return found
 
 
 def content(admin: AdminSteps, event_id: str, entry: dict[str, Any]) -> Steps[dict[str, Any] | None]:
     """Returns the body and the headers that are stored where an entry of ``trace`` was found. None if none are."""
-    if (rows := _CONTENT.get(entry["where"])) is None:
+    if (table := _WITH_CONTENT.get(entry["where"])) is None:
         return None
     number = (yield from consumer_row(admin, entry["consumer"])).id if "consumer" in entry else None
-    found = yield admin.sql(
-        f"select body, headers from {{s}}.{rows} = :id and source = :source limit 1",
-        id=event_id,
-        source=entry["source"],
-        consumer=number,
-    )
-    return next(
-        (
-            {
-                "body": None if body is None else bytes(body),
-                "headers": [[name, shown(value)] for name, value in unpack_headers(bytes(headers))] if headers else [],
-            }
-            for body, headers in found.rows
-        ),
-        None,
-    )
+    found = yield from traces.content_of(admin, table, entry["source"], event_id, number)
+    if found is None:
+        return None
+    headers = unpack_headers(found.headers) if found.headers else []
+    return {"body": found.body, "headers": [[name, shown(value)] for name, value in headers]}
 
 
 def of_event(console: Console, service: str | None, event_id: str) -> list[dict[str, Any]]:
@@ -187,60 +135,15 @@ def of_event(console: Console, service: str | None, event_id: str) -> list[dict[
     )
 
 
-class Found(NamedTuple):
-    """An event of a key, and where it was found."""
-
-    id: str
-    type: str
-    at: str
-    where: str
-
-
-def _in_tables(admin: AdminSteps, key: bytes) -> Steps[list[Found]]:
-    """Returns events of ``key`` that are still in the outbox, or that are parked or dead at a consumer."""
-    found: dict[str, Found] = {}
-    for table, id_, column, at in (
-        ("outbox", "id", "key", "time"),
-        ("held", "id", "key", "time"),
-        ("delayed", "id", "key", "time"),
-        ("parked", "id", "record_key", "{at:parked_at}"),
-        ("dead_letters", "message_id", "record_key", "{at:at}"),
-    ):
-        rows = yield admin.sql(
-            f"select {id_}, type, {at} from {{s}}.{table} where {column} = :key limit {_KEY_EVENTS_MAX}", key=key
-        )
-        for row in rows.rows:
-            found.setdefault(row[0], Found(row[0], row[1], row[2], table))
-    return list(found.values())
-
-
-def _waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> Steps[list[Found]]:
+def _find_waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> Steps[list[KeyEvent]]:
     """Returns the events of ``key`` that are found without reading a whole table: the latest of the outbox, parked ones, and
     open dead letters."""
-    found: list[Found] = []
-    for table in ("outbox", "held"):
-        rows = yield admin.sql(
-            f"select id, type, time, '{table}' from (select id, type, time, key from {{s}}.{table} order by seq desc "
-            f"limit {SCAN_MAX}) latest where key = :key limit {_KEY_EVENTS_MAX}",
-            key=key,
-        )
-        found += map(Found._make, rows.rows)
+    found = yield from traces.key_in_latest_rows(admin, key)
     for consumer in (yield from recorded(admin.table)):
         note = yield from carried(admin, consumer, to_show=True)
         topics = dict.fromkeys(consumer.topics + (note.topics if note is not None else ()))
         for topic in topics if consumer.name.startswith(prefixes) else ():
-            for select in (
-                "id, type, {at:parked_at}, 'parked' from {s}.parked where",
-                "message_id, type, {at:at}, 'dead letters' from {s}.dead_letters where state = 'open' and",
-            ):
-                rows = yield admin.sql(
-                    f"select {select} {KEY} limit {_KEY_EVENTS_MAX}",
-                    consumer=consumer.id,
-                    topic=topic,
-                    keyed=True,
-                    key=queue_key(key),
-                )
-                found += map(Found._make, rows.rows)
+            found += yield from traces.key_at_consumer(admin, consumer.id, topic, key)
     return found
 
 
@@ -253,13 +156,14 @@ def of_key(
     advance: Callable[[], object],
     note: Callable[[str], object],
     whole_tables: bool = True,
-) -> list[Found]:
+) -> list[KeyEvent]:
     """Returns each event of ``key`` once, in order of time: from the tables, and from the ``newest`` records of each
     partition. Calls ``advance`` after each page, and ``note`` for a broker that does not answer."""
-    events: dict[str, Found] = {}
+    events: dict[str, KeyEvent] = {}
     for database in console.databases(service):
         admin = database.store.admin
-        for event in database.ask(_in_tables(admin, key) if whole_tables else _waiting(admin, key, console.prefixes(database))):
+        search = traces.key_in_all_tables(admin, key) if whole_tables else _find_waiting(admin, key, console.prefixes(database))
+        for event in database.ask(search):
             events.setdefault(event.id, event)
     read: set[tuple[str, str]] = set()
     for one in console.app.chosen(service):
@@ -288,12 +192,12 @@ def _decoder(console: Console, consumer: Consumer) -> Callable[[Record], Message
     return format.message if note is None else lambda record: format.message(note.as_then(record))
 
 
-def _in_log(page: Iterable[Record], key: bytes, decode: Callable[[Record], Message]) -> Iterator[Found]:
+def _in_log(page: Iterable[Record], key: bytes, decode: Callable[[Record], Message]) -> Iterator[KeyEvent]:
     for record in page:
         if record.key == key:
             with suppress(Undecodable):
                 message, (topic, partition, offset) = decode(record), record.origin
-                yield Found(message.id, message.type, message.time or "", f"{topic} {partition}:{offset}")
+                yield KeyEvent(message.id, message.type, message.time or "", f"{topic} {partition}:{offset}")
 
 
 def in_order(entries: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:

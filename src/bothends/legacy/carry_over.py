@@ -26,11 +26,11 @@ from bothends.repairs.audit import Actor, audit
 from bothends.repairs.topic_records import pages
 from bothends.service import Consumer
 from bothends.stores import Store
-from bothends.stores.carried_over import RETRY, Carried, carried, id_name, keep
+from bothends.stores.carried_over import RETRY, Carried, carried, id_name, keep, latest_source, shorten_keys, with_effects
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import Recorded
 from bothends.stores.inbox_types import Entry
-from bothends.stores.rows import KEY_MAX, BlockedKey, OrderingKey, StoredMessage, queue_key
+from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
@@ -124,7 +124,7 @@ class CarryOver:
     def _start(self, note: Carried) -> Steps[Carried]:
         if note.started:
             return note
-        yield from self._shorten_keys()
+        yield from shorten_keys(self._admin, self._row.id)
         name = self._consumer.name if self._group == note.group else note.name
         return replace(note, started=True, name=name, foreign=(yield from self._had_format(note)))
 
@@ -132,31 +132,8 @@ class CarryOver:
         """Returns False if the consumer has no ``format``, or its latest message shows that it has only got one now."""
         if (format := self._consumer.format) is None:
             return False
-        latest = yield self._admin.sql(
-            "select source from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit 1",
-            consumer=self._row.id,
-        )
-        return all(source in (format.source, *(f"topic:{topic}" for topic in note.topics)) for [source] in latest.rows)
-
-    def _shorten_keys(self) -> Steps[None]:
-        """Gives long keys the form under which later messages wait behind them."""
-        for table in ("blocked_keys", "parked", "dead_letters"):
-            rows = f"{{s}}.{table}", "where consumer = :consumer and keyed"
-            while (
-                found := (
-                    yield self._admin.sql(
-                        f"select distinct key from {rows[0]} {rows[1]} and length(key) > {KEY_MAX} limit 1000",
-                        consumer=self._row.id,
-                    )
-                )
-            ).rows:
-                for [key] in found.rows:
-                    yield self._admin.change(
-                        f"update {rows[0]} set key = :short {rows[1]} and key = :key",
-                        consumer=self._row.id,
-                        key=bytes(key),
-                        short=queue_key(bytes(key)),
-                    )
+        source = yield from latest_source(self._admin, self._row.id)
+        return source is None or source in (format.source, *(f"topic:{topic}" for topic in note.topics))
 
     def _see_topics(self, note: Carried) -> Carried:
         """Notes the ids of the topics. A worker that was given the wrong broker must not settle them."""
@@ -229,12 +206,7 @@ class CarryOver:
         if self._consumer.inbox:
             page = yield from self._unknown(page)
         # A run of the copy may have called another system. Those calls are found under the copy's name.
-        begun = yield self._admin.sql(
-            "select source, message_id from {s}.effects where consumer = :consumer and (message_id, source) in {names}",
-            consumer=self._row.id,
-            **self._admin.names([copy.name for copy, _ in page]),
-        )
-        called = {(source, id) for source, id in begun.rows}
+        called = yield from with_effects(self._admin, self._row.id, [copy.name for copy, _ in page])
         page = [(copy, copy if copy.name in called and copy.name != first.name else first) for copy, first in page]
         if self._consumer.inbox:
             yield from self._admit([one for _, one in page])

@@ -6,6 +6,8 @@ The migration writes the topics that the consumer read, as a JSON array. The con
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 from msgspec.structs import replace
 
@@ -13,9 +15,21 @@ from bothends.message import Record
 from bothends.stores import json_rows, meta
 from bothends.stores.consumers import Recorded
 from bothends.stores.dialect import SqlTexts
+from bothends.stores.rows import KEY_MAX, queue_key
 from bothends.stores.steps import Steps
 
-__all__ = ["NOTE", "RETRY", "Carried", "carried", "id_name", "keep", "note_row"]
+__all__ = [
+    "NOTE",
+    "RETRY",
+    "Carried",
+    "carried",
+    "id_name",
+    "keep",
+    "latest_source",
+    "note_row",
+    "shorten_keys",
+    "with_effects",
+]
 
 RETRY = ".retry"
 
@@ -90,3 +104,40 @@ def keep(texts: SqlTexts, consumer: int, note: Carried) -> Steps[None]:
 def id_name(note: Carried | None, group: str) -> str:
     """Returns the name from which a consumer of ``group`` derives ids of emitted events and keys of ``ctx.once``."""
     return note.name if note is not None and note.group == group else group
+
+
+# The rows that the release has left
+
+
+def latest_source(texts: SqlTexts, consumer: int) -> Steps[str | None]:
+    """Returns the source of the message that the consumer has processed last, or None if its inbox has none."""
+    found = yield texts.sql(
+        "select source from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit 1",
+        consumer=consumer,
+    )
+    return str(found.rows[0][0]) if found.rows else None
+
+
+def shorten_keys(texts: SqlTexts, consumer: int) -> Steps[None]:
+    """Inside. Gives long keys the form under which later messages wait behind them."""
+    keyed = "where consumer = :consumer and keyed"
+    for table in ("blocked_keys", "parked", "dead_letters"):
+        select = f"select distinct key from {{s}}.{table} {keyed} and length(key) > {KEY_MAX} limit 1000"
+        while rows := (yield texts.sql(select, consumer=consumer)).rows:
+            for [key] in rows:
+                yield texts.change(
+                    f"update {{s}}.{table} set key = :short {keyed} and key = :key",
+                    consumer=consumer,
+                    key=bytes(key),
+                    short=queue_key(bytes(key)),
+                )
+
+
+def with_effects(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[set[tuple[str, str]]]:
+    """Returns those of these messages (source, id) for which the consumer has begun a call to another system."""
+    found = yield texts.sql(
+        "select source, message_id from {s}.effects where consumer = :consumer and (message_id, source) in {names}",
+        consumer=consumer,
+        **texts.names(names),
+    )
+    return {(source, id) for source, id in found.rows}

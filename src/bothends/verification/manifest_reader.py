@@ -12,6 +12,7 @@ from bothends.codecs.manifests import Manifest, Page
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition
 from bothends.stores import received_manifests, warnings
+from bothends.stores.common.running import has_slow_run
 from bothends.stores.connection import Connection
 from bothends.stores.faults import is_refusal, sqlstate_of
 from bothends.stores.steps import Steps, run
@@ -168,16 +169,8 @@ class ManifestReader:
         before, self._idle_turns = self._idle_turns, self._worker.idle_turns
         if (before == self._idle_turns and not level) or outages.lasting([self.name, self.group], 0.0):
             return False
-        slow = self._connection.execute(
-            self._store.admin.sql(
-                "select 1 from {s}.runs where consumer = :consumer and not voided and opened < {ago:slow_s} and "
-                "opened > {ago:limit_s} limit 1",
-                consumer=self.number,
-                slow_s=_SLOW_S,
-                limit_s=self._consumer.timeout_s + _SLOW_S,
-            )
-        )
-        return not slow.rows
+        slow = has_slow_run(self._store.admin, self.number, slow_s=_SLOW_S, limit_s=self._consumer.timeout_s + _SLOW_S)
+        return not run(slow, self._connection)
 
     # Receiving
 

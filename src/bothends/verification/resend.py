@@ -21,6 +21,7 @@ from bothends.repairs.audit import Actor, audit
 from bothends.repairs.errors import Refused
 from bothends.stores import Store, dated_rows, kept_events
 from bothends.stores.connection import Connection
+from bothends.stores.operations.resends import LEASE_ROW, release_lease
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.system.processes import lives, this_process
@@ -31,8 +32,8 @@ __all__ = ["RATE", "Sending", "resend"]
 
 RATE = 1_000.0
 _ROWS_MAX, _BYTES_MAX = 500, 4 * 1024 * 1024
-_TURN, _TURN_S = "resending", 30.0
-"""The row of ``meta`` that lets one resend run at a time, and the seconds for which a silent command keeps it."""
+_LEASE_S = 30.0
+"""Seconds for which a silent command retains the lease that lets one resend run at a time."""
 _NAMES_MAX = 20
 
 
@@ -76,7 +77,7 @@ def resend(
     common = Resent(
         name, 0.0, ask(kept_events.now_s(admin)), None if sending.to is None else list(sending.to), after=chosen.after
     )
-    in_transaction(connection, partial(_take_turn, store, name))
+    in_transaction(connection, partial(_take_lease, store, name))
     me = None
     try:
         if sending.first:
@@ -96,18 +97,16 @@ def resend(
     finally:
         if me is not None:
             ask(store.relay.leases.leave(me))
-        connection.execute(
-            admin.change("delete from {s}.meta where name = :row and value like :mine", row=_TURN, mine=f"%{name}%")
-        )
+        ask(release_lease(admin, name))
 
 
-def _take_turn(store: Store, name: str) -> Steps[None]:
+def _take_lease(store: Store, name: str) -> Steps[None]:
     """Two resends at once could let one's later event of a key overtake the other's earlier one, after its probes."""
-    yield from store.admin.lock(_TURN)
-    for row in (yield from dated_rows.read(store.admin, _TURN, 1)):
-        if row.fields[0] != name and row.age_s < _TURN_S and lives(row.fields[1]) is not False:
+    yield from store.admin.lock(LEASE_ROW)
+    for row in (yield from dated_rows.read(store.admin, LEASE_ROW, 1)):
+        if row.fields[0] != name and row.age_s < _LEASE_S and lives(row.fields[1]) is not False:
             raise Refused("another resend of this outbox is running; wait until it has ended")
-    yield from dated_rows.write(store.admin, _TURN, [name, this_process()])
+    yield from dated_rows.write(store.admin, LEASE_ROW, [name, this_process()])
 
 
 def _take_lanes(store: Store, connection: Connection) -> int:
@@ -119,7 +118,7 @@ def _take_lanes(store: Store, connection: Connection) -> int:
             name="resend",
             pid=os.getpid(),
             host=socket.gethostname()[:255],
-            lease_s=_TURN_S,
+            lease_s=_LEASE_S,
             former=None,
             process=this_process(),
         )
@@ -135,10 +134,10 @@ def _take_lanes(store: Store, connection: Connection) -> int:
 
 
 def _add(store: Store, name: str, me: int | None, rows: Sequence[OutboxRow], *, by_message: bool) -> Steps[None]:
-    yield from _take_turn(store, name)
+    yield from _take_lease(store, name)
     if me is None:
         yield from (store.messages if by_message else store.outbox).add(rows)
-    elif (yield from store.relay.leases.renew(me, lease_s=_TURN_S, state="ok", detail="")):
+    elif (yield from store.relay.leases.renew(me, lease_s=_LEASE_S, state="ok", detail="")):
         yield from kept_events.put_first(store.admin, rows)
     else:
         raise Refused("the command stood still for too long, and a relay has begun; run it again")

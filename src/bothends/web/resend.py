@@ -20,6 +20,7 @@ from bothends.core.display import parse, shown
 from bothends.errors import ConfigError, hint
 from bothends.repairs.errors import Refused, TooSlow
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations.resends import has_resend_after, latest_audit
 from bothends.stores.steps import Steps, run
 from bothends.verification import resend_request
 from bothends.verification.resend import RATE, Sending, resend
@@ -102,7 +103,7 @@ def send(visit: Visit, asked: inputs.ResendAct) -> dict[str, Any] | None:
     with _chosen(visit, asked, sending, seen) as chosen:
         report = resend_request.report(visit.console, [chosen], sending)
         _check_size(report, sending, command)
-        if database.ask(_resent_since(database.store.admin, chosen.choice.source, seen)):
+        if database.ask(has_resend_after(database.store.admin, chosen.choice.source, seen.audit)):
             return None
 
         def sent(more: int) -> None:
@@ -214,14 +215,5 @@ def _within(limit_s: float, database: Database, step: Callable[[int], None], wor
 
 
 def _now(admin: AdminSteps) -> Steps[_Seen]:
-    [(audit, now_s)] = (yield admin.sql("select coalesce(max(id), 0), {unix} from {s}.audit")).rows
+    audit, now_s = yield from latest_audit(admin)
     return _Seen(audit, math.ceil(now_s * 1000))
-
-
-def _resent_since(admin: AdminSteps, source: str, seen: _Seen) -> Steps[bool]:
-    found = yield admin.sql(
-        "select 1 from {s}.audit where id > :seen and verb = 'outbox resend' and target = :source limit 1",
-        seen=seen.audit,
-        source=source,
-    )
-    return bool(found.rows)

@@ -12,7 +12,7 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
 
-__all__ = ["MARKERS_MAX", "Begun", "Note", "RunningSteps"]
+__all__ = ["MARKERS_MAX", "Begun", "Note", "RunningSteps", "has_slow_run"]
 
 MARKERS_MAX = 10_000
 _BEGUN = """
@@ -80,6 +80,18 @@ class RunningSteps:
         is rolled back rather than wait."""
         yield from ()
         return True
+
+
+def has_slow_run(texts: AdminSteps, consumer: int, *, slow_s: float, limit_s: float) -> Steps[bool]:
+    """Alone. Returns whether the consumer has an open start marker that is between ``slow_s`` and ``limit_s`` seconds old."""
+    found = yield texts.sql(
+        "select 1 from {s}.runs where consumer = :consumer and not voided and opened < {ago:slow_s} and "
+        "opened > {ago:limit_s} limit 1",
+        consumer=consumer,
+        slow_s=slow_s,
+        limit_s=limit_s,
+    )
+    return bool(found.rows)
 
 
 def _names(text: str) -> tuple[tuple[str, str], ...]:

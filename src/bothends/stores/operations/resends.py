@@ -1,0 +1,32 @@
+"""Has the statements that let one resend run at a time, and that find resends in the audit table."""
+
+from __future__ import annotations
+
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.steps import Steps
+
+__all__ = ["LEASE_ROW", "has_resend_after", "latest_audit", "release_lease"]
+
+LEASE_ROW = "resending"
+"""The dated row of ``meta`` that names the running resend and its process. Also the name of the lock for it."""
+
+
+def release_lease(texts: SqlTexts, resend: str) -> Steps[None]:
+    """Alone. Deletes ``LEASE_ROW``, unless another resend has taken it."""
+    yield texts.change("delete from {s}.meta where name = :row and value like :mine", row=LEASE_ROW, mine=f"%{resend}%")
+
+
+def latest_audit(texts: SqlTexts) -> Steps[tuple[int, float]]:
+    """Returns the id of the latest audit row, or 0, and the database's time in Unix seconds."""
+    [(id, now_s)] = (yield texts.sql("select coalesce(max(id), 0), {unix} from {s}.audit")).rows
+    return id, now_s
+
+
+def has_resend_after(texts: SqlTexts, source: str, audit_id: int) -> Steps[bool]:
+    """Returns whether a later audit row than this one records a resend of the source's events."""
+    found = yield texts.sql(
+        "select 1 from {s}.audit where id > :seen and verb = 'outbox resend' and target = :source limit 1",
+        seen=audit_id,
+        source=source,
+    )
+    return bool(found.rows)

@@ -1,0 +1,248 @@
+"""Finds the rows of one event, or of one key, in all tables of a database."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Literal, NamedTuple
+
+from bothends.core.message_names import TASK_TYPE
+from bothends.stores.common.parked_messages import KEY
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.message_names import name_in, of_task
+from bothends.stores.operations.queries import SCAN_MAX, listed
+from bothends.stores.rows import queue_key
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "AddedEvent",
+    "Content",
+    "ContentTable",
+    "DeadLetterTrace",
+    "EffectTrace",
+    "InboxTrace",
+    "KeyEvent",
+    "OutboxTable",
+    "ParkedTrace",
+    "added_events",
+    "content_of",
+    "dead_letter_rows",
+    "effect_rows",
+    "inbox_rows",
+    "key_at_consumer",
+    "key_in_all_tables",
+    "key_in_latest_rows",
+    "parked_rows",
+    "received_sources",
+]
+
+OutboxTable = Literal["outbox", "held", "delayed"]
+ContentTable = Literal["outbox", "held", "delayed", "parked", "dead_letters"]
+
+_KEY_EVENTS_MAX = 1_000
+"""Largest number of events of one key that are returned from each table and topic."""
+_OF_ONE_EVENT = "= :id and consumer = :consumer limit 100"
+_CONTENT: dict[ContentTable, str] = {
+    "outbox": "outbox where id",
+    "held": "held where id",
+    "delayed": "delayed where id",
+    "parked": "parked where consumer = :consumer and id",
+    "dead_letters": "dead_letters where consumer = :consumer and message_id",
+}
+
+
+class AddedEvent(NamedTuple):
+    """An event in the outbox. Here and below, times are RFC 3339, and ``name`` is a task's, or None for other messages."""
+
+    id: str
+    source: str
+    type: str
+    topic: str
+    key: bytes | None
+    at: str
+    name: str | None
+
+
+class InboxTrace(NamedTuple):
+    source: str
+    state: str
+    """The stored letter."""
+    at: str
+
+
+class ParkedTrace(NamedTuple):
+    source: str
+    topic: str
+    partition: int
+    offset: int
+    attempts: int
+    reason: str
+    error: str
+    at: str
+    name: str | None
+
+
+class DeadLetterTrace(NamedTuple):
+    dead_letter: int
+    source: str
+    state: str
+    topic: str
+    partition: int
+    offset: int
+    attempts: int
+    redrives: int
+    reason: str
+    error: str
+    at: str
+    name: str | None
+
+
+class EffectTrace(NamedTuple):
+    effect: str
+    source: str
+    state: str
+    key: str
+    runs: int
+    at: str
+
+
+class Content(NamedTuple):
+    body: bytes | None
+    headers: bytes
+    """Packed, or empty."""
+
+
+class KeyEvent(NamedTuple):
+    """An event of a key, and where it was found."""
+
+    id: str
+    type: str
+    at: str
+    where: str
+
+
+# One event
+
+
+def added_events(texts: SqlTexts, table: OutboxTable, ids: Sequence[str]) -> Steps[list[AddedEvent]]:
+    """Returns the events with these ids, of any source."""
+    params: dict[str, Any] = {}
+    found = yield texts.sql(
+        f"select id, source, type, topic, key, time, {of_task('attributes')} from {{s}}.{table} "
+        f"where id in ({listed(params, 'id', ids)}) limit 1000",
+        **params,
+    )
+    return [AddedEvent._make(_decode_task_name(row)) for row in found.rows]
+
+
+def inbox_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[InboxTrace]]:
+    found = yield texts.sql(
+        f"select source, state, {{at:changed_at}} from {{s}}.inbox where id {_OF_ONE_EVENT}", consumer=consumer, id=id
+    )
+    return [InboxTrace._make(row) for row in found.rows]
+
+
+def parked_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[ParkedTrace]]:
+    found = yield texts.sql(
+        "select source, topic, record_partition, record_offset, attempts, reason, error, {at:parked_at}, "
+        f"{of_task('headers')} from {{s}}.parked where id {_OF_ONE_EVENT}",
+        consumer=consumer,
+        id=id,
+    )
+    return [ParkedTrace._make(_decode_task_name(row)) for row in found.rows]
+
+
+def dead_letter_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[DeadLetterTrace]]:
+    found = yield texts.sql(
+        "select id, source, state, topic, record_partition, record_offset, attempts, redrives, reason, error, {at:at}, "
+        f"{of_task('headers')} from {{s}}.dead_letters where message_id {_OF_ONE_EVENT}",
+        consumer=consumer,
+        id=id,
+    )
+    return [DeadLetterTrace._make(_decode_task_name(row)) for row in found.rows]
+
+
+def effect_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[EffectTrace]]:
+    found = yield texts.sql(
+        f"select name, source, state, key, runs, {{at:changed_at}} from {{s}}.effects where message_id {_OF_ONE_EVENT}",
+        consumer=consumer,
+        id=id,
+    )
+    return [EffectTrace._make(row) for row in found.rows]
+
+
+def _decode_task_name(row: Sequence[Any]) -> Iterable[Any]:
+    """Replaces the last column, which ``of_task`` has read, by the task's name."""
+    return *row[:-1], name_in(TASK_TYPE, row[-1]) if row[-1] else None
+
+
+def received_sources(texts: SqlTexts, consumer: int, ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
+    """Returns (id, source) of those of these events that the consumer's inbox has."""
+    params: dict[str, Any] = {}
+    found = yield texts.sql(
+        f"select id, source from {{s}}.inbox where consumer = :consumer and id in ({listed(params, 'id', ids)}) limit 1000",
+        consumer=consumer,
+        **params,
+    )
+    return [(id, source) for id, source in found.rows]
+
+
+def content_of(texts: SqlTexts, table: ContentTable, source: str, id: str, consumer: int | None) -> Steps[Content | None]:
+    """Returns None if the table lacks the event. The tables of the outbox need no ``consumer``."""
+    found = yield texts.sql(
+        f"select body, headers from {{s}}.{_CONTENT[table]} = :id and source = :source limit 1",
+        id=id,
+        source=source,
+        consumer=consumer,
+    )
+    if not found.rows:
+        return None
+    body, headers = found.rows[0]
+    return Content(None if body is None else bytes(body), bytes(headers or b""))
+
+
+# One key
+
+
+def key_in_all_tables(texts: SqlTexts, key: bytes) -> Steps[list[KeyEvent]]:
+    """Returns events of ``key`` that are still in the outbox, or that are parked or dead at a consumer. Reads whole tables."""
+    found: dict[str, KeyEvent] = {}
+    for table, id_, column, at in (
+        ("outbox", "id", "key", "time"),
+        ("held", "id", "key", "time"),
+        ("delayed", "id", "key", "time"),
+        ("parked", "id", "record_key", "{at:parked_at}"),
+        ("dead_letters", "message_id", "record_key", "{at:at}"),
+    ):
+        rows = yield texts.sql(
+            f"select {id_}, type, {at} from {{s}}.{table} where {column} = :key limit {_KEY_EVENTS_MAX}", key=key
+        )
+        for row in rows.rows:
+            found.setdefault(row[0], KeyEvent(row[0], row[1], row[2], table))
+    return list(found.values())
+
+
+def key_in_latest_rows(texts: SqlTexts, key: bytes) -> Steps[list[KeyEvent]]:
+    """Returns the events of ``key`` among the latest ``SCAN_MAX`` rows of the outbox, and as many held ones."""
+    found: list[KeyEvent] = []
+    for table in ("outbox", "held"):
+        rows = yield texts.sql(
+            f"select id, type, time, '{table}' from (select id, type, time, key from {{s}}.{table} order by seq desc "
+            f"limit {SCAN_MAX}) latest where key = :key limit {_KEY_EVENTS_MAX}",
+            key=key,
+        )
+        found += map(KeyEvent._make, rows.rows)
+    return found
+
+
+def key_at_consumer(texts: SqlTexts, consumer: int, topic: str, key: bytes) -> Steps[list[KeyEvent]]:
+    """Returns the parked messages and open dead letters of ``key`` in one topic, which an index finds."""
+    found: list[KeyEvent] = []
+    for select in (
+        "id, type, {at:parked_at}, 'parked' from {s}.parked where",
+        "message_id, type, {at:at}, 'dead letters' from {s}.dead_letters where state = 'open' and",
+    ):
+        rows = yield texts.sql(
+            f"select {select} {KEY} limit {_KEY_EVENTS_MAX}", consumer=consumer, topic=topic, keyed=True, key=queue_key(key)
+        )
+        found += map(KeyEvent._make, rows.rows)
+    return found

@@ -1,0 +1,29 @@
+"""Counts the events that no relay has published yet."""
+
+from __future__ import annotations
+
+from bothends.core.capped_counts import at_least
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
+from bothends.stores.steps import Steps
+
+__all__ = ["count_by_topic"]
+
+
+def count_by_topic(admin: AdminSteps) -> Steps[dict[str, int]]:
+    """Counts the events in the outbox by topic, each up to 10,000: unpublished, held and delayed ones.
+
+    Dead events are not counted, since none is published until an operator acts.
+    """
+    found = yield admin.waiting(COUNT_MAX, SCAN_MAX)
+    stopped = sum(row[1] for row in found.rows) >= COUNT_MAX or not all(row[3] for row in found.rows)
+    counts = {str(row[0]): at_least(int(row[1]), stopped) for row in found.rows}
+    for rows in ("{s}.held where state <> 'dead'", "{s}.delayed"):
+        found = yield admin.sql(
+            f"select topic, count(*) from (select topic from {rows} order by seq limit :cap) counted group by topic",
+            cap=COUNT_MAX,
+        )
+        stopped = sum(count for _, count in found.rows) >= COUNT_MAX
+        for topic, count in found.rows:
+            counts[topic] = counts.get(topic, 0) + at_least(count, stopped)
+    return counts
