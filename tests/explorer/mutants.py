@@ -179,7 +179,7 @@ def _not_taken_back(plain: Any) -> Any:
 
 
 def _next_of_the_tail(plain: Any) -> Any:
-    return lambda self: [self._waiting[-1]]
+    return lambda self: [self._unsettled[-1]]
 
 
 def _goes_on_behind_a_failure(plain: Any) -> Any:
@@ -209,7 +209,7 @@ def _swallowing_commit(plain: Any) -> Any:
             yield from plain(self, transaction, last=last)
         except Exception:
             if last:
-                self.run = None
+                self.marker_id = None
 
     return commit
 
@@ -353,29 +353,29 @@ MUTANTS = [
     ),
     Mutant("the inbox row is committed apart", SqliteInbox, "admit", committed_after),
     Mutant("waiting keys are not seen", SqliteInbox, "blocked", answers({})),
-    Mutant("waiting keys are ignored", Batch, "_settled_without_a_run", _ignoring_what_waits),
+    Mutant("waiting keys are ignored", Batch, "_settle_if_not_runnable", _ignoring_what_waits),
     Mutant("a parked message is not stored", SqliteInbox, "park", without("insert into bothends_parked")),
     Mutant("its key does not wait", SqliteInbox, "park", without("insert into bothends_blocked_keys")),
     Mutant("parking is committed apart", SqliteInbox, "park", committed_after),
-    Mutant("parked without a letter", Batch, "_park", lambda plain: _parked_without_a_letter),
-    Mutant("a failure counts as done", Batch, "_fail", lambda plain: _processed_though_failed),
-    Mutant("a failure parks but does not block", Batch, "_fail", _parked_without_a_block),
+    Mutant("parked without a letter", Batch, "_park_message", lambda plain: _parked_without_a_letter),
+    Mutant("a failure counts as done", Batch, "_record_failure", lambda plain: _processed_though_failed),
+    Mutant("a failure parks but does not block", Batch, "_record_failure", _parked_without_a_block),
     Mutant("a dead letter is not written", SqliteInbox, "dead_letter", answers(None)),
     Mutant("no key is ever due", SqliteInbox, "lease_due", answers([])),
     Mutant("a leased key shows no message", SqliteInbox, "heads", answers([])),
-    Mutant("the key retry takes the newest first", KeyRetry, "_next", _next_of_the_tail),
+    Mutant("the key retry takes the newest first", KeyRetry, "_select_next_messages", _next_of_the_tail),
     Mutant("the key retry does not look whether it is done", SqliteInbox, "take", _all_taken),
     Mutant("a drained message stays parked", SqliteInbox, "remove", answers(None)),
-    Mutant("a drained message is not taken out", KeyRetry, "_succeed", _not_taken_back),
+    Mutant("a drained message is not taken out", KeyRetry, "_record_success", _not_taken_back),
     Mutant("draining is committed before the handlers", SqliteInbox, "take", committed_after),
     Mutant("the key is never freed", SqliteInbox, "free", answers(False)),
     Mutant("a failed head is not counted", SqliteInbox, "postpone", answers(None)),
     Mutant("a failed head keeps its lease", SqliteInbox, "reset", answers(None)),
-    Mutant("the key retry goes on behind a failure", KeyRetry, "_fail", _goes_on_behind_a_failure),
-    Mutant("a failed COMMIT passes", HandlerTransaction, "_commit", _swallowing_commit),
+    Mutant("the key retry goes on behind a failure", KeyRetry, "_record_failure", _goes_on_behind_a_failure),
+    Mutant("a failed COMMIT passes", HandlerTransaction, "_check_and_commit", _swallowing_commit),
     Mutant("an outage ends a batch as done", Batch, "commands", _outage_is_done),
-    Mutant("COMMIT rolls back", HandlerTransaction, "_commit", _rolling_back),
-    Mutant("a failed run is not charged", HandlerTransaction, "_charge", nothing),
+    Mutant("COMMIT rolls back", HandlerTransaction, "_check_and_commit", _rolling_back),
+    Mutant("a failed run is not charged", HandlerTransaction, "_count_failed_attempt", nothing),
     Mutant("a failed run is not rolled back", SqliteConnection, "rollback", _without_rollback),
     Mutant("emitted events are not written", SqliteOutbox, "add", answers(None)),
     Mutant("emitted events are committed apart", SqliteOutbox, "add", committed_after),
@@ -413,6 +413,6 @@ MUTANTS = [
     Mutant("a rewind is forgotten", LogSubscription, "rewind", nothing),
     Mutant("the position is stored before anything is done", LogBroker, "subscribe", _acknowledging_first),
     Mutant("the client drops what does not fit", LogPublisher, "send", _only_the_first),
-    Mutant("a handler's error is lost", Runner, "_handle_traced", _without_error),
+    Mutant("a handler's error is lost", Runner, "_call_handler_traced", _without_error),
     Mutant("an emitted event is forgotten on the way", HandlerScope, "emit", _not_emitted),
 ]

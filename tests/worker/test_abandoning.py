@@ -222,7 +222,7 @@ def test_a_write_between_the_rollback_and_the_closing_of_sqlite_is_not_committed
             self.release()
 
     def handler(event: Placed, ctx: Any) -> None:
-        ctx.connection.turn = Awaited()
+        ctx.connection.statement_lock = Awaited()
         cutting.start()
         assert rolled_back.wait(HANG_S)
         try:
@@ -248,7 +248,7 @@ def test_a_write_between_the_rollback_and_the_closing_of_sqlite_is_not_committed
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 def test_nor_is_a_write_that_had_been_allowed_already(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     """The handler goes on when the other thread waits for its statement, or else when that has rolled back."""
-    may_write, has_tried, before = threading.Event(), threading.Event(), GuardedSqlite.before
+    may_write, has_tried, before = threading.Event(), threading.Event(), GuardedSqlite.check_statement
 
     class Awaited:
         def __init__(self) -> None:
@@ -266,7 +266,7 @@ def test_nor_is_a_write_that_had_been_allowed_already(desk: Desk, monkeypatch: p
             self.release()
 
     def handler(event: Placed, ctx: Any) -> None:
-        ctx.connection.turn = Awaited()
+        ctx.connection.statement_lock = Awaited()
         try:
             desk.note(ctx)
         finally:
@@ -284,7 +284,7 @@ def test_nor_is_a_write_that_had_been_allowed_already(desk: Desk, monkeypatch: p
         may_write.set()
         has_tried.wait(20)
 
-    monkeypatch.setattr(GuardedSqlite, "before", held)
+    monkeypatch.setattr(GuardedSqlite, "check_statement", held)
     monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
     runner = desk.declare(handler).runner(permit=Ending(desk))
     cutting = threading.Thread(target=runner.permit.end)
@@ -321,7 +321,7 @@ def test_sqlite_is_not_closed_while_another_thread_rolls_it_back(desk: Desk, mon
         was_open.append(is_open(driver))
 
     owner = threading.Thread(target=close)
-    monkeypatch.setattr(runner.link.guard, "_cutting", Awaited())
+    monkeypatch.setattr(runner.attached.guard, "_cut_lock", Awaited())
     monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
     runner.permit.end()
     owner.join()
@@ -383,10 +383,10 @@ def test_ending_a_session_of_sqlite_that_its_owner_has_closed_does_nothing(desk:
     permit = Ending(desk)
     old = desk.declare(lambda event, ctx: desk.note(ctx)).runner(permit=permit)
     old.connect()
-    guard = old.link.guard
+    guard = old.attached.guard
     old.close()
     with closing(desk.runner(permit=Ending(desk))) as new:
         new.connect()
         permit.end()
-        assert guard is not new.link.guard
+        assert guard is not new.attached.guard
         assert desk.deliver(desk.record("1"), runner=new) == ["processed"]

@@ -125,15 +125,15 @@ def test_a_suspects_retry_whose_commit_landed_without_an_answer_is_no_dead_lette
     desk.forward(400.0)
     [lease] = desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=HANG_S, most=1))
     retry = KeyRetry(desk.config, lease)
-    commit = retry._commit
+    commit = retry._check_and_commit
 
     def unanswered(*arguments, **options):
-        marker = retry.run
+        marker = retry.marker_id
         yield from commit(*arguments, **options)
-        retry.run, retry._commit = marker, commit
+        retry.marker_id, retry._check_and_commit = marker, commit
         raise Unattributed(HandlerTimeout("COMMIT took too long"))
 
-    retry._commit = unanswered
+    retry._check_and_commit = unanswered
     with closing(desk.runner()) as runner, suppress(Released):
         runner.drive(retry.commands())
     desk.retry_keys()

@@ -58,7 +58,7 @@ def test_a_full_batch_costs_less_than_a_fifth_of_a_statement_per_event(desk: Des
     runner.connect()
     assert runner.connection is not None
     counting = Counting(runner.connection)
-    runner.link = replace(runner.link, connection=counting)
+    runner.attached = replace(runner.attached, connection=counting)
     assert set(desk.deliver(*(desk.record(str(n), f"k{n}") for n in range(100)), runner=runner)) == {"processed"}
     assert len(counting.sent) / 100 <= 0.2, counting.sent
     if desk.store.dialect.name == "postgresql":
@@ -81,13 +81,13 @@ def test_a_batch_that_meets_a_lock_goes_on_one_by_one_and_counts_nothing(desk: D
     runner = desk.runner()
     batch = Batch(runner.config, desk.read(desk.record("1", "a"), desk.record("2", "b")))
     met = threading.Event()
-    original = batch._contention
+    original = batch._handle_lock_conflict
 
     def contention(part: Any, contended: Any) -> Any:
         met.set()
         return original(part, contended)
 
-    batch._contention = contention  # type: ignore[method-assign]
+    batch._handle_lock_conflict = contention  # type: ignore[method-assign]
     thread = threading.Thread(target=runner.drive, args=(batch.commands(),))
     thread.start()
     assert met.wait(HANG_S)

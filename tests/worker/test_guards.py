@@ -151,12 +151,12 @@ MOVES = {
 def test_a_guard_moves_only_as_its_table_says_and_keeps_a_handlers_faults_for_the_transaction(phase: Phase) -> None:
     for to in Phase:
         guard = Guard()
-        guard.phase, guard.tripped, guard.rolled_back = phase, True, True
+        guard.phase, guard.tried_commit_or_close, guard.rolled_back = phase, True, True
         assert guard.guarded == (phase in (Phase.HANDLER, Phase.BETWEEN))
         if to in MOVES[phase]:
             guard.move(to)
             assert guard.phase is to
-            assert guard.tripped == guard.rolled_back == (phase is not Phase.FREE)
+            assert guard.tried_commit_or_close == guard.rolled_back == (phase is not Phase.FREE)
         else:
             with pytest.raises(RuntimeError, match=f"from {phase.name} to {to.name}"):
                 guard.move(to)

@@ -81,8 +81,8 @@ def test_live_messages_never_overtake_a_key_that_is_being_retried(desk: Desk) ->
 def try_deliver(desk: Desk, records: list[Any], runner: Any) -> bool:
     """One try to deliver without waiting for locks; False where one is held."""
     batch = Batch(desk.config, desk.read(*records))
-    batch._lock_timeout = lambda part: 20  # type: ignore[method-assign]
-    batch._contention = give_up  # type: ignore[method-assign]
+    batch._choose_lock_timeout_ms = lambda part: 20  # type: ignore[method-assign]
+    batch._handle_lock_conflict = give_up  # type: ignore[method-assign]
     try:
         runner.drive(batch.commands())
     except Released:

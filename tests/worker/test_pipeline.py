@@ -292,9 +292,9 @@ def test_released_anywhere_it_leaves_no_write_for_the_next_transaction(pg: Desk)
 def test_the_time_of_pipelined_writes_makes_transactions_smaller(pg: Desk) -> None:
     declare(pg, pg.note)
     pace, deliveries = Pace(1.0), pg.read(*[pg.record(id) for id in IDS])
-    pace.ran("order.placed", 0.0)
-    pace.sent(deliveries, 0.25 * len(IDS))
-    assert len(pace.fit(deliveries)) == 4
+    pace.record_call("order.placed", 0.0)
+    pace.record_pipeline(deliveries, 0.25 * len(IDS))
+    assert len(pace.select_fitting(deliveries)) == 4
 
 
 def test_the_same_handler_runs_on_every_store(desk: Desk) -> None:

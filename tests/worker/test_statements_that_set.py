@@ -2,7 +2,7 @@
 
 import pytest
 
-from bothends.stores.postgresql.guard import _leaves
+from bothends.stores.postgresql.guard import _classify_statement
 
 SETTING = [
     "SET search_path = a",
@@ -27,4 +27,4 @@ OTHERS = [
 
 @pytest.mark.parametrize(("text", "sets"), [*((text, True) for text in SETTING), *((text, False) for text in OTHERS)])
 def test_a_statement_that_changes_settings_is_known_by_its_text(text: str, sets: bool) -> None:
-    assert _leaves(text)[0] == sets
+    assert _classify_statement(text)[0] == sets

@@ -29,8 +29,8 @@ def _die(ctx: Any) -> None:
 class Life(Runner):
     """A process: it dies with its first ``Killed``, and nothing that it had begun is cleaned up."""
 
-    def _handle(self, command: Any, link: Any) -> Any:
-        called = yield from super()._handle(command, link)
+    def _call_handler(self, command: Any, attached: Any) -> Any:
+        called = yield from super()._call_handler(command, attached)
         if isinstance(called.error, Killed):
             raise called.error
         return called

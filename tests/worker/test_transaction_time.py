@@ -65,12 +65,14 @@ def test_a_transaction_gets_what_fits_into_its_time(desk: Desk) -> None:
     timed(desk, 0.02)
     pace = desk.config.pace
     records = [desk.record(str(n), f"k{n}") for n in range(9)]
-    assert len(pace.fit(desk.read(*records))) == 1, "a handler that was never measured"
-    pace.ran("order.placed", 0.02)
-    assert len(pace.fit(desk.read(*records))) == 2
-    pace.ran("order.placed", 10.0)
-    assert len(pace.fit(desk.read(*records))) == 1, "a slow one has a transaction of its own"
-    assert len(pace.fit(desk.read(*(desk.record(str(n), type="unknown") for n in range(9))))) == 9, "ignored: costs nothing"
+    assert len(pace.select_fitting(desk.read(*records))) == 1, "a handler that was never measured"
+    pace.record_call("order.placed", 0.02)
+    assert len(pace.select_fitting(desk.read(*records))) == 2
+    pace.record_call("order.placed", 10.0)
+    assert len(pace.select_fitting(desk.read(*records))) == 1, "a slow one has a transaction of its own"
+    assert len(pace.select_fitting(desk.read(*(desk.record(str(n), type="unknown") for n in range(9))))) == 9, (
+        "ignored: costs nothing"
+    )
 
 
 def test_one_short_delay_does_not_shrink_the_next_transaction_but_a_slower_handler_does(desk: Desk) -> None:
@@ -78,11 +80,11 @@ def test_one_short_delay_does_not_shrink_the_next_transaction_but_a_slower_handl
     pace = desk.config.pace
     waiting = desk.read(*(desk.record(str(n), f"k{n}") for n in range(100)))
     for seconds in [0.000_3] * 99 + [0.005]:
-        pace.ran("order.placed", seconds)
-    assert len(pace.fit(waiting)) == 100
+        pace.record_call("order.placed", seconds)
+    assert len(pace.select_fitting(waiting)) == 100
     for _ in range(30):
-        pace.ran("order.placed", 0.02)
-    assert len(pace.fit(waiting)) == 2
+        pace.record_call("order.placed", 0.02)
+    assert len(pace.select_fitting(waiting)) == 2
 
 
 def test_a_batch_handlers_transactions_are_soon_full(desk: Desk) -> None:
@@ -91,8 +93,8 @@ def test_a_batch_handlers_transactions_are_soon_full(desk: Desk) -> None:
     pace, sizes = desk.config.pace, []
     waiting = desk.read(*(desk.record(str(n), f"k{n}") for n in range(100)))
     while not sizes or sizes[-1] < 100:
-        sizes.append(len(pace.fit(waiting)))
-        pace.ran("order.placed", 0.005 if sizes[1:] else 0.025, sizes[-1])
+        sizes.append(len(pace.select_fitting(waiting)))
+        pace.record_call("order.placed", 0.005 if sizes[1:] else 0.025, sizes[-1])
     assert sizes[0] == 1
     assert len(sizes) <= 6, sizes
 

@@ -104,7 +104,7 @@ class Guard:
     """Returns whether the work has gone to another thread. Every statement is refused then."""
     may_wait: Callable[[float], bool] | None = None
     """Gets the seconds for which a server has not answered. If it returns False, the connection is closed."""
-    meanwhile: Callable[[], bool] | None = None
+    work_while_waiting: Callable[[], bool] | None = None
     """Does a little other work in place of waiting for a server's BEGIN or COMMIT. Returns whether there is more."""
     overdue: Callable[[], bool] = staticmethod(lambda: False)
     """Returns whether the worker has cancelled the running coroutine, for its timeout or for a stop."""
@@ -116,13 +116,13 @@ class Guard:
     """The statements that ``noting_setup`` has found."""
 
     # What handlers have done
-    tripped = False
+    tried_commit_or_close = False
     """A handler has tried to commit this transaction, or to close the connection."""
     rolled_back = False
     """A handler, or SQLAlchemy for it, has asked for a rollback: nothing of this transaction may be committed."""
-    altered = False
+    changed_settings = False
     """A handler has changed a setting of the session or the transaction, or left an object in it."""
-    occupied = False
+    left_session_state = False
     """A handler has made something that stays in the session after the transaction: a lock, a prepared statement, a cursor."""
     emitted: list[OutboxRow]
     """Events that the handlers of this transaction have emitted and that are not written yet."""
@@ -130,16 +130,16 @@ class Guard:
     """The latest error with which a statement of the running handler lost against another transaction."""
     raised: BaseException | None = None
     """The latest error or cancellation of a statement in this transaction, unless it only follows from an earlier one."""
-    unwritten: BaseException | None = None
+    write_error: BaseException | None = None
     """Why emitted events or pipelined writes have failed. The run has failed then, even if the handler caught the error."""
 
-    _own = 0
-    _process: int | None = None
-    _names: tuple[str, ...] = ()
+    _allowing_blocks = 0
+    _owner_pid: int | None = None
+    _attribute_names: tuple[str, ...] = ()
     """Attributes that a handler may change. They are reset after its run."""
-    _values: tuple[Any, ...] = ()
+    _saved_attributes: tuple[Any, ...] = ()
 
-    def keep(
+    def remember_settings(
         self,
         driver: object,
         add: Callable[[Sequence[OutboxRow]], Steps[None]],
@@ -147,9 +147,9 @@ class Guard:
     ) -> None:
         """Remembers the connection's settings. Must be called once the connection is as each handler should find it.
         ``driver`` is what handlers get, ``add`` writes emitted events, and ``ask`` runs steps on this connection."""
-        self.emitted, self._add, self._ask, self._process = [], add, ask, os.getpid()
-        self._read = attrgetter(*self._names)
-        self._values = self._read(self)
+        self.emitted, self._add_events, self._execute_steps, self._owner_pid = [], add, ask, os.getpid()
+        self._read_attributes = attrgetter(*self._attribute_names)
+        self._saved_attributes = self._read_attributes(self)
 
     @contextmanager
     def noting_setup(self) -> Iterator[None]:
@@ -157,8 +157,8 @@ class Guard:
         yield
 
     def lend(self, add: Callable[[Sequence[OutboxRow]], Steps[None]]) -> None:
-        """Gives the connection to another consumer's handlers, with ``add`` as in ``keep``."""
-        self._add = add
+        """Gives the connection to another consumer's handlers, with ``add`` as in ``remember_settings``."""
+        self._add_events = add
 
     def is_cut(self) -> bool:
         """Returns whether the server, or something on the way to it, has ended this idle connection. Never waits."""
@@ -172,7 +172,7 @@ class Guard:
         """Returns the state of the transaction as the driver knows it, without asking the database."""
         raise NotImplementedError
 
-    def is_forgotten(self) -> bool:
+    def is_dropped_by_wrapper(self) -> bool:
         """Returns whether a driver that wraps this connection has let go of it, because a handler tried to close it."""
         return False
 
@@ -187,20 +187,20 @@ class Guard:
         if to not in _MOVES[phase._value_]:
             raise RuntimeError(f"a guard cannot go from {phase.name} to {to.name}")
         if phase is _FREE:
-            self.tripped = self.rolled_back = False
+            self.tried_commit_or_close = self.rolled_back = False
         if to is _HANDLER or to is _OUTSIDE:
             self.contended = None
         self.phase = to
 
-    def put_back(self) -> None:
+    def end_run(self) -> None:
         """Ends a handler's run, and resets the driver's own settings."""
         if self.phase is _HANDLER:
             self.move(_BETWEEN)
         elif self.phase is _OUTSIDE:
             self.move(_FREE)
         self.pipelining = False
-        if self._read(self) != self._values:
-            for name, value in zip(self._names, self._values, strict=True):
+        if self._read_attributes(self) != self._saved_attributes:
+            for name, value in zip(self._attribute_names, self._saved_attributes, strict=True):
                 setattr(self, name, value)
 
     @property
@@ -212,16 +212,16 @@ class Guard:
 
     def write(self) -> Any:
         """Writes the emitted events, or returns a coroutine that does."""
-        return self._ask(self._adding())
+        return self._execute_steps(self._write_emitted_events())
 
-    def _adding(self) -> Steps[None]:
+    def _write_emitted_events(self) -> Steps[None]:
         count = len(self.emitted)  # aiosqlite's thread may take events while the event loop's thread adds some
         taken = self.emitted[:count]
         del self.emitted[:count]
         try:
-            yield from self._add(taken)
+            yield from self._add_events(taken)
         except BaseException as error:
-            self.unwritten = error
+            self.write_error = error
             raise
 
     def must_write(self, text: str | None) -> bool:
@@ -237,7 +237,7 @@ class Guard:
 
     # Refusals
 
-    def stay(self) -> None:
+    def check_caller(self) -> None:
         """Raises RuntimeError in a process that a handler has forked, since the connection belongs to the parent. Raises
         EffectNotAllowed in a task that has outlived its handler, and for code that has kept the connection beyond its loan."""
         if (run := RUNNING.get()) is not None and run.over:
@@ -252,26 +252,26 @@ class Guard:
                 "a connection that was kept from an earlier run of a handler is used, where nothing would commit with the "
                 "message: take ctx.connection anew in each run, and wait in the handler for the threads that it starts"
             )
-        if self._process is not None and self._process != os.getpid():
+        if self._owner_pid is not None and self._owner_pid != os.getpid():
             raise RuntimeError("a process that a handler has forked uses the worker's connection: open one of its own there")
 
     @contextmanager
-    def own(self) -> Iterator[None]:
+    def allow_statements(self) -> Iterator[None]:
         """Surrounds statements that are allowed in the phase ``OUTSIDE``: the worker's own, and the handler's within
         ``ctx.reading()``."""
-        self._own += 1
+        self._allowing_blocks += 1
         try:
             yield
         finally:
-            self._own -= 1
+            self._allowing_blocks -= 1
 
     def admit(self) -> None:
         """Checks whether a statement is allowed. Must be called before each one. Raises EffectNotAllowed if no
         transaction is open for it, and StoreUnavailable if the work has gone to another thread."""
-        self.stay()
+        self.check_caller()
         if self.revoked is not None and self.revoked():
             raise StoreUnavailable("the connection was given up")
-        if self.phase is _HANDLER or self._own:
+        if self.phase is _HANDLER or self._allowing_blocks:
             return
         if self.phase is _OUTSIDE:
             raise outside_refusal()
@@ -289,9 +289,9 @@ class Guard:
         )
 
     def refuse(self, what: str) -> None:
-        self.stay()
+        self.check_caller()
         if self.guarded:
-            self.tripped = True
+            self.tried_commit_or_close = True
             raise refusal(what)
 
     def commit(self) -> Any:
@@ -302,9 +302,9 @@ class Guard:
         self.refuse("called close()")
         return super().close()  # type: ignore[misc]
 
-    def holds_back(self) -> bool:
+    def defers_rollback(self) -> bool:
         """Returns whether a rollback is left to the worker, and remembers that the handler asked for it."""
-        self.stay()
+        self.check_caller()
         self.rolled_back = self.rolled_back or self.guarded
         return self.guarded
 

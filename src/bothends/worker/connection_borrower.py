@@ -14,7 +14,7 @@ from functools import partial
 from bothends.core.backoff import Backoff
 from bothends.core.connection_loans import Loan, Need, State
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.runner_connections import Opened
+from bothends.handling.running.runner_connections import LendableConnection
 from bothends.handling.running.sqlalchemy_orm import orm_kind
 from bothends.service import Consumer
 from bothends.stores.connection import is_pooled
@@ -108,7 +108,7 @@ class PlaceBorrower:
             if self._drop_cut(loan) is loan:
                 return False
 
-    def take(self) -> Opened | None:
+    def take(self) -> LendableConnection | None:
         loan = self._loan
         assert loan is not None
         if loan.state is State.OVER:
@@ -118,7 +118,7 @@ class PlaceBorrower:
         self._permit.borrowed(pooled.opened.guard, pooled.session, pooled.server)
         return pooled.opened
 
-    def opened(self, opened: Opened) -> Steps[None]:
+    def opened(self, opened: LendableConnection) -> Steps[None]:
         assert self._loan is not None
         # The clients of a pooler are no connections of the server.
         limit = ConnectionLimit() if is_pooled(opened.connection) else (yield from self._shared.config.store.connection_limit())

@@ -12,7 +12,7 @@ from contextvars import Context
 from dataclasses import dataclass
 
 from bothends.core.connection_loans import Budget, Lending, Loan, Need, State, budget
-from bothends.handling.running.runner_connections import Opened
+from bothends.handling.running.runner_connections import LendableConnection
 from bothends.stores.common.sessions import Session
 from bothends.telemetry import logs
 
@@ -28,7 +28,7 @@ _log = logs.get("worker")
 class Pooled:
     """A connection of handlers. ``server`` is as in ``SessionSteps``; ``loop`` is set if it is for coroutines."""
 
-    opened: Opened
+    opened: LendableConnection
     session: Session | None
     server: str
     loop: asyncio.AbstractEventLoop | None
@@ -194,7 +194,7 @@ class Lender:
                 self._closing = {one for one in self._closing if not one.done()} | {future}
 
 
-async def _close_async(opened: Opened) -> None:
+async def _close_async(opened: LendableConnection) -> None:
     try:
         await opened.connection.close()
         opened.guard.discard()

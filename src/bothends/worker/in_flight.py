@@ -541,7 +541,7 @@ class InFlight:
 
     def is_in_vain(self, work: Work) -> bool:
         """Returns whether work that has written and run nothing should be given back, and not wait for a connection."""
-        is_untouched = not work.begun and (work.transaction is None or work.transaction.run is None)
+        is_untouched = not work.begun and (work.transaction is None or work.transaction.marker_id is None)
         is_kept = self._acknowledged_first and bool(work.items)  # no other member would get them
         return is_untouched and not is_kept and (self.phase is not Phase.RUNNING or not self.may_begin(work))
 
@@ -685,5 +685,5 @@ class InFlight:
 
 
 def _markers_of(works: Iterable[Work]) -> list[int]:
-    runs = [work.transaction.run for work in works if work.transaction is not None]
+    runs = [work.transaction.marker_id for work in works if work.transaction is not None]
     return [run for run in runs if run is not None]

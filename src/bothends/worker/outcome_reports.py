@@ -43,7 +43,7 @@ def tell(
         trace_outcomes(spans, group, deliveries)
     if (reporting := sentry.active()) is not None:
         report_dead(reporting, group, deliveries)
-    for parted, error in transaction.parted:
+    for parted, error in transaction.failed_batch_calls:
         shared.observe(failed_together(group, parted, error))
     for delivery in deliveries:
         if delivery.outcome in _FAILED and (failed := failed_of(group, delivery)) is not None:
@@ -52,14 +52,14 @@ def tell(
             if delivery.outcome is Outcome.DEAD:
                 _tell_dead(shared, delivery)
     tell_discards(shared, transaction)
-    slowest = transaction.slowest
+    slowest = transaction.slowest_run
     if slowest is not None and slowest[0] > _HOLDS_S and not shared.config.store.dialect.many_writers:
         _tell_slow(shared, *slowest)
 
 
 def tell_discards(shared: SharedState, transaction: HandlerTransaction) -> None:
     """Logs the runs that were thrown away since the last call, in one line for each transaction."""
-    for deliveries, reason, is_routine in transaction.discards.take():
+    for deliveries, reason, is_routine in transaction.discarded_runs.take():
         fields = log_fields(shared.group, deliveries) | {"reason": reason, "effect": _DISCARDED}
         if reason == DEADLOCK:
             shared.deadlocks.lost(task_of(deliveries[0].message))
@@ -80,7 +80,7 @@ def _tell_dead(shared: SharedState, delivery: Delivery) -> None:
 def _tell_slow(shared: SharedState, seconds: float, delivery: Delivery) -> None:
     assert delivery.handler is not None
     name = name_of(delivery.handler.function)
-    if shared.config.pace.warns(name):
+    if shared.config.pace.should_warn(name):
         _log.warning(
             "handler_holds_sqlite",
             **log_fields(shared.group, [delivery]),

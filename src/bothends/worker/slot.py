@@ -134,7 +134,7 @@ class Place:
         if self._replaying and len(work.items) > 1:
             envelopes = list(envelopes)
             duplicates = yield from self._in_inbox(envelopes)
-        deliveries = self._config.pace.fit(map(with_body, envelopes), duplicates)
+        deliveries = self._config.pace.select_fitting(map(with_body, envelopes), duplicates)
         with self._monitor as in_flight:
             self._ahead, self._unread = {}, in_flight.shorten(work, len(deliveries))
         return Batch(self._config, self.permit.unclaimed(deliveries), duplicates)
@@ -192,7 +192,7 @@ class Place:
                 if isinstance(error, StoreUnavailable) and not self.permit.may_commit():
                     break  # a stop closes a connection that waits, which is no outage
                 failures += 1
-                in_a_run = transaction.discards.lost(error)
+                in_a_run = transaction.discarded_runs.lost(error)
                 tell_discards(self._shared, transaction)
                 # If only the run's own connection is lost, the next try succeeds.
                 if not (in_a_run and failures == 1 and isinstance(error, StoreUnavailable)):
@@ -201,7 +201,7 @@ class Place:
                     yield Wait(_DATABASE_AGAIN.after(failures))
                 if not self._goes_on():
                     break
-        transaction.discards.given_back(lambda: self.permit.refusal() or released)
+        transaction.discarded_runs.given_back(lambda: self.permit.refusal() or released)
         self._settle(work, transaction, began_s)
 
     def _shared_run(self, transaction: Batch | KeyRetry) -> Waits[None]:

@@ -112,7 +112,7 @@ class ThreadPermit(Permit):
         return self._config.consumer.is_async and work.begun and work.lease is None and not work.effects
 
     def _watch(self, guard: Guard) -> None:
-        guard.revoked, guard.may_wait, guard.meanwhile = self._is_taken, self._may_wait, self._meanwhile
+        guard.revoked, guard.may_wait, guard.work_while_waiting = self._is_taken, self._may_wait, self._meanwhile
 
     def _is_taken(self) -> bool:
         return self.work.taken

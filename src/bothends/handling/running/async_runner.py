@@ -13,7 +13,7 @@ from typing import Any, cast
 from bothends.contexts import AsyncBatchContext
 from bothends.core.consuming import HandlerTimeout
 from bothends.errors import Permanent, RetryAfter, Transient
-from bothends.handling.running.context_variables import context_for
+from bothends.handling.running.context_variables import create_run_context
 from bothends.handling.running.forked_children import end_if_forked
 from bothends.handling.running.missing_awaits import WatchedContext
 from bothends.handling.running.orm import Orm
@@ -27,13 +27,13 @@ from bothends.stores.steps import AsyncExecutor, Calls, Executor, Sql, Steps, dr
 __all__ = ["AsyncRunner"]
 
 
-async def _make(call: Callable[[], Any]) -> Any:
+async def _call_and_await(call: Callable[[], Any]) -> Any:
     result = call()
     return await result if inspect.isawaitable(result) else result
 
 
 @types.coroutine
-def _stepping(coroutine: Coroutine[Any, Any, None], run: Callable[..., Any]) -> Generator[Any, Any, None]:
+def _await_step_by_step(coroutine: Coroutine[Any, Any, None], run: Callable[..., Any]) -> Generator[Any, Any, None]:
     """Awaits a coroutine, and lets ``run(step, given)`` make each of its steps."""
     step: Callable[[Any], Any] = coroutine.send
     given: Any = None
@@ -65,7 +65,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
     cpu_s = 0.0
     """The processor time of all its commands and handlers, without that of the loop's other tasks."""
     _task: asyncio.Task[Any] | None = None
-    _limit: asyncio.Timeout | None = None
+    _timeout: asyncio.Timeout | None = None
     """That of the latest run."""
     _timer: asyncio.TimerHandle | None = None
     """Ends that run at its deadline, while it lasts."""
@@ -76,7 +76,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         self.cancelled = False
         try:
             await self.connect()
-            await _stepping(drive_async(commands, self.perform), self._timed)
+            await _await_step_by_step(drive_async(commands, self.perform), self._measure_cpu_time)
         except Released:
             raise
         except BaseException:
@@ -85,15 +85,15 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             raise
         finally:
             self._task = None
-            await drive_async(self._end_loan(), _make)
+            await drive_async(self._end_loan(), _call_and_await)
 
-    def _timed(self, step: Callable[[Any], Any], given: Any) -> Any:
+    def _measure_cpu_time(self, step: Callable[[Any], Any], given: Any) -> Any:
         began_s = time.thread_time()
         try:
             return step(given)
         finally:
             self.cpu_s += time.thread_time() - began_s
-            del given  # as in ``_stepping``
+            del given  # as in ``_await_step_by_step``
 
     def cancel(self) -> None:
         """Ends the current work with Released, if there is any. Only the first call has an effect."""
@@ -101,21 +101,21 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             self.cancelled = self._task.cancel()
 
     async def perform(self, command: Command) -> Any:
-        link = self.link
+        attached = self.attached
         try:
-            if link is not None and not self._rests:
+            if attached is not None and not self._must_borrow:
                 if isinstance(command, Sql):
-                    return await link.connection.execute(command)
+                    return await attached.connection.execute(command)
                 if isinstance(command, HandlerCall):
-                    with self._log_about(command.deliveries):
-                        return await drive_async(self._handle_traced(command, link), _make)
-            return await drive_async(self._carry_out(command), _make)
+                    with self._add_log_fields(command.deliveries):
+                        return await drive_async(self._call_handler_traced(command, attached), _call_and_await)
+            return await drive_async(self._execute_command(command), _call_and_await)
         except asyncio.CancelledError as error:
             if not self.cancelled:
                 raise
-            raise self._released() from error
+            raise self._convert_cancellation() from error
 
-    def _released(self) -> Released:
+    def _convert_cancellation(self) -> Released:
         """Returns the error for a run that was cancelled. The task itself goes on, so that it can roll back."""
         task = asyncio.current_task()
         if task is not None:
@@ -129,24 +129,24 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         if not self.permit.enter(()):
             raise Released("the process is stopping")
         timeout_s = self.config.consumer.timeout_s
-        limit = self._limit = asyncio.timeout(None)
+        limit = self._timeout = asyncio.timeout(None)
         try:
             async with limit:
                 self._start_timer(timeout_s)
                 try:
                     # A task would have a context of its own too, at the cost of two turns of the event loop.
-                    await _stepping(self._call_and_finish(call, orm), context_for(self.group, culprits).run)
+                    await _await_step_by_step(self._call_and_finish(call, orm), create_run_context(self.group, culprits).run)
                 finally:
                     self._end_run()
         except BaseException as error:
             if self.cancelled:
-                raise self._released() from error
+                raise self._convert_cancellation() from error
             if not limit.expired() or isinstance(error, Permanent | RetryAfter | Transient):
                 return error
         else:
             if self.cancelled:
-                raise self._released()
-            if not (limit.expired() and self.link is not None and _has_lost_transaction(self.link.guard)):
+                raise self._convert_cancellation()
+            if not (limit.expired() and self.attached is not None and _has_lost_transaction(self.attached.guard)):
                 return None
         return HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}")
 
@@ -164,25 +164,25 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         if (finishing := orm.finish()) is not None:
             await finishing
 
-    def _bind(self, guard: Guard) -> None:
+    def _bind_guard(self, guard: Guard) -> None:
         guard.overdue = self._is_overdue
 
     def _is_overdue(self) -> bool:
-        return self.cancelled or (self._limit is not None and self._limit.expired())
+        return self.cancelled or (self._timeout is not None and self._timeout.expired())
 
     def _start_timer(self, seconds: float) -> None:
-        self._timer = asyncio.get_running_loop().call_later(seconds, self._time_is_up)
+        self._timer = asyncio.get_running_loop().call_later(seconds, self._expire_or_extend_timeout)
 
-    def _time_is_up(self) -> None:
-        assert self._limit is not None
+    def _expire_or_extend_timeout(self) -> None:
+        assert self._timeout is not None
         if more_s := self.permit.left_s():
             self._start_timer(more_s)
         else:
             self._timer = None
-            self._limit.reschedule(0)
+            self._timeout.reschedule(0)
 
     @contextmanager
-    def _untimed(self) -> Iterator[None]:
+    def _suspend_timeout(self) -> Iterator[None]:
         if (timer := self._timer) is None:
             yield
             return
@@ -195,7 +195,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
                 self._start_timer(left_s)
 
     async def wait_for(self, calls: Calls[Any]) -> Any:
-        return await drive_async(calls, _make)
+        return await drive_async(calls, _call_and_await)
 
     def ask(self, steps: Steps[Any], executor: Executor | AsyncConnection) -> Any:
         return run_async(steps, cast(AsyncExecutor, executor))  # a scope's ``execute`` returns coroutines here
@@ -203,5 +203,5 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
     async def pause(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def _drive(self, commands: Commands[None]) -> None:
+    async def _execute_commands(self, commands: Commands[None]) -> None:
         await drive_async(commands, self.perform)

@@ -14,10 +14,10 @@ from bothends.service import name_of
 from bothends.telemetry import sentry
 from bothends.telemetry.sentry_redaction import Hiding
 
-__all__ = ["context_for", "report_dead"]
+__all__ = ["create_run_context", "report_dead"]
 
 
-def context_for(consumer: str, deliveries: Sequence[Delivery]) -> Context:
+def create_run_context(consumer: str, deliveries: Sequence[Delivery]) -> Context:
     """Returns the context for one run. The next message must not see what this one sets.
 
     A copy is not enough for libraries that keep an object in their variable and change it in place."""
@@ -25,7 +25,7 @@ def context_for(consumer: str, deliveries: Sequence[Delivery]) -> Context:
     context.run(decimal.setcontext, decimal.getcontext().copy())
     if (reporting := sentry.active()) is not None:
         with sentry.guarded():
-            scopes = _scopes(reporting, consumer, deliveries)
+            scopes = _create_sentry_scopes(reporting, consumer, deliveries)
             context.run(reporting.enter, scopes)
             if len(deliveries) == 1:  # a message of a call with several runs again before it is dead
                 deliveries[0].scopes = scopes
@@ -39,17 +39,17 @@ def report_dead(reporting: sentry.Sentry, consumer: str, deliveries: Sequence[De
         if one.outcome in (Outcome.DEAD, Outcome.CONFLICT):
             reason, said, fingerprint = one.why
             with sentry.guarded():
-                scopes = scopes or _scopes(reporting, consumer, [one])
+                scopes = scopes or _create_sentry_scopes(reporting, consumer, [one])
                 reporting.dead(scopes, reason, said if error is None else error, f"{consumer} {reason} {fingerprint}")
 
 
-def _scopes(reporting: sentry.Sentry, consumer: str, deliveries: Sequence[Delivery]) -> sentry.Scopes:
+def _create_sentry_scopes(reporting: sentry.Sentry, consumer: str, deliveries: Sequence[Delivery]) -> sentry.Scopes:
     first = deliveries[0]
     hiding = Hiding(first.redactor, partial(hide_all, deliveries)) if first.redactor else None
-    return reporting.scopes(_name(first) or consumer, log_fields(consumer, deliveries), hiding)
+    return reporting.scopes(_get_handler_name(first) or consumer, log_fields(consumer, deliveries), hiding)
 
 
-def _name(delivery: Delivery) -> str | None:
+def _get_handler_name(delivery: Delivery) -> str | None:
     """Returns the dotted name of the handler, or of the task of Django that it runs."""
     if delivery.handler is None or delivery.message is None:
         return None

@@ -21,7 +21,7 @@ _WRITE = re.compile(
 )
 _SETTING = re.compile(r"\s*+set\s|.*?\bset_config\s*+\(", re.I | re.S)
 _READ_CHARS = 2_000
-_NOT_THE_CALLER = ("asgiref", "bothends", "contextlib", "django")
+_LIBRARY_PACKAGES = ("asgiref", "bothends", "contextlib", "django")
 
 
 def is_write(sql: object) -> bool:
@@ -37,13 +37,13 @@ def is_setting(sql: object) -> bool:
 def warn(text: str) -> None:
     """Warns once for the line of code that has called Django."""
     frame = sys._getframe(1)
-    while frame.f_back is not None and frame.f_globals.get("__name__", "").partition(".")[0] in _NOT_THE_CALLER:
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").partition(".")[0] in _LIBRARY_PACKAGES:
         frame = frame.f_back
     registry = globals().setdefault("__warningregistry__", {})
     warnings.warn_explicit(text, RuntimeWarning, frame.f_code.co_filename, frame.f_lineno, registry=registry)
 
 
-def _without_the_app(_alias: str, sql: object) -> None:
+def _warn_of_outside_write(_alias: str, sql: object) -> None:
     if (run := RUNNING.get()) is not None and run.begun and is_write(sql):
         warn(
             "a handler writes through Django's own connection, outside the worker's transaction: these rows are written again "
@@ -51,7 +51,7 @@ def _without_the_app(_alias: str, sql: object) -> None:
         )
 
 
-JUDGE: ContextVar[Callable[[str, object], None]] = ContextVar("bothends_django_judge", default=_without_the_app)
+JUDGE: ContextVar[Callable[[str, object], None]] = ContextVar("bothends_django_judge", default=_warn_of_outside_write)
 """Gets the alias and the text of each statement before it is sent. ``bothends.django`` sets one that refuses."""
 
 
@@ -61,13 +61,13 @@ def watch(connection: Any, wrapper: Callable[..., Any]) -> None:
         connection.execute_wrappers.insert(0, wrapper)  # an open execute_wrapper() block removes the last one
 
 
-def _judged(execute: Callable[..., Any], sql: object, params: object, many: bool, context: dict[str, Any]) -> Any:
+def _check_and_execute(execute: Callable[..., Any], sql: object, params: object, many: bool, context: dict[str, Any]) -> Any:
     JUDGE.get()(context["connection"].alias, sql)
     return execute(sql, params, many, context)
 
 
-def _created(connection: Any, **_: object) -> None:
-    watch(connection, _judged)
+def _watch_new_connection(connection: Any, **_: object) -> None:
+    watch(connection, _check_and_execute)
 
 
 def listen() -> None:
@@ -76,13 +76,13 @@ def listen() -> None:
         from django.conf import settings
         from django.db import connections
 
-        _listen()
+        _connect_signal()
         for connection in connections.all(initialized_only=True) if settings.configured else ():
-            _created(connection)
+            _watch_new_connection(connection)
 
 
 @cache
-def _listen() -> None:
+def _connect_signal() -> None:
     from django.db.backends.signals import connection_created
 
-    connection_created.connect(_created)
+    connection_created.connect(_watch_new_connection)

@@ -18,7 +18,7 @@ from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.handling.running.once import Effects, RunIsVoid
 from bothends.handling.running.permit import Permit
-from bothends.handling.running.runner_connections import Link
+from bothends.handling.running.runner_connections import AttachedConnection
 from bothends.handling.running.spans import traced_once
 from bothends.handling.transactions.commands import Pause, Superseded
 from bothends.handling.transactions.consumer_config import ConsumerConfig
@@ -34,7 +34,7 @@ from bothends.telemetry import traces
 __all__ = ["BatchHandlerScope", "EffectsScope", "HandlerScope"]
 
 
-class Waiter(Protocol):
+class ScopeRunner(Protocol):
     """What a scope needs of its runner. On an asynchronous one the methods return coroutines."""
 
     is_async: ClassVar[bool]
@@ -47,9 +47,9 @@ class Waiter(Protocol):
 
     def pause(self, seconds: float) -> Any: ...
 
-    def hold(self) -> Calls[Link[Connection | AsyncConnection]]: ...
+    def acquire_connection(self) -> Calls[AttachedConnection[Connection | AsyncConnection]]: ...
 
-    def let_go(self) -> Calls[None]: ...
+    def release_connection(self) -> Calls[None]: ...
 
 
 class HandlerScope:
@@ -63,12 +63,14 @@ class HandlerScope:
     """Set after the handler has returned, so that tasks it has left running cannot write in another message's transaction."""
     _replied = False
 
-    def __init__(self, runner: Waiter, link: Link[Connection | AsyncConnection], delivery: Delivery) -> None:
+    def __init__(
+        self, runner: ScopeRunner, attached: AttachedConnection[Connection | AsyncConnection], delivery: Delivery
+    ) -> None:
         self.runner = runner
-        self._link = link
+        self._attached = attached
         self._delivery = delivery
         self._deliveries: Sequence[Delivery] = (delivery,)
-        self._emitted = 0
+        self._emitted_count = 0
         self.expected: list[tuple[str, Any]] = []
         """The coroutines that the handler has got and must await, each with the name of its call."""
 
@@ -78,13 +80,13 @@ class HandlerScope:
 
     def own(self, steps: Steps[Any]) -> Any:
         """Runs statements of this package on the worker's connection: in the run's transaction, or alone before it."""
-        return self.runner.ask(steps, cast("Executor", self._link.connection))
+        return self.runner.ask(steps, cast("Executor", self._attached.connection))
 
-    def _only_within(self, what: str) -> None:
+    def _require_handler_running(self, what: str) -> None:
         if self.over:
-            raise self._too_late(what)
+            raise self._build_too_late_error(what)
 
-    def _too_late(self, what: str) -> EffectNotAllowed:
+    def _build_too_late_error(self, what: str) -> EffectNotAllowed:
         return too_late(
             f"ctx.{what} after the handler has returned: its transaction is over, or another message's; wait in the "
             f"handler for the tasks and threads that it starts",
@@ -93,12 +95,12 @@ class HandlerScope:
         )
 
     def session(self) -> object:
-        self._only_within("session")
-        return self._link.orm.session()
+        self._require_handler_running("session")
+        return self._attached.orm.session()
 
     def connection(self) -> object:
-        self._only_within("connection")
-        return self._link.connection.driver
+        self._require_handler_running("connection")
+        return self._attached.connection.driver
 
     def begin(self) -> Any:
         raise not_allowed("begin()")
@@ -110,12 +112,12 @@ class HandlerScope:
         raise not_allowed(f"once({name!r})")
 
     def emit(self, event: object, arguments: dict[str, Any]) -> str:
-        id = self._emit(self._delivery, self._emitted, event, arguments)
-        self._emitted += 1  # even if a savepoint takes the event back, so that the next run gives the same ids
+        id = self._add_emitted_event(self._delivery, self._emitted_count, event, arguments)
+        self._emitted_count += 1  # even if a savepoint takes the event back, so that the next run gives the same ids
         return id
 
-    def _emit(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> str:
-        self._only_within("emit()")
+    def _add_emitted_event(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> str:
+        self._require_handler_running("emit()")
         message = delivery.message
         consumer = self.runner.config.consumer
         assert message is not None
@@ -136,11 +138,11 @@ class HandlerScope:
         outbox.check(made)
         if (spans := traces.active()) is not None:
             spans.create(made, message)
-        self._keep(made)
+        self._buffer_outbox_row(made)
         return made.id
 
     def reply(self, answer: object) -> None:
-        self._only_within("reply()")
+        self._require_handler_running("reply()")
         handler, (source, id) = self._delivery.handler, self._delivery.name
         if handler is None or not handler.event.command:
             raise EffectNotAllowed("ctx.reply in the handler of an event, which has no caller: declare its class with @command")
@@ -148,11 +150,11 @@ class HandlerScope:
             raise second_reply()
         made = reply_row(answer)
         self.runner.config.consumer.service.outbox.check_reply(made)
-        self._keep(ReplyRow(**asdict(made) | {"source": source, "id": id}))
+        self._buffer_outbox_row(ReplyRow(**asdict(made) | {"source": source, "id": id}))
         self._replied = True
 
-    def _keep(self, row: OutboxRow) -> None:
-        self._link.guard.emitted.append(row)
+    def _buffer_outbox_row(self, row: OutboxRow) -> None:
+        self._attached.guard.emitted.append(row)
 
     def waiting(self) -> list[str]:
         """Returns the commands that this handler must not ``ask``."""
@@ -173,14 +175,16 @@ class HandlerScope:
 class BatchHandlerScope(HandlerScope):
     """The scope of a batch handler. Each event that it emits belongs to one of the messages, its cause."""
 
-    def __init__(self, runner: Waiter, link: Link[Connection | AsyncConnection], deliveries: Sequence[Delivery]) -> None:
-        super().__init__(runner, link, deliveries[0])
+    def __init__(
+        self, runner: ScopeRunner, attached: AttachedConnection[Connection | AsyncConnection], deliveries: Sequence[Delivery]
+    ) -> None:
+        super().__init__(runner, attached, deliveries[0])
         self._causes = Causes([delivery.event for delivery in deliveries], [delivery.message for delivery in deliveries])
         self._deliveries = deliveries
 
     def emit(self, event: object, arguments: dict[str, Any]) -> str:
         index, ordinal = self._causes.look_up(arguments.pop("cause"))
-        id = self._emit(self._deliveries[index], ordinal, event, arguments)
+        id = self._add_emitted_event(self._deliveries[index], ordinal, event, arguments)
         self._causes.count(index)
         return id
 
@@ -192,17 +196,17 @@ class EffectsScope(HandlerScope):
 
     def __init__(
         self,
-        runner: Waiter,
-        link: Link[Connection | AsyncConnection],
+        runner: ScopeRunner,
+        attached: AttachedConnection[Connection | AsyncConnection],
         delivery: Delivery,
-        enter: Callable[[], Calls[Link[Connection | AsyncConnection]]],
+        enter: Callable[[], Calls[AttachedConnection[Connection | AsyncConnection]]],
     ) -> None:
-        super().__init__(runner, link, delivery)
-        self._enter = enter
+        super().__init__(runner, attached, delivery)
+        self._enter_transaction = enter
         self.begun = False
         self.rows_added: list[OutboxRow] = []
         """What the handler has emitted while it had no transaction."""
-        self._reading = False
+        self._is_reading = False
         config = runner.config
         self._effects = Effects(
             config.store.effects,
@@ -220,75 +224,77 @@ class EffectsScope(HandlerScope):
         delivery.unknown = self._effects.unknown
 
     def session(self) -> object:
-        self._only_open("session")
+        self._require_transaction("session")
         return super().session()
 
     def connection(self) -> object:
-        self._only_open("connection")
+        self._require_transaction("connection")
         return super().connection()
 
     def own(self, steps: Steps[Any]) -> Any:
         return super().own(steps) if self.begun else self.runner.ask(steps, self)
 
-    def _keep(self, row: OutboxRow) -> None:
-        (self._link.guard.emitted if self.begun else self.rows_added).append(row)
+    def _buffer_outbox_row(self, row: OutboxRow) -> None:
+        (self._attached.guard.emitted if self.begun else self.rows_added).append(row)
 
-    def _only_open(self, what: str) -> None:
+    def _require_transaction(self, what: str) -> None:
         if not self.begun:
             raise EffectNotAllowed(f"ctx.{what} before ctx.begin(): there is no transaction yet; read with ctx.reading()")
 
-    def _only_before(self, what: str) -> None:
-        self._only_within(what)
+    def _require_no_transaction(self, what: str) -> None:
+        self._require_handler_running(what)
         if self.failed is not None:
             raise self.failed
         if self.begun:
             raise EffectNotAllowed(f"ctx.{what} after ctx.begin(): a transaction is open, and must not wait for another system")
-        if self._reading:
+        if self._is_reading:
             raise EffectNotAllowed(f"ctx.{what} within ctx.reading(): leave the block first")
 
     def begin(self) -> Any:
-        return self.runner.wait_for(self._beginning())
+        return self.runner.wait_for(self._begin_transaction())
 
-    def _beginning(self) -> Calls[Any]:
-        self._only_before("begin()")
+    def _begin_transaction(self) -> Calls[Any]:
+        self._require_no_transaction("begin()")
         try:
-            self._link = yield from self._enter()
+            self._attached = yield from self._enter_transaction()
         except (Exception, Superseded) as error:
             self.failed = error
             raise
         self.begun = True
-        self._link.guard.emitted += self.rows_added
-        return self._link.orm.given(self._link.connection.driver)
+        self._attached.guard.emitted += self.rows_added
+        return self._attached.orm.given(self._attached.connection.driver)
 
     def once(self, name: str, call: Any, *, result: Any, key: Any, if_unknown: Any) -> Any:
-        self._only_before(f"once({name!r})")
+        self._require_no_transaction(f"once({name!r})")
         if not self.runner.is_async and inspect.iscoroutinefunction(call):
             raise EffectNotAllowed(
                 f"ctx.once({name!r}) got a coroutine function, which this handler cannot await; no call was made: give a plain "
                 f"function, or make the handler `async def`"
             )
-        steps = self._once(name, call, result=result, key=key, if_unknown=if_unknown)
+        steps = self._call_once(name, call, result=result, key=key, if_unknown=if_unknown)
         spans = traces.active()
         return self.runner.ask(steps if spans is None else traced_once(spans, name, self._delivery, steps), self)
 
-    def _once(self, name: str, call: Any, **options: Any) -> Any:
+    def _call_once(self, name: str, call: Any, **options: Any) -> Any:
         try:
-            return (yield from self._effects.once(name, call, refusal=partial(self._refusal, name), **options))
+            return (
+                yield from self._effects.once(name, call, refusal=partial(self._find_reason_to_refuse_call, name), **options)
+            )
         except (OutcomeUnknown, RunIsVoid) as error:
             self.failed = error
             raise
 
-    def _refusal(self, name: str) -> Exception | None:
+    def _find_reason_to_refuse_call(self, name: str) -> Exception | None:
         """Returns why a call must not begin: it could come after those of later messages, or before those of earlier ones."""
         why = self.runner.permit.void()  # first, since it speaks of other work once the handler has returned
         if self.over:
-            return self._too_late(f"once({name!r})")
+            return self._build_too_late_error(f"once({name!r})")
         return None if why is None else RunIsVoid(why)
 
-    def _hold(self) -> Calls[Link[Connection | AsyncConnection]]:
-        """Gets the connection for statements before ``begin``. ``runner.let_go`` must follow."""
+    def _acquire_connection(self) -> Calls[AttachedConnection[Connection | AsyncConnection]]:
+        """Gets the connection for statements before ``begin``. ``runner.release_connection`` must follow."""
         try:
-            return (yield from self.runner.hold())
+            return (yield from self.runner.acquire_connection())
         except StoreUnavailable as error:
             self.failed = error
             raise
@@ -297,11 +303,11 @@ class EffectsScope(HandlerScope):
             raise
 
     @contextmanager
-    def _own(self, link: Link[Connection | AsyncConnection]) -> Iterator[None]:
+    def _watch_for_outage(self, attached: AttachedConnection[Connection | AsyncConnection]) -> Iterator[None]:
         """Surrounds statements on the worker's connection before ``begin``. Only their errors can show an outage: others
         come from the systems that the handler calls."""
         try:
-            with link.guard.own():
+            with attached.guard.allow_statements():
                 yield
         except Exception as error:
             if cannot_work(error):
@@ -310,85 +316,85 @@ class EffectsScope(HandlerScope):
 
     def execute(self, wanted: Sql | Pause | Callable[[], Any], /) -> Any:
         """Does one step of ``ctx.once``. Its statements run on the worker's connection, while no transaction is open."""
-        return self.runner.wait_for(self._executing(wanted))
+        return self.runner.wait_for(self._execute_once_step(wanted))
 
-    def _executing(self, wanted: Sql | Pause | Callable[[], Any]) -> Calls[Any]:
+    def _execute_once_step(self, wanted: Sql | Pause | Callable[[], Any]) -> Calls[Any]:
         if not isinstance(wanted, Sql):
             return (yield partial(self.runner.pause, wanted.seconds) if isinstance(wanted, Pause) else wanted)
         running = RUNNING.get()
         RUNNING.set(None)  # a call that ends after its handler has failed must still store its result
         try:
-            link = yield from self._hold()
+            attached = yield from self._acquire_connection()
             try:
-                return (yield from self._execute_on(link, wanted))
+                return (yield from self._execute_statement(attached, wanted))
             finally:
-                yield from self.runner.let_go()
+                yield from self.runner.release_connection()
         finally:
             RUNNING.set(running)
 
-    def _execute_on(self, link: Link[Connection | AsyncConnection], statement: Sql) -> Calls[Any]:
-        with self._own(link):
+    def _execute_statement(self, attached: AttachedConnection[Connection | AsyncConnection], statement: Sql) -> Calls[Any]:
+        with self._watch_for_outage(attached):
             try:
-                return (yield partial(link.connection.execute, statement))
+                return (yield partial(attached.connection.execute, statement))
             except Exception as error:
                 if fault_of(error) is StoreFault.CONTENTION:  # of this statement, not of the handler's: it costs no attempt
-                    link.guard.contended = error
+                    attached.guard.contended = error
                 raise
 
     def reading(self) -> Any:
-        self._only_before("reading()")
-        return self._read_async() if self.runner.is_async else self._read()
+        self._require_no_transaction("reading()")
+        return self._open_read_block_async() if self.runner.is_async else self._open_read_block()
 
     @contextmanager
-    def _read(self) -> Iterator[Any]:
+    def _open_read_block(self) -> Iterator[Any]:
         wait_for = self.runner.wait_for
-        self._link = wait_for(self._hold())
+        self._attached = wait_for(self._acquire_connection())
         try:
-            with self._own(self._link):
+            with self._watch_for_outage(self._attached):
                 try:
-                    yield wait_for(self._reading_begins())
+                    yield wait_for(self._begin_read_transaction())
                 finally:
-                    wait_for(self._reading_ends())
+                    wait_for(self._end_read_transaction())
         finally:
-            wait_for(self.runner.let_go())
+            wait_for(self.runner.release_connection())
 
     @asynccontextmanager
-    async def _read_async(self) -> AsyncIterator[Any]:
+    async def _open_read_block_async(self) -> AsyncIterator[Any]:
         wait_for = self.runner.wait_for
-        self._link = await wait_for(self._hold())
+        self._attached = await wait_for(self._acquire_connection())
         try:
-            with self._own(self._link):
+            with self._watch_for_outage(self._attached):
                 try:
-                    yield await wait_for(self._reading_begins())
+                    yield await wait_for(self._begin_read_transaction())
                 finally:
-                    await wait_for(self._reading_ends())
+                    await wait_for(self._end_read_transaction())
         finally:
-            await wait_for(self.runner.let_go())
+            await wait_for(self.runner.release_connection())
 
-    def _reading_begins(self) -> Calls[Any]:
+    def _begin_read_transaction(self) -> Calls[Any]:
         for statement in self.runner.config.store.dialect.begin_reading:
-            yield partial(self._link.connection.execute, statement)
-        self._reading = True
-        yield self._link.orm.enter
-        return self._link.orm.given(self._link.connection.driver)
+            yield partial(self._attached.connection.execute, statement)
+        self._is_reading = True
+        yield self._attached.orm.enter
+        return self._attached.orm.given(self._attached.connection.driver)
 
-    def _reading_ends(self) -> Calls[None]:
+    def _end_read_transaction(self) -> Calls[None]:
         """Goes to its end even if it is cancelled, or else the connection is never lent again: it may be read-only still, or
         known to the ORM."""
-        self._reading = False
+        self._is_reading = False
         try:
-            yield from self._leave_reading()
+            yield from self._roll_back_read_transaction()
         except BaseException:
             try:
-                yield from self._leave_reading()
+                yield from self._roll_back_read_transaction()
             except BaseException:  # the first error tells more
-                self._link.guard.occupied = True
+                self._attached.guard.left_session_state = True
             raise
 
-    def _leave_reading(self) -> Calls[None]:
+    def _roll_back_read_transaction(self) -> Calls[None]:
         """May be repeated."""
-        yield self._link.orm.release
-        yield self._link.connection.rollback
-        yield partial(self._link.orm.leave, committed=False)
+        yield self._attached.orm.release
+        yield self._attached.connection.rollback
+        yield partial(self._attached.orm.leave, committed=False)
         for statement in self.runner.config.store.dialect.end_reading:
-            yield partial(self._link.connection.execute, statement)
+            yield partial(self._attached.connection.execute, statement)

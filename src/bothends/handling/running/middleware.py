@@ -18,7 +18,7 @@ from bothends.service import Handler, gives_coroutines, name_of
 if TYPE_CHECKING:
     from bothends.handling.transactions.consumer_config import ConsumerConfig
 
-__all__ = ["check_middleware", "surrounded"]
+__all__ = ["check_middleware", "wrap_in_middleware"]
 
 
 def check_middleware(config: ConsumerConfig) -> None:
@@ -27,44 +27,48 @@ def check_middleware(config: ConsumerConfig) -> None:
         return
     for middleware in config.consumer.service.middleware:
         if gives_coroutines(middleware):
-            raise _not_for_coroutines(middleware)
+            raise _build_async_middleware_error(middleware)
 
 
-def surrounded(config: ConsumerConfig, handler: Handler) -> Callable[[Any, Any], Any]:
+def wrap_in_middleware(config: ConsumerConfig, handler: Handler) -> Callable[[Any, Any], Any]:
     """Returns the handler wrapped in the service's middleware, the first one outermost. For an asynchronous consumer it
     returns coroutines."""
     function = handler.function
     is_async = config.consumer.is_async
     call: Callable[[Any, Any], Any] = function if handler.takes_context else (lambda event, ctx: function(event))
-    call = _awaited(call) if is_async else _run(call)
+    call = _make_asynchronous(call) if is_async else _make_synchronous(call)
     for middleware in () if config.consumer.built_in or handler is EXPIRED else reversed(config.consumer.service.middleware):
-        call = (_wrapped_async if is_async else _wrapped)(middleware, call)
+        call = (_apply_async_middleware if is_async else _apply_middleware)(middleware, call)
     return call
 
 
-def _run(function: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
+def _make_synchronous(function: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
     def call(event: Any, ctx: Any) -> Any:
         result = function(event, ctx)
-        return asyncio.run(_waiting(result)) if result is not None and inspect.isawaitable(result) else _ran(result)
+        return (
+            asyncio.run(_await_result(result))
+            if result is not None and inspect.isawaitable(result)
+            else _reject_generator(result)
+        )
 
     return call
 
 
-async def _waiting(result: Any) -> Any:
+async def _await_result(result: Any) -> Any:
     """Awaits the result of a handler, and again if that is awaitable too."""
     while result is not None and inspect.isawaitable(result):
         result = await result
-    return _ran(result)
+    return _reject_generator(result)
 
 
-def _ran(result: Any) -> Any:
+def _reject_generator(result: Any) -> Any:
     """Returns a handler's result. Raises ConfigError for a generator, which a decorator can hide until the call."""
     if result is not None and (inspect.isgenerator(result) or inspect.isasyncgen(result)):
         raise ConfigError("the handler returned a generator, whose code has not run: remove the yield, and use ctx.emit")
     return result
 
 
-def _awaited(function: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
+def _make_asynchronous(function: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
     async def call(event: Any, ctx: Any) -> Any:
         try:
             result = function(event, ctx)
@@ -75,34 +79,34 @@ def _awaited(function: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
                 f"{error}: the handler counts as a coroutine function; if its decorator runs the coroutine itself, annotate "
                 f"ctx as Context"
             ) from error
-        return await _waiting(result)
+        return await _await_result(result)
 
     return call
 
 
-def _wrapped(middleware: Callable[..., Any], call_next: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
+def _apply_middleware(middleware: Callable[..., Any], call_next: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
     def call(event: Any, ctx: Any) -> Any:
         result = middleware(event, ctx, call_next)
         if inspect.iscoroutine(result):
             result.close()
-            raise _not_for_coroutines(middleware)
+            raise _build_async_middleware_error(middleware)
         return result
 
     return call
 
 
-def _wrapped_async(middleware: Callable[..., Any], call_next: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
+def _apply_async_middleware(middleware: Callable[..., Any], call_next: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
     """Wraps ``call_next`` in a middleware. Raises ConfigError if the middleware ends before the handler has: the handler
     would then run without what the middleware sets up around it, or never."""
 
     async def call(event: Any, ctx: Any) -> Any:
         called: list[Any] = []
 
-        def following(event: Any, ctx: Any) -> Any:
+        def record_and_call_next(event: Any, ctx: Any) -> Any:
             called.append(call_next(event, ctx))
             return called[-1]
 
-        result = middleware(event, ctx, following)
+        result = middleware(event, ctx, record_and_call_next)
         if result is not None and inspect.isawaitable(result):  # a plain function may return the result of call_next
             result = await result
         for one in called:
@@ -118,7 +122,7 @@ def _wrapped_async(middleware: Callable[..., Any], call_next: Callable[[Any, Any
     return call
 
 
-def _not_for_coroutines(middleware: Callable[..., Any]) -> ConfigError:
+def _build_async_middleware_error(middleware: Callable[..., Any]) -> ConfigError:
     name = name_of(middleware)
     return ConfigError(
         f"middleware {name} gives a coroutine, but the handlers that it surrounds do not; write "

@@ -21,7 +21,7 @@ from bothends.contexts import RUNNING, AsyncBatchContext, AsyncContext, BatchCon
 from bothends.errors import NotAwaited
 from bothends.stores.executors import like_aiosqlite
 
-__all__ = ["WatchedContext", "forgotten", "watch", "watch_dropped"]
+__all__ = ["WatchedContext", "close_unawaited", "watch", "watch_dropped"]
 
 T = TypeVar("T")
 
@@ -56,7 +56,7 @@ _AWAITED = (
     "write_row",
 )
 """Methods in psycopg, aiosqlite and SQLAlchemy. No class has all."""
-_MOST = 128
+_PRUNE_MIN = 128
 """Coroutines that are remembered before those that have ended are dropped."""
 _CONTEXTS = (Context, AsyncContext, BatchContext, AsyncBatchContext)
 _LIBRARIES = ("sqlalchemy", "psycopg", "aiosqlite")
@@ -65,22 +65,22 @@ _DROPPED = object()
 """Stands for a coroutine that is gone."""
 
 
-def _expect(what: str, made: T) -> T:
+def _track_coroutine(what: str, made: T) -> T:
     """Remembers a coroutine for the run that this task is in. ``what`` is the handler's name for the call."""
     run = RUNNING.get()
     if run is not None and not run.over:
         expected = run.expected
         expected.append((what, made))
-        if (count := len(expected)) >= _MOST and count.bit_count() == 1:  # at each doubling, which keeps the cost linear
-            expected[:] = [one for one in expected if _state(one[1]) != inspect.CORO_CLOSED]
+        if (count := len(expected)) >= _PRUNE_MIN and count.bit_count() == 1:  # at each doubling, which keeps the cost linear
+            expected[:] = [one for one in expected if _get_coroutine_state(one[1]) != inspect.CORO_CLOSED]
     return made
 
 
-def forgotten(expected: list[tuple[str, Any]]) -> NotAwaited | None:
+def close_unawaited(expected: list[tuple[str, Any]]) -> NotAwaited | None:
     """Forgets the coroutines at the end of a run. Returns an error if one was not awaited."""
     names = set()
     for what, one in expected:
-        if (state := _state(one)) != inspect.CORO_CLOSED:
+        if (state := _get_coroutine_state(one)) != inspect.CORO_CLOSED:
             names.add(what)
             if state == inspect.CORO_CREATED:
                 one.close()
@@ -90,7 +90,7 @@ def forgotten(expected: list[tuple[str, Any]]) -> NotAwaited | None:
     return NotAwaited(f"the handler called {', '.join(sorted(names))} without await, or did not wait for it: write await")
 
 
-def _state(made: Any) -> str:
+def _get_coroutine_state(made: Any) -> str:
     if made is _DROPPED:
         return inspect.CORO_SUSPENDED
     coroutine = getattr(made, "_coro", made)  # aiosqlite wraps its coroutines
@@ -105,7 +105,7 @@ def watch_dropped() -> None:
 
     def dropped(coroutine: Any) -> None:
         run = RUNNING.get()
-        if run is not None and not run.over and _has_part_of(run, coroutine):
+        if run is not None and not run.over and _uses_objects_of_run(run, coroutine):
             run.expected.append((coroutine.__qualname__, _DROPPED))
         elif plain is not None and (coroutine.cr_origin is not None or plain.__module__ not in ("warnings", "_py_warnings")):
             plain(coroutine)
@@ -115,7 +115,7 @@ def watch_dropped() -> None:
     vars(warnings)["_warn_unawaited_coroutine"] = dropped
 
 
-def _has_part_of(run: object, coroutine: Any) -> bool:
+def _uses_objects_of_run(run: object, coroutine: Any) -> bool:
     """Looks at a coroutine's arguments and their attributes, without running any code of theirs."""
     frame = coroutine.cr_frame
     if frame is None or frame.f_globals.get("__name__", "").partition(".")[0] in _LIBRARIES:
@@ -132,10 +132,10 @@ class WatchedContext(AsyncContext[Any]):
     """The context that a runner gives to coroutines."""
 
     def begin(self) -> Any:
-        return _expect("ctx.begin", super().begin())
+        return _track_coroutine("ctx.begin", super().begin())
 
     def once(self, *arguments: Any, **options: Any) -> Any:
-        return _expect("ctx.once", super().once(*arguments, **options))
+        return _track_coroutine("ctx.once", super().once(*arguments, **options))
 
 
 def watch(owner: T, called: str) -> T:
@@ -143,36 +143,36 @@ def watch(owner: T, called: str) -> T:
     is the handler's name for it, for error texts."""
     base: Any = type(owner)
     if not hasattr(base, "bothends_expects"):
-        owner.__class__ = _watched(base, called)
+        owner.__class__ = _create_tracking_subclass(base, called)
     return owner
 
 
 @lru_cache(maxsize=64)
-def _watched(base: Any, called: str) -> Any:
+def _create_tracking_subclass(base: Any, called: str) -> Any:
     methods = {name: getattr(base, name) for name in (*_AWAITED, "cursor", "begin_nested", "copy") if hasattr(base, name)}
     members: dict[str, Any] = {}
     for name, method in methods.items():
         if base.__module__ == "aiosqlite.core" and name in ("cursor", "execute", "executemany"):
-            members[name] = _expecting(f"{called}.{name}", _giving_later(method))
+            members[name] = _wrap_coroutine_method(f"{called}.{name}", _wrap_aiosqlite_cursor_method(method))
         elif name in ("cursor", "begin_nested"):
-            members[name] = _giving(method, "cursor" if name == "cursor" else "savepoint")
+            members[name] = _wrap_factory_method(method, "cursor" if name == "cursor" else "savepoint")
         elif name == "copy":
-            members[name] = _copying(method)
+            members[name] = _wrap_copy_method(method)
         elif inspect.iscoroutinefunction(inspect.unwrap(method)):
-            members[name] = _expecting(f"{called}.{name}", method)
-    members["bothends_expects"] = staticmethod(_expect)  # for ``add_async``
+            members[name] = _wrap_coroutine_method(f"{called}.{name}", method)
+    members["bothends_expects"] = staticmethod(_track_coroutine)  # for ``add_async``
     return type(base)(base.__name__, (base,), {"__slots__": (), "__module__": __name__, **members})
 
 
-def _expecting(what: str, method: Callable[..., Any]) -> Callable[..., Any]:
-    return wraps(method)(lambda *arguments, **options: _expect(what, method(*arguments, **options)))
+def _wrap_coroutine_method(what: str, method: Callable[..., Any]) -> Callable[..., Any]:
+    return wraps(method)(lambda *arguments, **options: _track_coroutine(what, method(*arguments, **options)))
 
 
-def _giving(method: Callable[..., Any], called: str) -> Callable[..., Any]:
+def _wrap_factory_method(method: Callable[..., Any], called: str) -> Callable[..., Any]:
     return wraps(method)(lambda *arguments, **options: watch(method(*arguments, **options), called))
 
 
-def _giving_later(method: Callable[..., Any]) -> Callable[..., Any]:
+def _wrap_aiosqlite_cursor_method(method: Callable[..., Any]) -> Callable[..., Any]:
     """Wraps a method of aiosqlite, whose cursor comes with ``await`` or ``async with``."""
 
     async def call(*arguments: Any, **options: Any) -> Any:
@@ -181,7 +181,7 @@ def _giving_later(method: Callable[..., Any]) -> Callable[..., Any]:
     return like_aiosqlite(call)
 
 
-def _copying(method: Callable[..., Any]) -> Callable[..., Any]:
+def _wrap_copy_method(method: Callable[..., Any]) -> Callable[..., Any]:
     @asynccontextmanager
     async def call(*arguments: Any, **options: Any) -> AsyncIterator[Any]:
         async with method(*arguments, **options) as copy:

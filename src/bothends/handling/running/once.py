@@ -37,7 +37,7 @@ _WAIT_S = 0.1
 _UNFIT = "its result does not fit result=: "
 """Begins the stored error of a call that has returned."""
 _QUOTED_MAX = 300
-_SPACE = uuid.UUID("5f0c9d4e-6c2b-5d0e-9d52-3c8a1c1f7b11")
+_KEY_NAMESPACE = uuid.UUID("5f0c9d4e-6c2b-5d0e-9d52-3c8a1c1f7b11")
 
 IfUnknown = Literal["hold", "repeat"] | Callable[[str], Any]
 
@@ -49,7 +49,7 @@ class RunIsVoid(StoreUnavailable):
 def effect_key(consumer: str, source: str, id: str, name: str) -> str:
     """Returns the idempotency key for a call to which the handler gives none: the same on every run of the message
     (UUIDv5)."""
-    return str(uuid.uuid5(_SPACE, "\n".join((consumer, source, id, name))))
+    return str(uuid.uuid5(_KEY_NAMESPACE, "\n".join((consumer, source, id, name))))
 
 
 _Script = Generator[Sql | Pause | Callable[[], Any], Any, Any]
@@ -83,8 +83,8 @@ class Effects:
     """Counts the calls of all runs of the consumer that wait for another worker's lease."""
     unknown: dict[str, OutcomeUnknown] = field(default_factory=dict)
     """The calls with ``if_unknown="hold"`` that this run has begun, and whose outcome is not known, by name."""
-    _used: set[str] = field(default_factory=set)
-    _running: set[str] = field(default_factory=set)
+    _used_names: set[str] = field(default_factory=set)
+    _running_names: set[str] = field(default_factory=set)
 
     def once(
         self,
@@ -99,51 +99,55 @@ class Effects:
         """Makes the call, or returns its stored result. The connection must be in no transaction. ``refusal`` is asked just
         before the call. Raises what it returns, what ``call`` raises, EffectNotAllowed, and OutcomeUnknown
         (``if_unknown="hold"``)."""
-        self._check(name, key)
-        _check_call(name, call)
+        self._check_name_and_key(name, key)
+        _check_signature(name, call)
         codec: Codec = codec_for(result)  # type: ignore[arg-type]
         effect = EffectKey(self.consumer, self.source, self.message_id, name)
         wanted_key = key if key is not None else effect_key(self.consumer_name, self.source, self.message_id, name)
-        run: int | None = yield from self._start(effect, wanted_key)
+        run: int | None = yield from self._record_call_started(effect, wanted_key)
         if run is None:
-            stored = yield from self._take_over(effect, wanted_key, if_unknown, codec)
+            stored = yield from self._resume_earlier_call(effect, wanted_key, if_unknown, codec)
             if not isinstance(stored, int):
-                return _decoded(codec, stored, name)
+                return _decode_result(codec, stored, name)
             run = stored
         if (refused := refusal()) is not None:
             may_have_happened = run > 1 and if_unknown == "repeat"  # in an earlier run
-            yield from self._refuse(effect, run, EffectState.UNKNOWN if may_have_happened else EffectState.NOT_SENT, refused)
+            yield from self._refuse_call(
+                effect, run, EffectState.UNKNOWN if may_have_happened else EffectState.NOT_SENT, refused
+            )
         if if_unknown == "hold":
-            self.unknown[name] = _unknown(name, wanted_key)
-        self._running.add(name)
+            self.unknown[name] = _build_unknown_outcome_error(name, wanted_key)
+        self._running_names.add(name)
         try:
             with self.calling(effect):
-                made: bytes = yield from self._call(effect, wanted_key, call, codec, run)
+                made: bytes = yield from self._call_and_store_outcome(effect, wanted_key, call, codec, run)
         finally:
-            self._running.discard(name)
+            self._running_names.discard(name)
         self.unknown.pop(name, None)
-        return _decoded(codec, made, name)
+        return _decode_result(codec, made, name)
 
-    def _start(self, effect: EffectKey, key: str) -> Steps[int | None]:
+    def _record_call_started(self, effect: EffectKey, key: str) -> Steps[int | None]:
         return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s)
 
-    def _refuse(self, effect: EffectKey, run: int, state: EffectState, refused: Exception) -> _Script:
+    def _refuse_call(self, effect: EffectKey, run: int, state: EffectState, refused: Exception) -> _Script:
         """Raises ``refused``, but only after the run's other calls: the handler's end would leave their outcome unknown."""
         with self.calling(effect):
-            yield from self._end(effect, run, state, str(refused))
+            yield from self._record_call_failed(effect, run, state, str(refused))
         for _ in range(math.ceil(self.timeout_s / _WAIT_S)):
-            if not self._running:
+            if not self._running_names:
                 break
             yield Pause(_WAIT_S)
         raise refused
 
-    def _take_over(self, effect: EffectKey, key: str, if_unknown: IfUnknown, codec: Codec) -> Generator[Any, Any, int | bytes]:
+    def _resume_earlier_call(
+        self, effect: EffectKey, key: str, if_unknown: IfUnknown, codec: Codec
+    ) -> Generator[Any, Any, int | bytes]:
         """Returns the stored result of a known effect, or the number of this run if it may make the call now."""
         kind: Literal["hold", "repeat", "find_out"] = "find_out" if callable(if_unknown) else if_unknown
         while True:
             row: EffectRow | None = yield from self.steps.read(effect, worker=self.worker, lease_s=self.lease_s)
             if row is None:  # an operator has deleted the row meanwhile
-                run: int | None = yield from self._start(effect, key)
+                run: int | None = yield from self._record_call_started(effect, key)
                 if run is not None:
                     return run
                 continue
@@ -154,24 +158,26 @@ class Effects:
                 )
             move = next_move(EffectState(row.state), leased=row.leased, if_unknown=kind)
             if move is EffectMove.RETURN:
-                return _result_of(row, effect.name)
+                return _require_stored_result(row, effect.name)
             if move is EffectMove.WAIT:
-                yield from self._wait(effect, row)
+                yield from self._wait_for_other_worker(effect, row)
                 continue
             claimed: int | None = yield from self.steps.claim(effect, worker=self.worker, lease_s=self.lease_s, runs=row.runs)
             if claimed is None:
                 continue
             if move is EffectMove.HOLD:
-                yield from self._end(effect, claimed, EffectState.UNKNOWN, row.error or "the worker died in the call")
-                raise _unknown(effect.name, key, row.error)
+                yield from self._record_call_failed(
+                    effect, claimed, EffectState.UNKNOWN, row.error or "the worker died in the call"
+                )
+                raise _build_unknown_outcome_error(effect.name, key, row.error)
             if move is EffectMove.CALL:
                 return claimed
-            found = yield from self._find_out(effect, claimed, key, if_unknown)
+            found = yield from self._look_up_unknown_outcome(effect, claimed, key, if_unknown)
             if found is NotDone.NOT_DONE:
                 return claimed
-            return (yield from self._keep(effect, _encoded(codec, found, effect.name)))
+            return (yield from self._store_result(effect, _encode_result(codec, found, effect.name)))
 
-    def _wait(self, effect: EffectKey, leased: EffectRow) -> _Script:
+    def _wait_for_other_worker(self, effect: EffectKey, leased: EffectRow) -> _Script:
         """Waits until the other worker's call has ended, or its lease."""
         row: EffectRow | None = leased
         self.waiting.append(None)
@@ -182,57 +188,59 @@ class Effects:
         finally:
             self.waiting.pop()
 
-    def _keep(self, effect: EffectKey, result: bytes) -> Generator[Any, Any, bytes]:
+    def _store_result(self, effect: EffectKey, result: bytes) -> Generator[Any, Any, bytes]:
         """Stores the result as completed. Returns the result that counts, which is the first one that was stored."""
         if (yield from self.steps.complete(effect, result=result)):
             return result
         row = yield from self.steps.read(effect, worker=self.worker, lease_s=self.lease_s)
-        return _result_of(row, effect.name)
+        return _require_stored_result(row, effect.name)
 
-    def _find_out(self, effect: EffectKey, run: int, key: str, ask: Any) -> _Script:
+    def _look_up_unknown_outcome(self, effect: EffectKey, run: int, key: str, ask: Any) -> _Script:
         try:
             with self.calling(effect):
                 return (yield partial(ask, key))
         except Exception as error:
-            yield from self._end(effect, run, EffectState.UNKNOWN, describe_error(error, self.hide))
+            yield from self._record_call_failed(effect, run, EffectState.UNKNOWN, describe_error(error, self.hide))
             raise
 
-    def _call(self, effect: EffectKey, key: str, call: Callable[[str], Any], codec: Codec, run: int) -> _Script:
+    def _call_and_store_outcome(
+        self, effect: EffectKey, key: str, call: Callable[[str], Any], codec: Codec, run: int
+    ) -> _Script:
         returned = False
         try:
             value = yield partial(call, key)
             returned = True
-            stored = _encoded(codec, value, effect.name)
+            stored = _encode_result(codec, value, effect.name)
         except Permanent as error:
-            yield from self._end(effect, run, EffectState.REFUSED, describe_error(error, self.hide))
+            yield from self._record_call_failed(effect, run, EffectState.REFUSED, describe_error(error, self.hide))
             raise
         except NotSent as error:
-            yield from self._end(effect, run, EffectState.NOT_SENT, describe_error(error, self.hide))
+            yield from self._record_call_failed(effect, run, EffectState.NOT_SENT, describe_error(error, self.hide))
             raise
         except Exception as error:  # a timeout, a lost connection, a bug after the answer: the effect may have happened
             said = (_UNFIT if returned and isinstance(error, InvalidEvent) else "") + describe_error(error, self.hide)
             if effect.name in self.unknown:
-                self.unknown[effect.name] = _unknown(effect.name, key, said)
-            yield from self._end(effect, run, EffectState.UNKNOWN, said)
+                self.unknown[effect.name] = _build_unknown_outcome_error(effect.name, key, said)
+            yield from self._record_call_failed(effect, run, EffectState.UNKNOWN, said)
             raise
-        return (yield from self._keep(effect, stored))
+        return (yield from self._store_result(effect, stored))
 
-    def _end(self, effect: EffectKey, run: int, state: EffectState, error: str) -> Steps[None]:
+    def _record_call_failed(self, effect: EffectKey, run: int, state: EffectState, error: str) -> Steps[None]:
         yield from self.steps.fail(effect, worker=self.worker, runs=run, state=state.value, error=error)
         if state is not EffectState.UNKNOWN:
             self.unknown.pop(effect.name, None)
 
-    def _check(self, name: str, key: str | None) -> None:
+    def _check_name_and_key(self, name: str, key: str | None) -> None:
         if not 0 < len(name) <= NAME_MAX:
             raise EffectNotAllowed(f"an effect's name has 1 to {NAME_MAX} characters, not {len(name)}")
-        if name in self._used:
+        if name in self._used_names:
             raise EffectNotAllowed(f"ctx.once({name!r}) twice in one run: each effect needs a name of its own")
         if key is not None and not 0 < len(key) <= KEY_MAX:
             raise EffectNotAllowed(f"an idempotency key has 1 to {KEY_MAX} characters, not {len(key)}")
-        self._used.add(name)
+        self._used_names.add(name)
 
 
-def _check_call(name: str, call: Callable[[str], Any]) -> None:
+def _check_signature(name: str, call: Callable[[str], Any]) -> None:
     """Refuses a function that cannot take the key, before its TypeError could be taken for an unknown outcome."""
     try:
         signature = inspect.signature(call, follow_wrapped=False)  # a decorator may give the other arguments
@@ -247,7 +255,7 @@ def _check_call(name: str, call: Callable[[str], Any]) -> None:
         ) from None
 
 
-def _unknown(name: str, key: str, error: str | None = None) -> OutcomeUnknown:
+def _build_unknown_outcome_error(name: str, key: str, error: str | None = None) -> OutcomeUnknown:
     """``error`` is what the call has ended with, redacted."""
     quoted = (error or "")[:_QUOTED_MAX]
     if quoted.startswith(_UNFIT):
@@ -262,7 +270,7 @@ def _unknown(name: str, key: str, error: str | None = None) -> OutcomeUnknown:
     )
 
 
-def _decoded(codec: Codec, stored: bytes, name: str) -> Any:
+def _decode_result(codec: Codec, stored: bytes, name: str) -> Any:
     try:
         return codec.decode(stored)
     except Undecodable as error:
@@ -272,7 +280,7 @@ def _decoded(codec: Codec, stored: bytes, name: str) -> Any:
         ) from error
 
 
-def _encoded(codec: Codec, value: Any, name: str) -> bytes:
+def _encode_result(codec: Codec, value: Any, name: str) -> bytes:
     if value is NotDone.NOT_DONE:
         raise TypeError(f"the call of ctx.once({name!r}) returned NOT_DONE, which only if_unknown may")
     if inspect.iscoroutine(value):
@@ -284,7 +292,7 @@ def _encoded(codec: Codec, value: Any, name: str) -> bytes:
     return stored
 
 
-def _result_of(row: EffectRow | None, name: str) -> bytes:
+def _require_stored_result(row: EffectRow | None, name: str) -> bytes:
     if row is None or row.result is None:
         raise LookupError(f"the result of ctx.once({name!r}) is missing in the effects table: find out what deletes its rows")
     return bytes(row.result)

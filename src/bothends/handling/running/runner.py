@@ -8,7 +8,7 @@ from operator import call as make
 from typing import Any
 
 from bothends.contexts import BatchContext, Context
-from bothends.handling.running.context_variables import context_for
+from bothends.handling.running.context_variables import create_run_context
 from bothends.handling.running.forked_children import end_if_forked
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.runner_core import RunnerCore
@@ -46,31 +46,31 @@ class Runner(RunnerCore[Connection]):
             drive(self._end_loan(), make)
 
     def perform(self, command: Command) -> Any:
-        link = self.link
-        if link is not None and not self._rests:
-            link.guard.note_thread()
+        attached = self.attached
+        if attached is not None and not self._must_borrow:
+            attached.guard.note_thread()
             if isinstance(command, Sql):
-                return link.connection.execute(command)
+                return attached.connection.execute(command)
             if isinstance(command, HandlerCall):
-                with self._log_about(command.deliveries):
-                    return drive(self._handle_traced(command, link), make)
-        return drive(self._carry_out(command), make)
+                with self._add_log_fields(command.deliveries):
+                    return drive(self._call_handler_traced(command, attached), make)
+        return drive(self._execute_command(command), make)
 
-    def _bind(self, guard: Guard) -> None:
+    def _bind_guard(self, guard: Guard) -> None:
         guard.note_thread()
 
     def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
         """Python cannot end a thread. So the poll thread watches the time, and ``leave`` tells whether it was first."""
-        apart = context_for(self.group, culprits).run
+        run_in_context = create_run_context(self.group, culprits).run
         if not self.permit.enter(culprits):
             raise Released("the process is stopping, or too many handlers are stuck")
         error: BaseException | None = None
         try:
             try:
-                apart(call)
+                run_in_context(call)
             finally:
                 end_if_forked(self.process)
-            apart(orm.finish)
+            run_in_context(orm.finish)
         except BaseException as raised:
             error = raised
         if not self.permit.leave():
@@ -86,5 +86,5 @@ class Runner(RunnerCore[Connection]):
     def pause(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    def _drive(self, commands: Commands[None]) -> None:
+    def _execute_commands(self, commands: Commands[None]) -> None:
         drive(commands, self.perform)

@@ -25,13 +25,13 @@ from bothends.stores.connection import AsyncConnection, Connection, TransactionI
 from bothends.stores.guard import NOBODY, Guard, Phase, guard_of
 from bothends.stores.steps import Calls, Executor, Steps
 
-__all__ = ["Borrower", "Link", "LinkOwner", "Opened"]
+__all__ = ["AttachedConnection", "Borrower", "ConnectionOwner", "LendableConnection"]
 
 K = TypeVar("K", bound=Connection | AsyncConnection, covariant=True)
 
 
 @dataclass(frozen=True, slots=True)
-class Link(Generic[K]):
+class AttachedConnection(Generic[K]):
     """An open connection, with what belongs to it."""
 
     connection: K
@@ -40,7 +40,7 @@ class Link(Generic[K]):
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class LendableConnection:
     """A connection as it goes from one runner to the next. ``attachment`` is as in ``Orm``."""
 
     connection: Any
@@ -66,10 +66,10 @@ class Borrower(Protocol):
     def wait(self) -> Awaitable[None] | None:
         """Waits for the loan. Raises Released or StoreUnavailable if the work must not wait any longer."""
 
-    def take(self) -> Opened | None:
+    def take(self) -> LendableConnection | None:
         """Returns the loan's connection, or None if the runner must open one. Raises StoreUnavailable."""
 
-    def opened(self, opened: Opened) -> Steps[None]:
+    def opened(self, opened: LendableConnection) -> Steps[None]:
         """Runs on the connection that the runner has opened."""
 
     def refused(self, error: StoreUnavailable) -> bool:
@@ -85,7 +85,7 @@ class Borrower(Protocol):
         """Surrounds the closing of the loan's connection, and ends that loan. Another holder may get a new one meanwhile."""
 
 
-class LinkOwner(ABC, Generic[K]):
+class ConnectionOwner(ABC, Generic[K]):
     """Owns one connection at a time, and replaces a lost one. Without a ``borrower`` it keeps that connection."""
 
     is_async: ClassVar[bool]
@@ -93,19 +93,19 @@ class LinkOwner(ABC, Generic[K]):
     def __init__(self, config: ConsumerConfig, permit: Permit | None, borrower: Borrower | None) -> None:
         self.config = config
         self.permit = permit or Permit()
-        self.link: Link[K] | None = None
+        self.attached: AttachedConnection[K] | None = None
         self.waited_s = 0.0
         """For how long it has waited for connections, by the clock of ``Pace``."""
         self._borrower = borrower
         self._orm: Orm | None = None
         """Goes from one borrowed connection to the next, so that a run can. It ends with a connection that is closed."""
-        self._holders: list[None] = []
+        self._connection_users: list[None] = []
         """Counts what holds the borrowed connection. A list, since several threads may change it."""
-        self._rests = borrower is not None
+        self._must_borrow = borrower is not None
         """Whether the commands hold no connection, so that the next one which needs it must borrow it."""
-        self._has_ended = False
+        self._commands_ended = False
         """Whether the last command is done, so that only what a handler has left running may hold a connection."""
-        self._outside = False
+        self._is_before_begin = False
         """Whether a handler with ``effects=True`` runs, and has not begun its transaction."""
 
     # Calls that wait, each runner in its own way. On an asynchronous runner these return coroutines.
@@ -121,10 +121,10 @@ class LinkOwner(ABC, Generic[K]):
     @abstractmethod
     def pause(self, seconds: float) -> Any: ...
 
-    def _bind(self, guard: Guard) -> None:
+    def _bind_guard(self, guard: Guard) -> None:
         """Tells the guard of a connection which this runner has just got about the run that goes on."""
 
-    def _untimed(self) -> AbstractContextManager[object]:
+    def _suspend_timeout(self) -> AbstractContextManager[object]:
         """Surrounds time that does not count for a running handler's ``timeout_s``."""
         return nullcontext()
 
@@ -132,100 +132,101 @@ class LinkOwner(ABC, Generic[K]):
 
     @property
     def connection(self) -> K | None:
-        return None if self.link is None else self.link.connection
+        return None if self.attached is None else self.attached.connection
 
     def connect(self) -> Any:
         """Gets a connection if there is none that works. Raises StoreUnavailable, and Released if it had to wait."""
-        return self.wait_for(self._connect())
+        return self.wait_for(self._ensure_connection())
 
     def close(self) -> Any:
-        return self.wait_for(self._close())
+        return self.wait_for(self._close_connection())
 
-    def _connect(self) -> Calls[None]:
-        self._has_ended = False
-        if self.link is not None and not self.link.connection.usable():
-            yield from self._close()
+    def _ensure_connection(self) -> Calls[None]:
+        self._commands_ended = False
+        if self.attached is not None and not self.attached.connection.usable():
+            yield from self._close_connection()
         if self._borrower is not None:
-            yield from self._resume()
-        elif self.link is None:
-            yield from self._close()
-            yield from self._set_up((yield from self._open()))
+            yield from self._acquire_for_commands()
+        elif self.attached is None:
+            yield from self._close_connection()
+            yield from self._set_up_connection((yield from self._open_connection()))
 
-    def _resume(self) -> Calls[Link[K]]:
+    def _acquire_for_commands(self) -> Calls[AttachedConnection[K]]:
         """Returns the connection for a command, and lets the commands hold it."""
-        if self._rests:
-            yield from self.hold()
-            self._rests = False
-        if self.link is None:
+        if self._must_borrow:
+            yield from self.acquire_connection()
+            self._must_borrow = False
+        if self.attached is None:
             raise StoreUnavailable("the connection is closed")
-        return self.link
+        return self.attached
 
-    def hold(self) -> Calls[Link[K]]:
-        """Returns the connection, which stays with this runner until ``let_go``. Raises as ``connect`` does."""
+    def acquire_connection(self) -> Calls[AttachedConnection[K]]:
+        """Returns the connection, which stays with this runner until ``release_connection``. Raises as ``connect``
+        does."""
         if (borrower := self._borrower) is not None:
-            self._holders.append(None)  # first, so that another holder cannot give it back meanwhile
+            self._connection_users.append(None)  # first, so that another holder cannot give it back meanwhile
             try:
                 yield borrower.lock
                 try:
-                    if self.link is None:
-                        yield from self._borrow(borrower)
+                    if self.attached is None:
+                        yield from self._borrow_connection(borrower)
                 finally:
                     borrower.unlock()
             except BaseException:
-                self._holders.pop()
+                self._connection_users.pop()
                 raise
-        if self.link is None:
+        if self.attached is None:
             raise StoreUnavailable("the connection is closed")
-        return self.link
+        return self.attached
 
-    def let_go(self) -> Calls[None]:
-        """Ends one ``hold``. A connection that is not as it was lent stays until the last command, since it tells what has
-        become of the run."""
+    def release_connection(self) -> Calls[None]:
+        """Ends one ``acquire_connection``. A connection that is not as it was lent stays until the last command, since
+        it tells what has become of the run."""
         if (borrower := self._borrower) is None:
             return
-        self._holders.pop()
-        if self._holders or self.link is None:
+        self._connection_users.pop()
+        if self._connection_users or self.attached is None:
             return
         yield borrower.lock
         try:
-            self._give_back(borrower)
-            if self._has_ended:
-                yield from self._close_unheld()
+            self._return_connection(borrower)
+            if self._commands_ended:
+                yield from self._close_if_unused()
         finally:
             borrower.unlock()
 
-    def _rest(self) -> Calls[None]:
+    def _release_for_commands(self) -> Calls[None]:
         """Lets go of the connection that the commands hold."""
-        if self._borrower is not None and not self._rests:
-            self._rests = True
-            yield from self.let_go()
+        if self._borrower is not None and not self._must_borrow:
+            self._must_borrow = True
+            yield from self.release_connection()
 
     def _end_loan(self) -> Calls[None]:
         """Gives the connection back after the last command, or closes it."""
-        self._has_ended = True
-        yield from self._rest()
-        yield from self._close_unheld()
+        self._commands_ended = True
+        yield from self._release_for_commands()
+        yield from self._close_if_unused()
 
-    def _close_unheld(self) -> Calls[None]:
-        if self._borrower is not None and self.link is not None and not self._holders:
-            yield from self._close()
+    def _close_if_unused(self) -> Calls[None]:
+        if self._borrower is not None and self.attached is not None and not self._connection_users:
+            yield from self._close_connection()
 
-    def _borrow(self, borrower: Borrower) -> Calls[None]:
+    def _borrow_connection(self, borrower: Borrower) -> Calls[None]:
         try:
             if borrower.ask():
-                self._take(borrower.take())
+                self._adopt_connection(borrower.take())
                 return
             began_s = self.config.pace.clock()
             try:
-                with borrower.waiting(), self._untimed():
+                with borrower.waiting(), self._suspend_timeout():
                     yield from self._wait_for_loan(borrower)
             finally:
                 self.waited_s += self.config.pace.clock() - began_s
         except BaseException:
-            if self.link is None:
+            if self.attached is None:
                 borrower.give_back()
             else:
-                yield from self._close()
+                yield from self._close_connection()
             raise
 
     def _wait_for_loan(self, borrower: Borrower) -> Calls[None]:
@@ -233,10 +234,10 @@ class LinkOwner(ABC, Generic[K]):
         while True:
             yield borrower.wait
             if (opened := borrower.take()) is not None:
-                self._take(opened)
+                self._adopt_connection(opened)
                 return
             try:
-                connection = yield from self._open()
+                connection = yield from self._open_connection()
             except StoreUnavailable as error:
                 if borrower.refused(error):
                     continue
@@ -245,58 +246,58 @@ class LinkOwner(ABC, Generic[K]):
                 yield partial(self.pause, pause_s)
                 borrower.ask()
             else:
-                link = yield from self._set_up(connection)
-                with link.guard.own():
-                    steps = borrower.opened(Opened(connection, link.guard, link.orm.attachment()))
+                attached = yield from self._set_up_connection(connection)
+                with attached.guard.allow_statements():
+                    steps = borrower.opened(LendableConnection(connection, attached.guard, attached.orm.attachment()))
                     yield partial(self.ask, steps, connection)
                 return
 
-    def _take(self, opened: Opened | None) -> None:
+    def _adopt_connection(self, opened: LendableConnection | None) -> None:
         assert opened is not None
         guard = opened.guard
-        orm = self._own_orm()
+        orm = self._get_or_create_orm()
         guard.user = self
         guard.thread = None
         guard.lend(partial(add_emitted, self.config))
-        self.link = Link(opened.connection, guard, orm)
+        self.attached = AttachedConnection(opened.connection, guard, orm)
         orm.borrow(opened.connection.driver, opened.attachment)
-        self._begin_using(guard)
+        self._prepare_guard(guard)
 
-    def _begin_using(self, guard: Guard) -> None:
-        self._bind(guard)
-        if self._outside:
+    def _prepare_guard(self, guard: Guard) -> None:
+        self._bind_guard(guard)
+        if self._is_before_begin:
             guard.move(Phase.OUTSIDE)
 
-    def _give_back(self, borrower: Borrower) -> None:
-        if self._holders or (link := self.link) is None or not _is_as_lent(link):
+    def _return_connection(self, borrower: Borrower) -> None:
+        if self._connection_users or (attached := self.attached) is None or not _is_as_lent(attached):
             return
-        guard = link.guard
-        guard.put_back()
+        guard = attached.guard
+        guard.end_run()
         guard.user = NOBODY
         guard.raised = None
-        self.link = None
-        link.orm.give_back()
+        self.attached = None
+        attached.orm.give_back()
         borrower.give_back()
 
     # Opening and closing
 
-    def _own_orm(self) -> Orm:
+    def _get_or_create_orm(self) -> Orm:
         if self._orm is None:
             self._orm = orm_of(self.config.consumer, self.config.store.dialect, is_async=self.is_async)
         return self._orm
 
-    def _open(self) -> Calls[K]:
+    def _open_connection(self) -> Calls[K]:
         store = self.config.store
         connection: K = yield partial(
             store.connect_async if self.is_async else store.connect,
             name="bothends handlers" if self._borrower is not None else f"bothends {self.config.consumer.name}",
-            factory=self._own_orm().connection_class(store.guard_class(is_async=self.is_async)),
+            factory=self._get_or_create_orm().connection_class(store.guard_class(is_async=self.is_async)),
         )
         return connection
 
-    def _set_up(self, connection: Any) -> Calls[Link[K]]:
+    def _set_up_connection(self, connection: Any) -> Calls[AttachedConnection[K]]:
         guard = guard_of(connection.driver)
-        orm = self._own_orm()
+        orm = self._get_or_create_orm()
         guard.user = None if self._borrower is None else self
         try:
             yield partial(self.ask, self.permit.connected(guard, connection.driver), connection)
@@ -305,49 +306,49 @@ class LinkOwner(ABC, Generic[K]):
             self.permit.disconnected()
             yield connection.close
             raise
-        guard.keep(connection.driver, partial(add_emitted, self.config), partial(self.ask, executor=connection))
+        guard.remember_settings(connection.driver, partial(add_emitted, self.config), partial(self.ask, executor=connection))
         if self.is_async:
             watch(connection.driver, "ctx.connection")
-        link = self.link = Link(connection, guard, orm)
-        self._begin_using(guard)
-        return link
+        attached = self.attached = AttachedConnection(connection, guard, orm)
+        self._prepare_guard(guard)
+        return attached
 
-    def _close(self) -> Calls[None]:
+    def _close_connection(self) -> Calls[None]:
         closing = nullcontext() if self._borrower is None else self._borrower.closing()  # while no other loan can begin
-        link, orm, self.link, self._orm = self.link, self._orm, None, None
-        if self._borrower is not None and not self._rests:
-            self._rests = True
-            self._holders.pop()
-        if link is not None:
+        attached, orm, self.attached, self._orm = self.attached, self._orm, None, None
+        if self._borrower is not None and not self._must_borrow:
+            self._must_borrow = True
+            self._connection_users.pop()
+        if attached is not None:
             self.permit.disconnected()
-            link.guard.phase = Phase.FREE  # not ``move``, which needs an open connection
+            attached.guard.phase = Phase.FREE  # not ``move``, which needs an open connection
             with closing:
                 with contextlib.suppress(Exception):  # the connection is gone in any case
-                    yield link.connection.close
-                link.guard.discard()
+                    yield attached.connection.close
+                attached.guard.discard()
         if orm is not None:
             orm.detach()
 
-    def _reconnect(self, old: Link[K]) -> Calls[None]:
+    def _reconnect(self, old: AttachedConnection[K]) -> Calls[None]:
         """Replaces the connection after a handler has left something that cannot be reset: settings of SQLite, or objects
         in a session of PostgreSQL. One that is kept must be closed last, since a database in memory vanishes with its
         last connection."""
         if self._borrower is not None:
-            yield from self._close()
+            yield from self._close_connection()
             return
-        self.link = self._orm = None
+        self.attached = self._orm = None
         self.permit.disconnected()
         try:
             with contextlib.suppress(StoreUnavailable):  # the next command will raise it again
-                yield from self._connect()
+                yield from self._ensure_connection()
         finally:
             yield old.connection.close
 
 
-def _is_as_lent(link: Link[Connection | AsyncConnection]) -> bool:
-    guard = link.guard
+def _is_as_lent(attached: AttachedConnection[Connection | AsyncConnection]) -> bool:
+    guard = attached.guard
     return (
-        link.connection.usable()
+        attached.connection.usable()
         and guard.state() is TransactionIs.ENDED
-        and not (guard.guarded or guard.altered or guard.occupied or guard.emitted or guard.contended)
+        and not (guard.guarded or guard.changed_settings or guard.left_session_state or guard.emitted or guard.contended)
     )

@@ -15,11 +15,11 @@ from typing import Any, ClassVar, TypeVar
 from bothends.contexts import RUNNING
 from bothends.handling.running import django_writes
 from bothends.handling.running.handler_scope import BatchHandlerScope, EffectsScope, HandlerScope
-from bothends.handling.running.middleware import surrounded
-from bothends.handling.running.missing_awaits import forgotten, watch_dropped
+from bothends.handling.running.middleware import wrap_in_middleware
+from bothends.handling.running.missing_awaits import close_unawaited, watch_dropped
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.permit import Permit
-from bothends.handling.running.runner_connections import Borrower, Link, LinkOwner
+from bothends.handling.running.runner_connections import AttachedConnection, Borrower, ConnectionOwner
 from bothends.handling.running.spans import traced_call
 from bothends.handling.running.sqlalchemy_orm import listen
 from bothends.handling.transactions.commands import (
@@ -49,7 +49,7 @@ __all__ = ["RunnerCore"]
 K = TypeVar("K", bound=Connection | AsyncConnection)
 
 
-class RunnerCore(LinkOwner[K]):
+class RunnerCore(ConnectionOwner[K]):
     """Runs handlers on its connection."""
 
     contexts: ClassVar[tuple[Callable[..., object], Callable[..., object]]]
@@ -69,9 +69,9 @@ class RunnerCore(LinkOwner[K]):
         self.group = config.consumer.name if group is None else group
         """The consumer's full name, as log lines have it."""
         self.resources = resources
-        self._first = Sql("")
+        self._begin_statement = Sql("")
         """The statement that began the transaction."""
-        self._handlers: dict[int, Callable[[Any, Any], Any]] = {}
+        self._wrapped_handlers: dict[int, Callable[[Any, Any], Any]] = {}
         listen()
         django_writes.listen()
         watch_dropped()
@@ -79,7 +79,7 @@ class RunnerCore(LinkOwner[K]):
     # Calls that wait, each runner in its own way. On an asynchronous runner these return coroutines.
 
     @abstractmethod
-    def _drive(self, commands: Commands[None]) -> Any:
+    def _execute_commands(self, commands: Commands[None]) -> Any:
         """Carries out commands on the open connection."""
 
     @abstractmethod
@@ -88,11 +88,11 @@ class RunnerCore(LinkOwner[K]):
 
     # A handler's run
 
-    def _handle(self, command: HandlerCall, link: Link[K]) -> Calls[HandlerResult]:
+    def _call_handler(self, command: HandlerCall, attached: AttachedConnection[K]) -> Calls[HandlerResult]:
         """Runs one handler, and collects the facts for the verdict."""
         deliveries = command.deliveries
-        guard = link.guard
-        orm = link.orm
+        guard = attached.guard
+        orm = attached.orm
         waited_s = self.waited_s
         handler = deliveries[0].handler
         assert handler is not None
@@ -100,19 +100,23 @@ class RunnerCore(LinkOwner[K]):
         scope: HandlerScope
         if command.enter is not None:  # it begins its transaction itself
             guard.move(Phase.OUTSIDE)
-            self._outside = True
-            scope = EffectsScope(self, link, deliveries[0], partial(self._begin, command.enter, deliveries[0]))
-            yield from self._rest()
+            self._is_before_begin = True
+            scope = EffectsScope(
+                self, attached, deliveries[0], partial(self._begin_effects_transaction, command.enter, deliveries[0])
+            )
+            yield from self._release_for_commands()
         else:
             if (entering := orm.enter()) is not None:
                 yield lambda: entering
             guard.move(Phase.HANDLER)
             guard.pipelining = command.pipelined
-            scope = BatchHandlerScope(self, link, deliveries) if handler.batch else HandlerScope(self, link, deliveries[0])
+            scope = (
+                BatchHandlerScope(self, attached, deliveries) if handler.batch else HandlerScope(self, attached, deliveries[0])
+            )
 
-        if (call := self._handlers.get(id(handler))) is None:
-            call = self._handlers[id(handler)] = surrounded(self.config, handler)
-        event, ctx = self._arguments(deliveries, scope, batch=handler.batch)
+        if (call := self._wrapped_handlers.get(id(handler))) is None:
+            call = self._wrapped_handlers[id(handler)] = wrap_in_middleware(self.config, handler)
+        event, ctx = self._build_handler_arguments(deliveries, scope, batch=handler.batch)
         run = orm.around(partial(call, event, ctx), ctx)
         RUNNING.set(scope)
         try:
@@ -120,8 +124,8 @@ class RunnerCore(LinkOwner[K]):
         finally:
             RUNNING.set(None)
             scope.over = True
-            self._outside = False
-            not_awaited = forgotten(scope.expected) if scope.expected else None
+            self._is_before_begin = False
+            not_awaited = close_unawaited(scope.expected) if scope.expected else None
 
         error = not_awaited if error is None else error
         try:
@@ -131,13 +135,15 @@ class RunnerCore(LinkOwner[K]):
             error = closing if error is None else error
 
         if command.enter is None:
-            if guard.altered or guard.is_forgotten():
-                return (yield from self._result(link, scope, error))
-            guard.put_back()
-            return _facts(link, _failure(error, guard), begun=True)  # the same, without a generator for each message
+            if guard.changed_settings or guard.is_dropped_by_wrapper():
+                return (yield from self._clean_up_after_handler(attached, scope, error))
+            guard.end_run()
+            return _build_handler_result(
+                attached, _choose_run_error(error, guard), begun=True
+            )  # the same, without a generator for each message
         assert isinstance(scope, EffectsScope)
-        if self.link is not None:
-            facts = yield from self._result(self.link, scope, error)
+        if self.attached is not None:
+            facts = yield from self._clean_up_after_handler(self.attached, scope, error)
         else:
             facts = HandlerResult(scope.failed or error, [], TransactionIs.ENDED, begun=False, stopped=scope.failed is not None)
         if not scope.begun:
@@ -145,41 +151,49 @@ class RunnerCore(LinkOwner[K]):
         facts.waited_s = self.waited_s - waited_s
         return facts
 
-    def _result(self, link: Link[K], scope: HandlerScope, error: BaseException | None) -> Calls[HandlerResult]:
+    def _clean_up_after_handler(
+        self, attached: AttachedConnection[K], scope: HandlerScope, error: BaseException | None
+    ) -> Calls[HandlerResult]:
         """Takes back what a run has changed on its connection, and returns the facts."""
-        guard = link.guard
-        guard.put_back()
-        if guard.is_forgotten():  # the next message needs an open connection
-            yield from self._close()
-            yield from self._connect()
-            return HandlerResult(error, [], TransactionIs.ENDED, True, scope.begun, guard.tripped, guard.rolled_back)
-        error = _failure(error, guard) if scope.failed is None else scope.failed
-        if guard.altered:
+        guard = attached.guard
+        guard.end_run()
+        if guard.is_dropped_by_wrapper():  # the next message needs an open connection
+            yield from self._close_connection()
+            yield from self._ensure_connection()
+            return HandlerResult(
+                error, [], TransactionIs.ENDED, True, scope.begun, guard.tried_commit_or_close, guard.rolled_back
+            )
+        error = _choose_run_error(error, guard) if scope.failed is None else scope.failed
+        if guard.changed_settings:
             try:
-                yield from self._restore(link)
+                yield from self._restore_settings(attached)
             except Exception as left:  # the settings cannot be reset
                 error = left
-        facts = _facts(link, error, begun=scope.begun)
+        facts = _build_handler_result(attached, error, begun=scope.begun)
         facts.stopped = scope.failed is not None
         return facts
 
-    def _send_pipeline(self, deliveries: Sequence[Delivery], link: Link[K]) -> Calls[HandlerResult]:
+    def _send_pipeline(self, deliveries: Sequence[Delivery], attached: AttachedConnection[K]) -> Calls[HandlerResult]:
         """Sends pipelined writes as if that were a handler, so that ``timeout_s`` and a stop end it in the same way."""
-        error = yield partial(self._run_user_code, link.guard.send_pipeline, Orm(), deliveries)
-        return _facts(link, _failure(error, link.guard), begun=True)
+        error = yield partial(self._run_user_code, attached.guard.send_pipeline, Orm(), deliveries)
+        return _build_handler_result(attached, _choose_run_error(error, attached.guard), begun=True)
 
-    def _begin(self, enter: Callable[[Delivery], Commands[None]], delivery: Delivery) -> Calls[Link[K]]:
+    def _begin_effects_transaction(
+        self, enter: Callable[[Delivery], Commands[None]], delivery: Delivery
+    ) -> Calls[AttachedConnection[K]]:
         """Carries out ``ctx.begin()`` of a handler with ``effects=True``. Returns the connection of its transaction."""
-        yield from self._carry_out(Control.FENCE)  # before it waits for a connection
-        link = yield from self._resume()
-        with link.guard.own():
-            yield partial(self._drive, enter(delivery))
-            yield link.orm.enter
-        link.guard.move(Phase.HANDLER)
-        self._outside = False
-        return link
+        yield from self._execute_command(Control.FENCE)  # before it waits for a connection
+        attached = yield from self._acquire_for_commands()
+        with attached.guard.allow_statements():
+            yield partial(self._execute_commands, enter(delivery))
+            yield attached.orm.enter
+        attached.guard.move(Phase.HANDLER)
+        self._is_before_begin = False
+        return attached
 
-    def _arguments(self, deliveries: Sequence[Delivery], scope: HandlerScope, *, batch: bool) -> tuple[object, object]:
+    def _build_handler_arguments(
+        self, deliveries: Sequence[Delivery], scope: HandlerScope, *, batch: bool
+    ) -> tuple[object, object]:
         """Returns the arguments of the handler: the event or events, and the context."""
         of_one, of_batch = type(self).contexts
         first = deliveries[0]
@@ -191,35 +205,35 @@ class RunnerCore(LinkOwner[K]):
             )
         return first.event, of_one(scope, message=first.message, attempt=first.attempts + 1, resources=resources)
 
-    def _restore(self, link: Link[K]) -> Calls[None]:
+    def _restore_settings(self, attached: AttachedConnection[K]) -> Calls[None]:
         """Takes a handler's settings back, and gives the ORM its own again."""
-        guard = link.guard
-        yield partial(self.ask, self._settings_back(guard), link.connection)
-        if not guard.altered and guard.state() is TransactionIs.OPEN:
-            yield link.orm.restore
+        guard = attached.guard
+        yield partial(self.ask, self._reset_session_settings(guard), attached.connection)
+        if not guard.changed_settings and guard.state() is TransactionIs.OPEN:
+            yield attached.orm.restore
 
-    def _settings_back(self, guard: Guard) -> Steps[None]:
+    def _reset_session_settings(self, guard: Guard) -> Steps[None]:
         """Resets the settings that a handler has changed. They must not reach the next message, not even in the same
         transaction. If that is impossible, the connection is replaced at the transaction's end."""
-        first = self._first if guard.state() is TransactionIs.OPEN else None
-        guard.altered = not (yield from self.config.store.inbox.settings_back(first))
+        first = self._begin_statement if guard.state() is TransactionIs.OPEN else None
+        guard.changed_settings = not (yield from self.config.store.inbox.settings_back(first))
 
-    def _log_about(self, deliveries: Sequence[Delivery]) -> logs.about:
+    def _add_log_fields(self, deliveries: Sequence[Delivery]) -> logs.about:
         """Gives the handler's log lines the fields of its messages, and redacts them."""
         return logs.about(
             partial(log_fields, self.group, deliveries), partial(hide_all, deliveries) if deliveries[0].redactor else None
         )
 
-    def _handle_traced(self, command: HandlerCall, link: Link[K]) -> Calls[HandlerResult]:
+    def _call_handler_traced(self, command: HandlerCall, attached: AttachedConnection[K]) -> Calls[HandlerResult]:
         if not self.permit.begin():
             raise NotBegun
-        calls = self._handle(command, link)
+        calls = self._call_handler(command, attached)
         spans = traces.active()
         return calls if spans is None else traced_call(spans, self.group, command.deliveries, calls)
 
     # Other commands
 
-    def _carry_out(self, command: Command) -> Calls[Any]:
+    def _execute_command(self, command: Command) -> Calls[Any]:
         """Carries out any command. ``perform`` has a shorter way for the frequent ones, while it holds a connection."""
         if command is Control.FENCE:
             if self.permit.may_begin():
@@ -227,7 +241,7 @@ class RunnerCore(LinkOwner[K]):
             if not self.permit.may_commit():
                 raise Released("the partition was given up, or the process is stopping")
         elif isinstance(command, Pause):
-            yield from self._rest()
+            yield from self._release_for_commands()
             yield partial(self.pause, command.seconds)
         elif isinstance(command, Exclusive):
             return self.permit.exclude(command)
@@ -235,62 +249,72 @@ class RunnerCore(LinkOwner[K]):
             self.permit.lapse_later(command)
         elif command is Control.SHARED:
             self.permit.share()
-        elif command is Control.ROLLBACK and self.link is None:
+        elif command is Control.ROLLBACK and self.attached is None:
             if self._orm is not None:  # a run has failed without a transaction
                 yield partial(self._orm.leave, committed=False)
         else:
-            return (yield from self._on_connection(command, (yield from self._resume())))
+            return (yield from self._execute_on_connection(command, (yield from self._acquire_for_commands())))
         return None
 
-    def _on_connection(self, command: Command, link: Link[K]) -> Calls[Any]:
+    def _execute_on_connection(self, command: Command, attached: AttachedConnection[K]) -> Calls[Any]:
         if isinstance(command, Begin):
-            self._first = command.first
-            return (yield partial(link.connection.begin_with, command.first))
+            self._begin_statement = command.first
+            return (yield partial(attached.connection.begin_with, command.first))
         if isinstance(command, Sql):
-            return (yield partial(link.connection.execute, command))
+            return (yield partial(attached.connection.execute, command))
         if isinstance(command, HandlerCall):
-            with self._log_about(command.deliveries):
-                return (yield from self._handle_traced(command, link))
+            with self._add_log_fields(command.deliveries):
+                return (yield from self._call_handler_traced(command, attached))
         if isinstance(command, Commit):
-            yield from self._end(link, partial(link.connection.commit_with, command.check), committed=True)
+            yield from self._end_transaction(attached, partial(attached.connection.commit_with, command.check), committed=True)
         elif command is Control.COMMIT:
-            yield from self._end(link, link.connection.commit, committed=True)
+            yield from self._end_transaction(attached, attached.connection.commit, committed=True)
         elif command is Control.ROLLBACK:
-            link.guard.drop_pipeline()
-            yield from self._end(link, link.connection.rollback, committed=False)
+            attached.guard.drop_pipeline()
+            yield from self._end_transaction(attached, attached.connection.rollback, committed=False)
         elif isinstance(command, SendPipeline):
-            return (yield from self._send_pipeline(command.deliveries, link))
+            return (yield from self._send_pipeline(command.deliveries, attached))
         return None
 
-    def _end(self, link: Link[K], end: Callable[[], object], *, committed: bool) -> Calls[None]:
+    def _end_transaction(self, attached: AttachedConnection[K], end: Callable[[], object], *, committed: bool) -> Calls[None]:
         """Ends the transaction."""
-        guard = link.guard
+        guard = attached.guard
         guard.move(Phase.FREE)
         guard.emitted = []
-        guard.unwritten = None
+        guard.write_error = None
         guard.contended = None
         guard.raised = None
         yield end
         if not committed:
-            yield link.orm.release  # of a run that was cancelled
-        yield partial(link.orm.leave, committed=committed)
-        if guard.altered or guard.occupied:
-            yield from self._reconnect(link)
-        elif not link.connection.usable():
-            yield from self._close()  # a task that a handler left running may hold the driver's lock for ever
+            yield attached.orm.release  # of a run that was cancelled
+        yield partial(attached.orm.leave, committed=committed)
+        if guard.changed_settings or guard.left_session_state:
+            yield from self._reconnect(attached)
+        elif not attached.connection.usable():
+            yield from self._close_connection()  # a task that a handler left running may hold the driver's lock for ever
 
 
-def _failure(raised: BaseException | None, guard: Guard) -> BaseException | None:
+def _choose_run_error(raised: BaseException | None, guard: Guard) -> BaseException | None:
     """Returns why a run has failed. A failed write of emitted events or of the pipeline counts even if it was caught."""
-    if guard.unwritten is not None and (raised is None or isinstance(raised, PipelineGivenUp)):
-        return guard.unwritten
+    if guard.write_error is not None and (raised is None or isinstance(raised, PipelineGivenUp)):
+        return guard.write_error
     return raised
 
 
-def _facts(link: Link[Connection | AsyncConnection], error: BaseException | None, *, begun: bool) -> HandlerResult:
-    guard = link.guard
+def _build_handler_result(
+    attached: AttachedConnection[Connection | AsyncConnection], error: BaseException | None, *, begun: bool
+) -> HandlerResult:
+    guard = attached.guard
     transaction = guard.state()
-    usable = transaction is TransactionIs.OPEN or link.connection.usable()
+    usable = transaction is TransactionIs.OPEN or attached.connection.usable()
     return HandlerResult(
-        error, guard.emitted, transaction, usable, begun, guard.tripped, guard.rolled_back, guard.contended, guard.raised
+        error,
+        guard.emitted,
+        transaction,
+        usable,
+        begun,
+        guard.tried_commit_or_close,
+        guard.rolled_back,
+        guard.contended,
+        guard.raised,
     )

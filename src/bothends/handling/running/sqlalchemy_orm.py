@@ -33,7 +33,7 @@ __all__ = ["check_factory", "listen", "orm_kind", "orm_of"]
 _URLS = {"postgresql": "postgresql+psycopg://", "sqlite": "sqlite://"}
 _ASYNC_URLS = {"postgresql": "postgresql+psycopg://", "sqlite": "sqlite+aiosqlite://"}
 
-_NOT_THE_CALLER = ("bothends", "sqlalchemy", "contextlib")
+_LIBRARY_PACKAGES = ("bothends", "sqlalchemy", "contextlib")
 _FLUSHES_MAX = 100
 """As in SQLAlchemy's own commit."""
 
@@ -66,7 +66,7 @@ def check_factory(consumer: Consumer) -> None:
         raise ConfigError(f"consumer {consumer.name}: its handlers are coroutines; give the service an async_sessionmaker()")
 
 
-def _finish(session: Session, connection: Connection) -> None:
+def _flush_as_before_commit(session: Session, connection: Connection) -> None:
     """Does what ``commit`` does before it commits: calls the ``before_commit`` hooks, releases open savepoints, and flushes
     until hooks add nothing more. Closing the session would drop all that."""
     session.info["bothends_finishing"] = True
@@ -84,16 +84,16 @@ def _finish(session: Session, connection: Connection) -> None:
         left.commit()
 
 
-def _set_up(engine: Engine) -> None:
+def _set_up_engine(engine: Engine) -> None:
     from sqlalchemy import event
 
     from bothends.integrations.sqlalchemy import explicit_begin
 
     explicit_begin(engine)
-    event.listen(engine, "handle_error", _keep_connection)
+    event.listen(engine, "handle_error", _prevent_disconnect_on_cancel)
 
 
-def _keep_connection(context: ExceptionContext) -> None:
+def _prevent_disconnect_on_cancel(context: ExceptionContext) -> None:
     """Keeps SQLAlchemy from closing the worker's connection when a statement is cancelled. The drivers leave it in order."""
     if not isinstance(context.original_exception, context.dialect.loaded_dbapi.Error):
         context.is_disconnect = False
@@ -107,14 +107,14 @@ def _refuse_other_connections(session: Session, transaction: SessionTransaction,
         )
 
 
-def _savepoint_at_once(session: Session, transaction: SessionTransaction) -> None:
+def _send_savepoint_at_once(session: Session, transaction: SessionTransaction) -> None:
     """Sends SAVEPOINT when ``begin_nested`` is called. SQLAlchemy sends it with the next statement, so an event that is emitted
     before that would not belong to it."""
     if transaction.nested and session.info.get("bothends_handler", False):
         session.connection()
 
 
-def _before_commit(session: Session) -> None:
+def _call_commit_hook(session: Session) -> None:
     """Listens to all sessions, since a listener for each would cost a twentieth of a small handler's time."""
     if (on_commit := vars(session).get("_bothends_on_commit")) is not None:
         on_commit(session)
@@ -128,7 +128,7 @@ def _warn_own_commit(_connection: Connection) -> None:
             "a handler commits a connection or session of its own, outside the worker's transaction: these rows are written "
             "again at each retry; write with ctx.session, or to another database with ctx.once",
             RuntimeWarning,
-            *_line_of_caller(),
+            *_find_calling_line(),
             registry=globals().setdefault("__warningregistry__", {}),
         )
 
@@ -136,32 +136,32 @@ def _warn_own_commit(_connection: Connection) -> None:
 def listen() -> None:
     """Watches the sessions of handlers from now on, if the application uses SQLAlchemy."""
     if "sqlalchemy" in sys.modules:
-        _listen()
+        _register_listeners()
 
 
 @cache
-def _listen() -> None:
+def _register_listeners() -> None:
     from sqlalchemy import Engine, event
     from sqlalchemy.orm import Session
 
-    event.listen(Session, "after_transaction_create", _savepoint_at_once)
-    event.listen(Session, "before_commit", _before_commit)
+    event.listen(Session, "after_transaction_create", _send_savepoint_at_once)
+    event.listen(Session, "before_commit", _call_commit_hook)
     event.listen(Engine, "commit", _warn_own_commit)
     event.listen(Session, "after_begin", _refuse_other_connections)
 
 
-def _line_of_caller() -> tuple[str, int]:
+def _find_calling_line() -> tuple[str, int]:
     """Returns file and line of the code that has called SQLAlchemy."""
     frame = sys._getframe(1)
-    while frame.f_globals.get("__name__", "").partition(".")[0] in _NOT_THE_CALLER:
-        before = frame.f_back or _before_greenlet()
+    while frame.f_globals.get("__name__", "").partition(".")[0] in _LIBRARY_PACKAGES:
+        before = frame.f_back or _find_parent_greenlet_frame()
         if before is None:
             break
         frame = before
     return frame.f_code.co_filename, frame.f_lineno
 
 
-def _before_greenlet() -> FrameType | None:
+def _find_parent_greenlet_frame() -> FrameType | None:
     """Returns the frame in which a coroutine waits for its session. ``AsyncSession`` runs a plain session in a greenlet,
     which has a stack of its own."""
     greenlet: Any = sys.modules.get("greenlet")
@@ -182,13 +182,13 @@ def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> Orm:
     factory = consumer.service.session_factory
     if factory is None or consumer.built_in:
         return Orm()
-    _listen()
+    _register_listeners()
     if not is_async:
-        return Sqlalchemy(consumer.name, factory, _URLS[dialect.name])
-    return AsyncSqlalchemy(consumer.name, factory, _ASYNC_URLS[dialect.name])
+        return SqlalchemyOrm(consumer.name, factory, _URLS[dialect.name])
+    return AsyncSqlalchemyOrm(consumer.name, factory, _ASYNC_URLS[dialect.name])
 
 
-class _AsFound:
+class _ConnectionSnapshot:
     """Remembers SQLAlchemy's connection as the first handler of a transaction finds it: its ``info``, its listeners, and its
     and its engine's execution options, such as ``schema_translate_map``. All messages of the transaction share that
     connection, and SQLAlchemy has no public way to take options or unknown listeners back."""
@@ -196,14 +196,14 @@ class _AsFound:
     def __init__(self, connection: Any) -> None:
         self._connection = connection
         self._options = connection._execution_options
-        self._engines_options = connection.engine._execution_options
+        self._engine_options = connection.engine._execution_options
         self._info = connection.info
         self._entries = dict(connection.info)
         connection._has_events = False  # a listener on this connection sets it; those of the engine are called in any case
 
-    def put_back(self) -> None:
+    def restore(self) -> None:
         connection = self._connection
-        connection._execution_options, connection.engine._execution_options = self._options, self._engines_options
+        connection._execution_options, connection.engine._execution_options = self._options, self._engine_options
         self._info.clear()
         self._info.update(self._entries)
         if connection._has_events:
@@ -212,11 +212,11 @@ class _AsFound:
             connection._has_events = False
 
 
-class _Sessions(Orm):
+class _SqlalchemyOrmBase(Orm):
     """Makes sessions on one connection. Warns once when a handler calls ``session.commit()``, which only flushes there."""
 
     _engine: Any
-    _found: _AsFound
+    _snapshot: _ConnectionSnapshot
 
     def __init__(self, consumer: str, factory: Callable[..., Any], url: str) -> None:
         self._consumer = consumer
@@ -233,83 +233,83 @@ class _Sessions(Orm):
     def given(self, driver: object) -> object:
         return self.session()
 
-    def _watch(self, session: Session, connection: Connection | None) -> None:
+    def _prepare_session(self, session: Session, connection: Connection | None) -> None:
         session.info["bothends_handler"] = connection
         session.join_transaction_mode = "rollback_only"  # in the other modes, closing the session rolls its writes back
         vars(session)["close"] = lambda: None  # `with session:` must not drop the changes that are not flushed yet
-        vars(session)["_bothends_on_commit"] = self._on_commit
+        vars(session)["_bothends_on_commit"] = self._warn_of_session_commit
 
-    def _end(self, session: Session) -> None:
+    def _disable_session(self, session: Session) -> None:
         """Makes a session that was closed unusable. It would else join the transaction again, in another message's run."""
-        vars(session)["get_bind"] = self._refuse
-        self._found.put_back()
+        vars(session)["get_bind"] = self._refuse_late_use
+        self._snapshot.restore()
 
-    def _refuse(self, *_: Any, **__: Any) -> NoReturn:
+    def _refuse_late_use(self, *_: Any, **__: Any) -> NoReturn:
         raise too_late(
             "a session is used after the handler has returned, or after its block of ctx.reading(): take ctx.session anew in "
             "each run, and wait in the handler for the tasks and threads that it starts",
             consumer=self._consumer,
         )
 
-    def _on_commit(self, session: Session) -> None:
+    def _warn_of_session_commit(self, session: Session) -> None:
         if not (self._warned or session.in_nested_transaction() or "bothends_finishing" in session.info):
             self._warned = True
             warnings.warn_explicit(
                 f"consumer {self._consumer}: a handler calls session.commit(), which only flushes here: the worker commits "
                 f"after the handler has returned; remove the call, or the `with session.begin()` that makes it",
                 RuntimeWarning,
-                *_line_of_caller(),
+                *_find_calling_line(),
             )
 
 
-class Sqlalchemy(_Sessions):
+class SqlalchemyOrm(_SqlalchemyOrmBase):
     """Gives synchronous handlers a ``Session``. It joins the transaction when a handler first asks for it."""
 
     _engine: Engine
-    _joined: Connection | None = None
+    _joined_connection: Connection | None = None
     _session: Session | None = None
 
     def attach(self, driver: object) -> None:
         from sqlalchemy import StaticPool, create_engine
 
         self._engine = create_engine(self._url, creator=lambda: driver, poolclass=StaticPool)
-        _set_up(self._engine)
+        _set_up_engine(self._engine)
         with guard_of(driver).noting_setup():
             self._engine.connect().close()  # SQLAlchemy asks for the server's version and settings, outside of any transaction
 
     def session(self) -> Session:
         if self._session is None:
-            if self._joined is None:
-                self._joined = self._engine.connect()
-                self._joined.begin()
-                self._found = _AsFound(self._joined)
-            session: Session = self._factory(bind=self._joined)
-            self._watch(session, self._joined)
+            if self._joined_connection is None:
+                self._joined_connection = self._engine.connect()
+                self._joined_connection.begin()
+                self._snapshot = _ConnectionSnapshot(self._joined_connection)
+            session: Session = self._factory(bind=self._joined_connection)
+            self._prepare_session(session, self._joined_connection)
             self._session = session
         return self._session
 
     def finish(self) -> None:
-        if self._session is not None and self._joined is not None:
-            _finish(self._session, self._joined)
+        if self._session is not None and self._joined_connection is not None:
+            _flush_as_before_commit(self._session, self._joined_connection)
 
     def release(self) -> None:
         session, self._session = self._session, None
         if session is not None:
             del session.close
             session.close()
-            self._end(session)
+            self._disable_session(session)
 
     def leave(self, *, committed: bool) -> None:
-        joined, self._joined = self._joined, None
+        joined, self._joined_connection = self._joined_connection, None
         if joined is not None:
             joined.close()
 
 
-class AsyncSqlalchemy(_Sessions):
+class AsyncSqlalchemyOrm(_SqlalchemyOrmBase):
     """Gives coroutines an ``AsyncSession``. It joins the transaction in ``enter``, since ``ctx.session`` cannot wait."""
 
     _engine: AsyncEngine
-    _joined: AsyncConnection | None = None
+    _joined_connection: AsyncConnection | None = None
     _session: AsyncSession | None = None
 
     async def attach(self, driver: object) -> None:
@@ -320,36 +320,36 @@ class AsyncSqlalchemy(_Sessions):
             return driver
 
         self._engine = create_async_engine(self._url, async_creator=creator, poolclass=StaticPool)
-        _set_up(self._engine.sync_engine)
+        _set_up_engine(self._engine.sync_engine)
         with guard_of(driver).noting_setup():
             await (await self._engine.connect()).close()
 
     async def enter(self) -> None:
-        if self._joined is None:
-            self._joined = watch(await self._engine.connect(), "connection")
-            await self._joined.begin()
-            self._found = _AsFound(self._joined.sync_connection)
+        if self._joined_connection is None:
+            self._joined_connection = watch(await self._engine.connect(), "connection")
+            await self._joined_connection.begin()
+            self._snapshot = _ConnectionSnapshot(self._joined_connection.sync_connection)
 
     def session(self) -> AsyncSession:
         if self._session is None:
-            assert self._joined is not None
-            session: AsyncSession = self._factory(bind=self._joined)
-            self._watch(session.sync_session, self._joined.sync_connection)
+            assert self._joined_connection is not None
+            session: AsyncSession = self._factory(bind=self._joined_connection)
+            self._prepare_session(session.sync_session, self._joined_connection.sync_connection)
             self._session = watch(session, "ctx.session")
         return self._session
 
     async def finish(self) -> None:
-        if self._session is not None and self._joined is not None:
-            await self._session.run_sync(_finish, cast("Connection", self._joined.sync_connection))
+        if self._session is not None and self._joined_connection is not None:
+            await self._session.run_sync(_flush_as_before_commit, cast("Connection", self._joined_connection.sync_connection))
 
     async def release(self) -> None:
         session, self._session = self._session, None
         if session is not None:
             del session.sync_session.close
             await session.close()
-            self._end(session.sync_session)
+            self._disable_session(session.sync_session)
 
     async def leave(self, *, committed: bool) -> None:
-        joined, self._joined = self._joined, None
+        joined, self._joined_connection = self._joined_connection, None
         if joined is not None:
             await joined.close()

@@ -20,11 +20,17 @@ from bothends.events import queue_of
 from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.crash_suspects import Name
-from bothends.handling.transactions.dead_letter_topic import redriven
+from bothends.handling.transactions.dead_letter_topic import redrive_republished
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
-from bothends.handling.transactions.old_copies import mark_former_types, mark_recovered, objection, pass_over, record_probes
+from bothends.handling.transactions.old_copies import (
+    find_reason_to_refuse,
+    mark_former_types,
+    mark_recovered,
+    mark_skipped_copies,
+    record_probes,
+)
 from bothends.handling.transactions.pending_writes import PendingWrites
-from bothends.handling.transactions.sequences import out_of_turn
+from bothends.handling.transactions.sequences import find_out_of_sequence
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.handling.transactions.verdict import Contended
 from bothends.handling.transactions.writer_schemas import fetch_schemas
@@ -46,56 +52,58 @@ class Batch(HandlerTransaction):
             mark_former_types(config, deliveries)
         if config.recovered:
             mark_recovered(config, deliveries)
-        self._resent = any([delivery.resent is not None for delivery in deliveries])
+        self._has_old_copies = any([delivery.resent is not None for delivery in deliveries])
         self._duplicates = duplicates
         """Messages that were in the inbox a moment ago."""
-        self._marked: Sequence[Delivery] = ()
+        self._in_start_marker: Sequence[Delivery] = ()
         """The messages of the start marker."""
-        self._over = False
+        self._is_out_of_time = False
         """Whether a transaction took longer than it should. The rest then goes back to the thread, which makes smaller
         batches."""
 
     def commands(self) -> Commands[None]:
         try:
             yield from fetch_schemas(self.config.registry, self.deliveries)
-            if self._resent:
-                pass_over(self.config, self.deliveries)
-            until_s = self._patient_until_s()
-            while not self._over and (part := self._next_part([d for d in self.deliveries if d.outcome is None])):
-                yield from self._part(part)
+            if self._has_old_copies:
+                mark_skipped_copies(self.config, self.deliveries)
+            until_s = self._compute_deadline_s()
+            while not self._is_out_of_time and (
+                part := self._select_for_transaction([d for d in self.deliveries if d.outcome is None])
+            ):
+                yield from self._try_transaction(part)
                 if part[0].effects and part[0].outcome is not None and self.config.pace.clock() > until_s:
                     break  # each has a transaction of its own, and the rest is untried
-            yield from self._own_sql(self._unmark_start())
+            yield from self._execute_bookkeeping(self._delete_start_marker())
         except Released:
             yield Control.ROLLBACK
-            yield from self._unmark_start()
+            yield from self._delete_start_marker()
             raise
         except StoreUnavailable:
             yield Control.ROLLBACK
             raise
 
-    def _mark_start(self, deliveries: Sequence[Delivery], *, alone: bool = False) -> Commands[None]:
+    def _write_start_marker(self, deliveries: Sequence[Delivery], *, alone: bool = False) -> Commands[None]:
         """Commits one start marker for all messages that are left. A crash suspect gets one of its own. Known duplicates
         are left out, or each would run alone after a crash. One name must stay: a marker is deleted with its last suspect.
 
         A message with effects gets a marker of its own too, so that other workers wait only for the call that has begun."""
-        if self.run is not None and deliveries[0] in self._marked:
+        if self.marker_id is not None and deliveries[0] in self._in_start_marker:
             return
-        yield from self._unmark_start()  # a duplicate's COMMIT leaves it
+        yield from self._delete_start_marker()  # a duplicate's COMMIT leaves it
         left = list(deliveries)
         if self._suspect is None and not left[0].effects:
             left = list(takewhile(lambda d: not d.effects, [d for d in self.deliveries if d.outcome is None]))
-        self._marked = left
-        yield from super()._mark_start([d for d in left if d.name not in self._duplicates] or left[:1], alone=alone)
+        self._in_start_marker = left
+        yield from super()._write_start_marker([d for d in left if d.name not in self._duplicates] or left[:1], alone=alone)
 
-    def _last(self, part: Sequence[Delivery]) -> bool:
+    def _is_last_of_start_marker(self, part: Sequence[Delivery]) -> bool:
         """Returns whether this transaction may delete the start marker, because none of its messages is left to run."""
-        if self._suspect is not None or self._over or len(part) == len(self.deliveries):
+        if self._suspect is not None or self._is_out_of_time or len(part) == len(self.deliveries):
             return True
         within = set(map(id, part))
-        return not any(d.outcome is None and id(d) not in within for d in self._marked)
+        return not any(d.outcome is None and id(d) not in within for d in self._in_start_marker)
 
-    def _fence(self) -> Commands[None]:
+    def _check_may_commit(self) -> Commands[None]:
         """A run that has outlasted its partition counts on the next reader to meet its message. That reader has recorded it if
         it has found another topic instead."""
         if (yield Control.FENCE) or self.config.on_queues:
@@ -106,33 +114,33 @@ class Batch(HandlerTransaction):
                 raise Released("its topic was deleted and made anew")
         yield Control.FENCE
 
-    def _transaction(self, part: Sequence[Delivery]) -> Commands[None]:
+    def _handle_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:
         yield Control.FENCE
         writes = PendingWrites()
-        transaction, fresh, waiting = yield from self._own_sql(self._enter(part, writes))
+        transaction, fresh, waiting = yield from self._execute_bookkeeping(self._begin_and_deduplicate(part, writes))
         settled = {id(delivery) for delivery, _ in writes.outcomes}
-        runs = [d for d in part if id(d) not in settled and not self._settled_without_a_run(d, waiting, writes)]
+        runs = [d for d in part if id(d) not in settled and not self._settle_if_not_runnable(d, waiting, writes)]
         if self.config.consumer.sequenced:
-            runs = yield from self._own_sql(self._in_turn(runs, writes))
-        left = yield from self._run(runs, writes)
+            runs = yield from self._execute_bookkeeping(self._settle_out_of_sequence(runs, writes))
+        left = yield from self._call_handlers(runs, writes)
         if left:
-            yield from self._at_end(self._put_off(part, left, fresh, writes))
-        yield from self._close(part, writes, transaction)
+            yield from self._execute_after_handlers(self._postpone_unhandled(part, left, fresh, writes))
+        yield from self._write_and_commit(part, writes, transaction)
 
-    def _in_turn(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
+    def _settle_out_of_sequence(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
         """Settles the messages whose version is too old or too new for their entity. Returns the others."""
-        found = yield from out_of_turn(self.config, runs)
-        for delivery, turn in found.items():
-            writes.set_aside(delivery, turn)
+        found = yield from find_out_of_sequence(self.config, runs)
+        for delivery, misplaced in found.items():
+            writes.set_aside(delivery, misplaced)
         return [delivery for delivery in runs if delivery not in found]
 
-    def _close(self, part: Sequence[Delivery], writes: PendingWrites, transaction: str | None) -> Commands[None]:
-        yield from self._at_end(writes.write(self.config))
-        yield from self._commit(transaction, last=self._last(part))
+    def _write_and_commit(self, part: Sequence[Delivery], writes: PendingWrites, transaction: str | None) -> Commands[None]:
+        yield from self._execute_after_handlers(writes.write(self.config))
+        yield from self._check_and_commit(transaction, last=self._is_last_of_start_marker(part))
         for delivery, outcome in writes.outcomes:
             delivery.outcome = outcome
 
-    def _put_off(
+    def _postpone_unhandled(
         self,
         part: Sequence[Delivery],
         left: Sequence[Delivery],
@@ -151,9 +159,9 @@ class Batch(HandlerTransaction):
         names = fresh - {delivery.name for delivery in part if id(delivery) not in gone}
         if names and self.config.consumer.inbox:
             yield from self.inbox.take_out(self.config.number, sorted(names))
-        self._over = True
+        self._is_out_of_time = True
 
-    def _enter(
+    def _begin_and_deduplicate(
         self,
         part: Sequence[Delivery],
         writes: PendingWrites,
@@ -167,20 +175,24 @@ class Batch(HandlerTransaction):
                 first.setdefault(delivery.name, delivery)
         entries = [Entry(*name, d.hash) for name, d in first.items()] if config.consumer.inbox else []
         admitted = yield from begin_with(
-            self.inbox.admit(config.number, entries, lock_timeout_ms=self._lock_timeout(part), lease_s=config.silent_s),
+            self.inbox.admit(
+                config.number, entries, lock_timeout_ms=self._choose_lock_timeout_ms(part), lease_s=config.silent_s
+            ),
         )
         fresh: set[tuple[str, str]] = set(admitted.fresh) if config.consumer.inbox else set(first)
-        if len(fresh) == len(part) and admitted.waiting == frozenset() and not self._resent:  # all are new, and no key waits
+        if (
+            len(fresh) == len(part) and admitted.waiting == frozenset() and not self._has_old_copies
+        ):  # all are new, and no key waits
             return admitted.transaction, fresh, {}
         hashes = {name: d.hash for name, d in first.items() if name in fresh}
         again: set[OrderingKey] = set()
         if len(fresh) < len(first):
             known = yield from self.inbox.known(config.number, [name for name in first if name not in fresh])
             hashes |= {name: row.hash for name, row in known.items()}
-            again = yield from self._redrive(part, known, writes)
-        self._settle_copies(part, first, fresh, hashes, writes)
-        if self._resent:
-            yield from self._settle_resent(part, fresh, writes)
+            again = yield from self._redrive_republished(part, known, writes)
+        self._settle_duplicates(part, first, fresh, hashes, writes)
+        if self._has_old_copies:
+            yield from self._dead_letter_refused_copies(part, fresh, writes)
         keys = {key for name, d in first.items() if name in fresh and (key := d.queue).keyed}
         waiting: dict[OrderingKey, str] = {}
         if admitted.waiting is not None:
@@ -189,7 +201,7 @@ class Batch(HandlerTransaction):
             waiting = yield from self.inbox.blocked(config.number, sorted(keys))
         return admitted.transaction if fresh else None, fresh, waiting
 
-    def _redrive(
+    def _redrive_republished(
         self,
         part: Sequence[Delivery],
         known: dict[tuple[str, str], Known],
@@ -199,14 +211,14 @@ class Batch(HandlerTransaction):
         keys: set[OrderingKey] = set()
         for delivery in part:
             if delivery.decoded is not DecodeResult.IGNORE and delivery.name in known:
-                outcome = yield from redriven(self.config, delivery, known[delivery.name])
+                outcome = yield from redrive_republished(self.config, delivery, known[delivery.name])
                 if outcome is not None:
                     writes.outcomes.append((delivery, outcome))
                 if outcome is Outcome.PARKED:
                     keys.add(delivery.queue)
         return keys
 
-    def _settle_copies(
+    def _settle_duplicates(
         self,
         part: Sequence[Delivery],
         first: dict[tuple[str, str], Delivery],
@@ -227,7 +239,7 @@ class Batch(HandlerTransaction):
                 if (hashes.get(name) or delivery.hash) == delivery.hash:  # ``inbox.add`` without a body stores none
                     writes.outcomes.append((delivery, Outcome.DUPLICATE))
                 else:
-                    self._store(
+                    self._park_or_dead_letter(
                         delivery,
                         Outcome.CONFLICT,
                         writes,
@@ -236,16 +248,20 @@ class Batch(HandlerTransaction):
                         fingerprint=fingerprint_of_reason("conflict", delivery.message.type),
                     )
 
-    def _settle_resent(self, part: Sequence[Delivery], fresh: set[tuple[str, str]], writes: PendingWrites) -> Commands[None]:
+    def _dead_letter_refused_copies(
+        self, part: Sequence[Delivery], fresh: set[tuple[str, str]], writes: PendingWrites
+    ) -> Commands[None]:
         """Makes dead letters of resent events that must not run. They hold no key, whose later events have come already."""
         yield from record_probes(self.config, part, fresh)
         settled = {id(delivery) for delivery, _ in writes.outcomes}
         copies = [d for d in part if d.resent is not None and id(d) not in settled and d.message is not None]
         record = (yield from answered(self.config.store.admin, self.config.number)) if copies else None
         for delivery in copies:
-            if delivery.message is not None and (found := (yield from objection(self.config, delivery, part, fresh, record))):
+            if delivery.message is not None and (
+                found := (yield from find_reason_to_refuse(self.config, delivery, part, fresh, record))
+            ):
                 delivery.problem = Undecodable(found[1], reason=found[0])  # for the log
-                self._store(
+                self._park_or_dead_letter(
                     delivery,
                     Outcome.DEAD,
                     writes,
@@ -254,33 +270,35 @@ class Batch(HandlerTransaction):
                     fingerprint=fingerprint_of_reason(found[0], delivery.message.type),
                 )
 
-    def _settled_without_a_run(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> bool:
+    def _settle_if_not_runnable(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> bool:
         """Parks or dead-letters a new message that must not run. Returns False if it is to run. Must be called for all
         messages, in their order, before the first one runs: a message that fails here makes later ones of its key wait."""
         if waiting and delivery.message is not None and delivery.queue in waiting:
-            self._park(delivery, writes)
+            self._park_message(delivery, writes)
         elif delivery.decoded is DecodeResult.RUN and delivery.failure is None:
             return False
         elif delivery.decoded is DecodeResult.NEWER:
-            self._park_newer(delivery, waiting, writes)
+            self._park_newer_version(delivery, waiting, writes)
         elif delivery.decoded is DecodeResult.BROKEN:
-            self._fail(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), waiting, writes)
+            self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), waiting, writes)
         else:
             assert delivery.failure is not None
-            self._fail(delivery, delivery.failure, waiting, writes)
+            self._record_failure(delivery, delivery.failure, waiting, writes)
         return True
 
-    def _park(self, delivery: Delivery, writes: PendingWrites, *, reason: str = "behind", error: str = "") -> None:
-        self._store(delivery, Outcome.PARKED, writes, reason=reason, error=error)
+    def _park_message(self, delivery: Delivery, writes: PendingWrites, *, reason: str = "behind", error: str = "") -> None:
+        self._park_or_dead_letter(delivery, Outcome.PARKED, writes, reason=reason, error=error)
 
-    def _park_newer(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> None:
-        self._block(delivery, KeyState.SCHEMA, self.config.consumer.schema_patience.total_seconds(), waiting, writes)
+    def _park_newer_version(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> None:
+        self._block_key(delivery, KeyState.SCHEMA, self.config.consumer.schema_patience.total_seconds(), waiting, writes)
         problem = describe_error(delivery.problem or Exception(), delivery.hide)
-        self._park(delivery, writes, reason="schema", error=problem)
+        self._park_message(delivery, writes, reason="schema", error=problem)
 
-    def _fail(self, delivery: Delivery, failure: Failure, waiting: dict[OrderingKey, str], writes: PendingWrites) -> None:
+    def _record_failure(
+        self, delivery: Delivery, failure: Failure, waiting: dict[OrderingKey, str], writes: PendingWrites
+    ) -> None:
         retried = failure.fate == "retry"
-        self._store(
+        self._park_or_dead_letter(
             delivery,
             Outcome.PARKED if retried else Outcome.DEAD,
             writes,
@@ -289,11 +307,11 @@ class Batch(HandlerTransaction):
             fingerprint=failure.fingerprint,
         )
         if retried:
-            self._block(delivery, KeyState.RETRYING, failure.delay_s, waiting, writes)
+            self._block_key(delivery, KeyState.RETRYING, failure.delay_s, waiting, writes)
         elif failure.hold and delivery.queue.keyed:
-            self._block(delivery, KeyState.HELD, 0.0, waiting, writes)
+            self._block_key(delivery, KeyState.HELD, 0.0, waiting, writes)
 
-    def _block(
+    def _block_key(
         self,
         delivery: Delivery,
         state: KeyState,
@@ -309,26 +327,26 @@ class Batch(HandlerTransaction):
         number = self.config.number
         if self.config.consumer.inbox and (yield from self.inbox.known(number, [delivery.name])):
             return True
-        if (yield from objection(self.config, delivery, [delivery], ())):
+        if (yield from find_reason_to_refuse(self.config, delivery, [delivery], ())):
             return True
         return delivery.queue.keyed and bool((yield from self.inbox.blocked(number, [delivery.queue])))
 
-    def _enter_alone(self, delivery: Delivery) -> Commands[str | None]:
+    def _begin_for_one_message(self, delivery: Delivery) -> Commands[str | None]:
         writes = PendingWrites()
-        transaction, fresh, waiting = yield from self._enter([delivery], writes)
+        transaction, fresh, waiting = yield from self._begin_and_deduplicate([delivery], writes)
         if delivery.name not in fresh or waiting or writes.outcomes:
             raise Superseded
         return transaction
 
-    def _settle_only(self, delivery: Delivery) -> Commands[None]:
+    def _settle_without_handler(self, delivery: Delivery) -> Commands[None]:
         """Settles a message that must not run now: a duplicate, a conflict, one whose key waits, one out of turn, or a
         resent one."""
         yield Control.FENCE
         writes = PendingWrites()
-        transaction, fresh, waiting = yield from self._own_sql(self._enter([delivery], writes))
+        transaction, fresh, waiting = yield from self._execute_bookkeeping(self._begin_and_deduplicate([delivery], writes))
         if delivery.name in fresh and not writes.outcomes:
             if delivery.queue in waiting:
-                self._park(delivery, writes)
-            elif (yield from self._own_sql(self._in_turn([delivery], writes))):
+                self._park_message(delivery, writes)
+            elif (yield from self._execute_bookkeeping(self._settle_out_of_sequence([delivery], writes))):
                 raise Contended(Superseded("the key was freed in this moment"))
-        yield from self._close([delivery], writes, transaction)
+        yield from self._write_and_commit([delivery], writes, transaction)

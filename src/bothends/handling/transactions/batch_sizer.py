@@ -34,34 +34,34 @@ class Pace:
         clock: Callable[[], float] | None = None,
         timed: Callable[[str, float, bool, str | None], None] | None = None,
     ) -> None:
-        self._timed = timed
+        self._report_call = timed
         self.transaction_s = transaction_s
         self.clock = clock or time.monotonic
-        self._seconds: dict[str, float] = {}  # of one message, by event type
-        self._sending_s: dict[str, float] = {}  # likewise, for the writes that it leaves in a pipeline
+        self._message_s: dict[str, float] = {}  # of one message, by event type
+        self._pipeline_s: dict[str, float] = {}  # likewise, for the writes that it leaves in a pipeline
         self._warned_at_s: dict[str, float] = {}  # by handler
 
-    def ran(self, type: str, seconds: float, messages: int = 1, failed: bool = False, task: str | None = None) -> None:
+    def record_call(self, type: str, seconds: float, messages: int = 1, failed: bool = False, task: str | None = None) -> None:
         """Notes how long a call with messages of this type took."""
-        if self._timed is not None:
-            self._timed(type, seconds, failed, task)
+        if self._report_call is not None:
+            self._report_call(type, seconds, failed, task)
         each_s = seconds / messages
-        known_s = self._seconds.get(type, each_s)
+        known_s = self._message_s.get(type, each_s)
         if messages == 1 and seconds < self.transaction_s:
             # Averaged over a whole transaction: one short delay near its end must not halve the next one.
             share = known_s / self.transaction_s
             weight = _WEIGHT_MIN if share < _WEIGHT_MIN else min(_WEIGHT, share)
         else:
             weight = min(1.0, messages * _WEIGHT)
-        self._seconds[type] = known_s + weight * (each_s - known_s)
+        self._message_s[type] = known_s + weight * (each_s - known_s)
 
-    def sent(self, deliveries: Sequence[Delivery], seconds: float) -> None:
+    def record_pipeline(self, deliveries: Sequence[Delivery], seconds: float) -> None:
         """Notes how long the pipelined writes of these messages took, after their handlers had returned. Each message's
         time is capped, so that two can still share a pipeline, and the worker notices when writes get faster."""
         types = {delivery.handler.event.type for delivery in deliveries if delivery.handler is not None}
-        self._sending_s |= dict.fromkeys(types, min(seconds / len(deliveries), self.transaction_s / 3))
+        self._pipeline_s |= dict.fromkeys(types, min(seconds / len(deliveries), self.transaction_s / 3))
 
-    def warns(self, handler: str) -> bool:
+    def should_warn(self, handler: str) -> bool:
         """Returns whether the caller should log now that this handler is slow: once a minute per handler."""
         now_s = time.monotonic()
         if now_s < self._warned_at_s.get(handler, -math.inf) + _WARN_EVERY_S:
@@ -69,7 +69,7 @@ class Pace:
         self._warned_at_s[handler] = now_s
         return True
 
-    def fit(self, deliveries: Iterable[Delivery], duplicates: Container[Name] = ()) -> list[Delivery]:
+    def select_fitting(self, deliveries: Iterable[Delivery], duplicates: Container[Name] = ()) -> list[Delivery]:
         """Returns the first of ``deliveries`` that fit into one transaction, at least one. A type that takes longer than
         that, or has not run yet, gets a transaction of its own. ``duplicates`` will not run, and take no time."""
         taken: list[Delivery] = []
@@ -77,9 +77,9 @@ class Pace:
         for delivery in deliveries:
             handler = delivery.handler
             if handler is not None and delivery.decoded is DecodeResult.RUN and delivery.name not in duplicates:
-                sum_s += self._seconds.get(handler.event.type, self.transaction_s)
+                sum_s += self._message_s.get(handler.event.type, self.transaction_s)
                 if handler.pipeline:
-                    sum_s += self._sending_s.get(handler.event.type, 0.0)
+                    sum_s += self._pipeline_s.get(handler.event.type, 0.0)
             if taken and sum_s > self.transaction_s:
                 break
             taken.append(delivery)

@@ -30,7 +30,7 @@ from bothends.telemetry import logs
 if TYPE_CHECKING:
     from bothends.handling.transactions.consumer_config import ConsumerConfig
 
-__all__ = ["HEADERS", "copy_of", "redriven", "wanted"]
+__all__ = ["HEADERS", "build_dead_letter_copy", "read_redrive_number", "redrive_republished"]
 
 REASON, ATTEMPTS, ERROR, ORIGIN, REDRIVE, KEY = HEADERS = (
     "bothends-reason",
@@ -41,16 +41,16 @@ REASON, ATTEMPTS, ERROR, ORIGIN, REDRIVE, KEY = HEADERS = (
     "bothends-key",
 )
 _NUMBERED = re.compile(r"(\S+) ([0-9]{1,9})")
-_ANY = 1_000_000_000
+_ANY_REDRIVE = 1_000_000_000
 _log = logs.get("worker")
 
 
-def copy_of(config: ConsumerConfig, stored: StoredMessage) -> OutboxRow:
+def build_dead_letter_copy(config: ConsumerConfig, stored: StoredMessage) -> OutboxRow:
     """Returns the outbox row for a dead letter's copy. It has no type, so that relays publish its headers unchanged."""
     topic = config.consumer.dead_letter_topic
     assert topic is not None
     record = stored.record()
-    headers = [(_writable(name), value) for name, value in record.headers if name not in (*HEADERS, *resent.NAMES)]
+    headers = [(_sanitize_header_name(name), value) for name, value in record.headers if name not in (*HEADERS, *resent.NAMES)]
     headers += [
         (REASON, stored.reason.encode()),
         (ATTEMPTS, str(stored.attempts).encode()),
@@ -82,28 +82,28 @@ def copy_of(config: ConsumerConfig, stored: StoredMessage) -> OutboxRow:
     )
 
 
-def _writable(name: str) -> str:
+def _sanitize_header_name(name: str) -> str:
     """Returns a header's name as UTF-8 without NUL. Kafka allows any bytes."""
     return name.encode("utf-8", "surrogateescape").decode("utf-8", "replace").replace("\0", "\ufffd")
 
 
-def wanted(record: Record, group: str) -> int:
+def read_redrive_number(record: Record, group: str) -> int:
     """Returns the number of the redrive that ``record`` asks of ``group``; 0 if it asks for none. A header value that a
     person wrote asks every consumer that has the message among its dead letters."""
     for name, value in record.headers:
         if name == REDRIVE:
             numbered = _NUMBERED.fullmatch(value.decode(errors="replace"))
             if numbered is None:
-                return _ANY
+                return _ANY_REDRIVE
             return int(numbered[2]) if numbered[1] == group else 0
     return 0
 
 
-def redriven(config: ConsumerConfig, delivery: Delivery, known: Known) -> Steps[Outcome | None]:
+def redrive_republished(config: ConsumerConfig, delivery: Delivery, known: Known) -> Steps[Outcome | None]:
     """Redrives the dead letter of a message that was published again, with its new body. Returns PARKED if it will run,
     in its place among the messages of its key, and DUPLICATE if this redrive has happened already. Returns None if the
     record asks for no redrive, or has another content than the message with this id."""
-    number = wanted(delivery.record, config.group)
+    number = read_redrive_number(delivery.record, config.group)
     if not number:
         return None
     admin = config.store.admin

@@ -75,15 +75,15 @@ class Delivery(msgspec.Struct, eq=False):
     failure: Failure | None = None
     outcome: Outcome | None = None
     contentions: int = 0
-    by_itself: bool = False
+    must_run_unbatched: bool = False
     """Whether a batch handler's call or a pipeline with this message has failed. It then gets an ordinary call of its own,
     which shows whether it is to blame."""
     begun: bool = False
     """Whether its handler was called."""
-    company: int = 0
+    preceding_runs: int = 0
     """How many messages had run before it in the transaction in which it failed. It then runs again alone, which shows
     whether it is to blame."""
-    excused: bool = False
+    timeout_excused: bool = False
     """Whether a timeout was not charged to it, because the database may have caused it. The next one is."""
     unknown: dict[str, OutcomeUnknown] | None = None
     """The ``ctx.once`` calls of its latest run that an operator must decide on if no other run follows."""
@@ -94,7 +94,7 @@ class Delivery(msgspec.Struct, eq=False):
     """Whether its id is noted although it does not run: an upcaster has dropped its event, or its handler has left."""
     resent: Resent | None = None
     """Set if it may be an old copy."""
-    _hide: Callable[[str], str] | None = None
+    _redact: Callable[[str], str] | None = None
     name: tuple[str, str] = ("", "")
     """(source, id), by which the inbox recognises copies."""
     why: tuple[str, str, str] = ("", "", "")
@@ -128,15 +128,19 @@ class Delivery(msgspec.Struct, eq=False):
         """Messages with the same value may share a call of a batch handler; None stands for a call of its own. A message
         that has failed before must not share one, so that ``ctx.attempt`` is right for every message of a call."""
         handler = self.handler
-        return handler.event.type if handler is not None and handler.batch and not (self.by_itself or self.attempts) else None
+        return (
+            handler.event.type
+            if handler is not None and handler.batch and not (self.must_run_unbatched or self.attempts)
+            else None
+        )
 
     @property
     def pipelined(self) -> bool:
         """Whether its handler's writes may be sent later, together with those of other messages."""
-        return self.handler is not None and self.handler.pipeline and not self.by_itself
+        return self.handler is not None and self.handler.pipeline and not self.must_run_unbatched
 
     @property
-    def in_order_with(self) -> OrderingKey:
+    def ordering_key(self) -> OrderingKey:
         """The key whose order a transaction must keep. A message from a queue has no key, but may have an entity."""
         return self.queue if self.sequence is None else OrderingKey(self.queue.topic, True, self.sequence[0].key.encode())
 
@@ -144,14 +148,14 @@ class Delivery(msgspec.Struct, eq=False):
         """Redacts a text that may quote this message."""
         if not self.redactor or self.message is None:
             return text
-        if self._hide is None:
+        if self._redact is None:
             message = self.message
             headers = self.record.headers
-            self._hide = self.redactor.quoting(message.body, headers)  # serves an upcaster that logs, too
+            self._redact = self.redactor.quoting(message.body, headers)  # serves an upcaster that logs, too
             decoded = self.event is not None or self.problem is not None
             if self.handler is not None and decoded and (others := list(readings(message, self.handler.event))):
-                self._hide = self.redactor.quoting(message.body, [*headers, *others])
-        return self._hide(text)
+                self._redact = self.redactor.quoting(message.body, [*headers, *others])
+        return self._redact(text)
 
     def to_stored(self, *, reason: str, error: str, fingerprint: str) -> StoredMessage:
         """Returns the message as it is stored when it is parked or dead, with the position of its first delivery."""
@@ -201,7 +205,7 @@ class Delivery(msgspec.Struct, eq=False):
 
     def charge(self, failure: Failure) -> None:
         """Counts the run that has just failed."""
-        self.company = 0
+        self.preceding_runs = 0
         self.failure = replace(failure, fingerprint=cause_of_task(failure.fingerprint, task_of(self.message)))
         self.attempts = failure.attempts
         self.crashes = failure.crashes
@@ -226,7 +230,7 @@ def read(consumer: Consumer, record: Record) -> Delivery:
 
 def read_envelope(consumer: Consumer, record: Record) -> Delivery:
     """Decodes all of a record but its event, and so runs no validator and no upcaster."""
-    delivery = _envelope(consumer, unpacked(record))
+    delivery = _decode_envelope(consumer, unpacked(record))
     if consumer.format is not None or delivery.message is None or delivery.message.headers:  # most have no other headers
         delivery.resent = find(record.headers)
         if delivery.resent is not None and delivery.message is not None:
@@ -234,13 +238,13 @@ def read_envelope(consumer: Consumer, record: Record) -> Delivery:
     return delivery
 
 
-def _message(consumer: Consumer, record: Record) -> Message:
+def _parse_message(consumer: Consumer, record: Record) -> Message:
     return from_record(record) if consumer.format is None else consumer.format.message(record)
 
 
-def _envelope(consumer: Consumer, record: Record) -> Delivery:
+def _decode_envelope(consumer: Consumer, record: Record) -> Delivery:
     try:
-        message = _message(consumer, record)
+        message = _parse_message(consumer, record)
     except Undecodable as error:
         return Delivery(record, DecodeResult.BROKEN, hash=content_hash(record.value), problem=error)
     handler = consumer.handlers.get(message.type)
@@ -261,7 +265,7 @@ def _envelope(consumer: Consumer, record: Record) -> Delivery:
 def read_stored(consumer: Consumer, stored: StoredMessage) -> Delivery:
     """Decodes a parked message again, with the handlers and events that are declared now."""
     record = stored.record()
-    kept: dict[str, Any] = {
+    stored_fields: dict[str, Any] = {
         "attempts": stored.attempts,
         "crashes": stored.crashes,
         "history": stored.history,
@@ -270,16 +274,16 @@ def read_stored(consumer: Consumer, stored: StoredMessage) -> Delivery:
         "redactor": consumer.service.redactor,
     }
     try:
-        message = hidden(_message(consumer, record))
+        message = hidden(_parse_message(consumer, record))
     except Undecodable as error:
         # The envelope could be read when the message was stored, so the name by which the inbox knows it is stored too.
         message = Message(stored.id, stored.source, stored.type, record.key, record.headers, record.value)
-        return Delivery(record, DecodeResult.BROKEN, message, problem=error, **kept)
+        return Delivery(record, DecodeResult.BROKEN, message, problem=error, **stored_fields)
     handler = consumer.handlers.get(message.type)
     if handler is None:
         problem = Undecodable(f"no handler for {message.type!r} any more", reason="no_handler")
-        return Delivery(record, DecodeResult.BROKEN, message, problem=problem, **kept)
-    delivery = Delivery(record, DecodeResult.RUN, message, handler=handler, **kept)
+        return Delivery(record, DecodeResult.BROKEN, message, problem=problem, **stored_fields)
+    delivery = Delivery(record, DecodeResult.RUN, message, handler=handler, **stored_fields)
     if stored.id:
         delivery.name = (stored.source, stored.id)
     else:  # it had no id when it was stored, so the inbox does not know it

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.delivery import Delivery
 
-__all__ = ["DEADLOCK", "Discard", "Discards"]
+__all__ = ["DEADLOCK", "Discard", "DiscardedRuns"]
 
 DEADLOCK = "its transaction has lost a deadlock"
 
@@ -22,7 +22,7 @@ class Discard(NamedTuple):
     """Whether it is the price of sharing a transaction or a row, and no sign of trouble."""
 
 
-class Discards:
+class DiscardedRuns:
     """Belongs to one work, and to the thread that has it."""
 
     def __init__(self) -> None:
@@ -30,7 +30,7 @@ class Discards:
         """The handler calls of the open transaction."""
         self._failed: list[Delivery] = []
         """Messages whose run was charged to them. It counts once that is stored."""
-        self._found: list[Discard] = []
+        self._unreported: list[Discard] = []
 
     def committed(self) -> None:
         self.runs.clear()
@@ -41,16 +41,16 @@ class Discards:
         self.runs.clear()
         self._failed += [delivery for delivery in ran if delivery.failure is not None]
         if unspent := [delivery for delivery in ran if delivery.failure is None]:
-            self._found.append(Discard(unspent, reason, is_routine))
+            self._unreported.append(Discard(unspent, reason, is_routine))
 
     def lost(self, error: Exception) -> bool:
         """Notes that an error which costs no attempt has ended the open transaction; its COMMIT may have landed all the same.
         Returns whether that has cost a run."""
         is_outage = isinstance(error, StoreUnavailable)
         reason = "its connection was lost, or the database cannot work" if is_outage else type(error).__name__
-        before = len(self._found)
+        before = len(self._unreported)
         self.rolled_back(reason, is_routine=False)
-        return len(self._found) > before
+        return len(self._unreported) > before
 
     def given_back(self, reason: Callable[[], str]) -> None:
         """Notes that the work has ended. ``reason`` is called only if that has cost a run."""
@@ -58,9 +58,9 @@ class Discards:
         self.runs = []
         self._failed = []
         if unstored := [delivery for delivery in ran if delivery.outcome is None]:
-            self._found.append(Discard(unstored, reason(), False))
+            self._unreported.append(Discard(unstored, reason(), False))
 
     def take(self) -> list[Discard]:
         """Returns what was discarded since the last call."""
-        found, self._found = self._found, []
+        found, self._unreported = self._unreported, []
         return found

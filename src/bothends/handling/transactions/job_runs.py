@@ -20,7 +20,7 @@ from bothends.telemetry import logs
 
 __all__ = ["plan"]
 
-_RUNS = OrderingKey(JOB.topic, False, JOB.key.encode())
+_JOB_RUNS_KEY = OrderingKey(JOB.topic, False, JOB.key.encode())
 """All runs of a job wait under this key, so its lease lets one worker at a time run them."""
 _log = logs.get("worker")
 
@@ -42,7 +42,7 @@ def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = Non
         if run(sequences.lock(config.number, [JOB]), connection)[JOB] != last_s:
             return  # another worker was faster
         if planned_s is not None:
-            run(_park(config, schedule.local(planned_s)), connection)
+            run(_park_job_run(config, schedule.local(planned_s)), connection)
         run(sequences.advance(config.number, {JOB: planned_s or now_s}), connection)
         run(inbox.check_commit(None, admitted.transaction, last=True), connection)
         connection.commit()
@@ -57,7 +57,7 @@ def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = Non
         )
 
 
-def _park(config: ConsumerConfig, planned: datetime) -> Steps[None]:
+def _park_job_run(config: ConsumerConfig, planned: datetime) -> Steps[None]:
     inbox = config.store.inbox
     planned_s = int(planned.timestamp())
     envelope = {"id": f"{planned.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}", "source": config.group, "type": describe(JobRun).type}
@@ -72,5 +72,5 @@ def _park(config: ConsumerConfig, planned: datetime) -> Steps[None]:
         ),
     )
     yield from inbox.admit(config.number, [Entry(*delivery.name, delivery.hash)], lock_timeout_ms=None, lease_s=config.lease_s)
-    stored = delivery.to_stored(reason="planned", error="", fingerprint="")._replace(queue=_RUNS)
-    yield from inbox.park(config.number, [stored], [BlockedKey(_RUNS, KeyState.RETRYING.value, 0.0)])
+    stored = delivery.to_stored(reason="planned", error="", fingerprint="")._replace(queue=_JOB_RUNS_KEY)
+    yield from inbox.park(config.number, [stored], [BlockedKey(_JOB_RUNS_KEY, KeyState.RETRYING.value, 0.0)])

@@ -18,8 +18,8 @@ from bothends.handling.transactions.commands import Commands, Control, Released,
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure, read_stored
 from bothends.handling.transactions.pending_writes import PendingWrites
-from bothends.handling.transactions.reused_ids import namesakes
-from bothends.handling.transactions.sequences import out_of_turn
+from bothends.handling.transactions.reused_ids import find_reused_ids
+from bothends.handling.transactions.sequences import find_out_of_sequence
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.handling.transactions.verdict import Contended
 from bothends.handling.transactions.writer_schemas import fetch_schemas
@@ -30,12 +30,12 @@ __all__ = ["RETRIED_MAX", "KeyRetry"]
 
 RETRIED_MAX = 1_000
 """Messages of one key that are run before other keys get their turn."""
-_TURN = 20
+_KEY_TIME_FACTOR = 20
 """Longest time for one key, in multiples of a transaction's time. Other keys and a stop have to wait no longer than that."""
 
 
 @dataclass(slots=True)
-class _Settled(PendingWrites):
+class _KeyWrites(PendingWrites):
     """Also collects what the transaction changes in the parked messages of the key."""
 
     removed: list[int] = field(default_factory=list)
@@ -50,68 +50,68 @@ class KeyRetry(HandlerTransaction):
     """Retries one key until its time is used up. ``commands()`` yields the commands. After ``StoreUnavailable`` it may be
     called again, for a new connection."""
 
-    writes = _Settled
+    writes_class = _KeyWrites
 
     def __init__(self, config: ConsumerConfig, lease: Lease) -> None:
         super().__init__(config)
         self.lease = lease
         self.done: list[Delivery] = []
         """The messages that were settled, with their outcomes."""
-        self._waiting: list[Delivery] = []
+        self._unsettled: list[Delivery] = []
         self._finished = False
 
     @property
     def deliveries(self) -> Sequence[Delivery]:
         """The messages that were read and are not settled yet."""
-        return self._waiting
+        return self._unsettled
 
     def commands(self) -> Commands[None]:
         try:
             pace = self.config.pace
-            until_s = pace.clock() + _TURN * pace.transaction_s
+            until_s = pace.clock() + _KEY_TIME_FACTOR * pace.transaction_s
             while not self._finished and len(self.done) < RETRIED_MAX:
-                if not self._waiting:
-                    yield from self._own_sql(self._fetch())
-                    if not self._waiting:
+                if not self._unsettled:
+                    yield from self._execute_bookkeeping(self._fetch_parked_messages())
+                    if not self._unsettled:
                         break
-                yield from fetch_schemas(self.config.registry, self._waiting)
+                yield from fetch_schemas(self.config.registry, self._unsettled)
                 settled = len(self.done)
-                yield from self._part(self._next())
+                yield from self._try_transaction(self._select_next_messages())
                 if len(self.done) > settled and pace.clock() > until_s:  # else a failed run's charge is not stored yet
                     break
-            yield from self._own_sql(self._leave())
+            yield from self._execute_bookkeeping(self._release_marker_and_lease())
         except Released:
             yield Control.ROLLBACK
-            yield from self._unmark_start()
+            yield from self._delete_start_marker()
             yield from self.inbox.give_up(self.config.number, self.lease)
             raise
         except StoreUnavailable:
             yield Control.ROLLBACK
             raise
 
-    def _fetch(self) -> Commands[None]:
+    def _fetch_parked_messages(self) -> Commands[None]:
         most = min(self.config.consumer.batch_max, RETRIED_MAX)
         messages = yield from self.inbox.heads(self.config.number, self.lease.key, most)
-        self._waiting = [read_stored(self.config.consumer, stored) for stored in messages]
+        self._unsettled = [read_stored(self.config.consumer, stored) for stored in messages]
         if not messages:
-            yield from self._free_empty()
+            yield from self._free_empty_key()
 
-    def _free_empty(self) -> Commands[None]:
+    def _free_empty_key(self) -> Commands[None]:
         held = yield from begin_with(self.inbox.hold(self.config.number, self.lease))
         freed = held and (yield from self.inbox.free(self.config.number, self.lease.key))
         yield Control.COMMIT
         self._finished = freed or not held
 
-    def _leave(self) -> Commands[None]:
-        yield from self._unmark_start()
+    def _release_marker_and_lease(self) -> Commands[None]:
+        yield from self._delete_start_marker()
         if not self._finished:
             yield from self.inbox.give_up(self.config.number, self.lease)
             self._finished = True
 
-    def _next(self) -> list[Delivery]:
-        return self.config.pace.fit(self._next_part(self._waiting))
+    def _select_next_messages(self) -> list[Delivery]:
+        return self.config.pace.select_fitting(self._select_for_transaction(self._unsettled))
 
-    def _retried_alone(self, delivery: Delivery) -> bool:
+    def _needs_own_transaction(self, delivery: Delivery) -> bool:
         """Lets only those messages share a transaction that have just waited behind the first one, after it has succeeded."""
         stored = delivery.stored
         assert stored is not None
@@ -124,74 +124,84 @@ class KeyRetry(HandlerTransaction):
             or delivery.sequence is not None
         )
 
-    def _transaction(self, part: Sequence[Delivery]) -> Commands[None]:
+    def _handle_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:
         yield Control.FENCE
-        settled = _Settled()
-        transaction, taken = yield from self._own_sql(self._enter(part))
+        settled = _KeyWrites()
+        transaction, taken = yield from self._execute_bookkeeping(self._begin_and_take_parked(part))
         runs: list[Delivery] = []
         for delivery in part:
             if delivery not in taken:
-                yield from self._own_sql(self._drop(delivery, settled))
+                yield from self._execute_bookkeeping(self._settle_duplicate_or_conflict(delivery, settled))
                 continue
             if delivery.decoded is DecodeResult.RUN and delivery.failure is None:
-                if delivery.sequence is None or (yield from self._own_sql(self._in_turn(delivery, settled))):
+                if delivery.sequence is None or (
+                    yield from self._execute_bookkeeping(self._settle_unless_in_sequence(delivery, settled))
+                ):
                     runs.append(delivery)
-            elif not self._settled_without_a_run(delivery, settled):
+            elif not self._settle_if_not_runnable(delivery, settled):
                 break
-        left = yield from self._run(runs, settled)
+        left = yield from self._call_handlers(runs, settled)
         if left and self.config.consumer.inbox:
-            yield from self._at_end(self.inbox.put_back(self.config.number, [delivery.name for delivery in left]))
-        yield from self._close(part, settled, transaction)
+            yield from self._execute_after_handlers(
+                self.inbox.put_back(self.config.number, [delivery.name for delivery in left])
+            )
+        yield from self._write_and_commit(part, settled, transaction)
 
-    def _enter(self, part: Sequence[Delivery]) -> Commands[tuple[str, set[Delivery]]]:
+    def _begin_and_take_parked(self, part: Sequence[Delivery]) -> Commands[tuple[str, set[Delivery]]]:
         """Begins the transaction, and takes the messages that are still parked; any other one was settled meanwhile.
         Returns the transaction's id and the messages that it took. A message gets an inbox row now if it had no id when it was
         stored, or if its consumer had no inbox. A namesake is taken only if it was redriven, and then without the row."""
         config = self.config
         running = [d for d in part if d.decoded in (DecodeResult.RUN, DecodeResult.IGNORE) and d.failure is None]
-        nameless = [Entry(*d.name, d.hash) for d in running if config.consumer.inbox and not _is_known(d)]
-        admit = partial(self.inbox.admit, config.number, lock_timeout_ms=self._lock_timeout(part), lease_s=config.silent_s)
+        nameless = [Entry(*d.name, d.hash) for d in running if config.consumer.inbox and not _was_stored_with_id(d)]
+        admit = partial(
+            self.inbox.admit, config.number, lock_timeout_ms=self._choose_lock_timeout_ms(part), lease_s=config.silent_s
+        )
         admitted = yield from begin_with(admit(nameless))
         if not config.consumer.inbox:
             return admitted.transaction, set(part)
-        apart = yield from namesakes(config, [d for d in running if _is_known(d)])
+        reused = yield from find_reused_ids(config, [d for d in running if _was_stored_with_id(d)])
         names = set(admitted.fresh)
-        if known := [d for d in running if _is_known(d) and d not in apart]:
+        if known := [d for d in running if _was_stored_with_id(d) and d not in reused]:
             names |= yield from self.inbox.take(config.number, [d.name for d in known])
             if others := [Entry(*d.name, d.hash) for d in known if d.name not in names]:
                 names |= (yield from admit(others)).fresh
         # One row admits one message, and it may have been parked twice without an inbox.
-        first = {d.name: d for d in reversed(running) if d.name in names and d not in apart}
-        return admitted.transaction, set(part).difference(running).union(first.values(), filter(_letters, apart))
+        first = {d.name: d for d in reversed(running) if d.name in names and d not in reused}
+        return admitted.transaction, set(part).difference(running).union(
+            first.values(), filter(_list_redriven_dead_letters, reused)
+        )
 
-    def _in_turn(self, delivery: Delivery, settled: _Settled) -> Commands[bool]:
+    def _settle_unless_in_sequence(self, delivery: Delivery, settled: _KeyWrites) -> Commands[bool]:
         """Returns whether the version of a message that was taken may be applied to its entity. If not, settles it."""
-        turn = (yield from out_of_turn(self.config, [delivery])).get(delivery)
-        if turn is None:
+        misplaced = (yield from find_out_of_sequence(self.config, [delivery])).get(delivery)
+        if misplaced is None:
             return True
-        if turn.stored is None:
-            settled.redriven += _letters(delivery)
+        if misplaced.stored is None:
+            settled.redriven += _list_redriven_dead_letters(delivery)
         elif self.config.consumer.inbox:
-            undo = self.inbox.put_back if _is_known(delivery) else self.inbox.take_out
+            undo = self.inbox.put_back if _was_stored_with_id(delivery) else self.inbox.take_out
             yield from undo(self.config.number, [delivery.name])
-        if turn.outcome is Outcome.PARKED and turn.stored is not None and turn.stored.queue == self.lease.key:
-            settled.postponed = turn.stored
+        if misplaced.outcome is Outcome.PARKED and misplaced.stored is not None and misplaced.stored.queue == self.lease.key:
+            settled.postponed = misplaced.stored
             settled.state = KeyState.GAP
-            settled.delay_s = turn.wait_s
+            settled.delay_s = misplaced.wait_s
             settled.outcomes.append((delivery, Outcome.PARKED))
         else:
-            settled.set_aside(delivery, turn)
-            settled.removed.append(_position(delivery))
+            settled.set_aside(delivery, misplaced)
+            settled.removed.append(_get_parked_position(delivery))
         return False
 
-    def _drop(self, delivery: Delivery, settled: _Settled) -> Commands[None]:
+    def _settle_duplicate_or_conflict(self, delivery: Delivery, settled: _KeyWrites) -> Commands[None]:
         """Settles a message whose id the inbox has. Only one with the same content is a duplicate."""
-        settled.removed.append(_position(delivery))
+        settled.removed.append(_get_parked_position(delivery))
         known = yield from self.inbox.known(self.config.number, [delivery.name])
-        hashes = {row.hash for row in known.values() if row.hash or not _is_known(delivery)}  # ``inbox.add`` may store none
+        hashes = {
+            row.hash for row in known.values() if row.hash or not _was_stored_with_id(delivery)
+        }  # ``inbox.add`` may store none
         if delivery.hash and hashes - {delivery.hash}:
             error = f"the inbox has the id {delivery.name[1]!r} with another content"
-            if _is_known(delivery):  # it was parked without an inbox
+            if _was_stored_with_id(delivery):  # it was parked without an inbox
                 assert delivery.stored is not None
                 outcome = Outcome.CONFLICT
                 reason = "conflict"
@@ -201,37 +211,37 @@ class KeyRetry(HandlerTransaction):
                 reason = "no_id"
                 fingerprint = fingerprint_of_reason("no_id")
                 error += ": give this message another id"
-            self._store(delivery, outcome, settled, reason=reason, fingerprint=fingerprint, error=error)
+            self._park_or_dead_letter(delivery, outcome, settled, reason=reason, fingerprint=fingerprint, error=error)
             return
-        settled.redriven += _letters(delivery)
+        settled.redriven += _list_redriven_dead_letters(delivery)
         settled.outcomes.append((delivery, Outcome.DUPLICATE))
 
-    def _settled_without_a_run(self, delivery: Delivery, settled: _Settled) -> bool:
+    def _settle_if_not_runnable(self, delivery: Delivery, settled: _KeyWrites) -> bool:
         """Settles a message that must not run. Returns False if the messages behind it have to wait."""
         if delivery.decoded is DecodeResult.IGNORE and delivery.failure is None:
             settled.outcomes.append((delivery, Outcome.IGNORED))
-            settled.removed.append(_position(delivery))
-            settled.redriven += _letters(delivery)
+            settled.removed.append(_get_parked_position(delivery))
+            settled.redriven += _list_redriven_dead_letters(delivery)
             return True
         if delivery.decoded is DecodeResult.NEWER and delivery.failure is None:
-            return self._newer(delivery, settled)
+            return self._postpone_newer_version(delivery, settled)
         if delivery.decoded is DecodeResult.BROKEN:
-            return self._fail(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), settled)
+            return self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), settled)
         assert delivery.failure is not None
-        return self._fail(delivery, delivery.failure, settled)
+        return self._record_failure(delivery, delivery.failure, settled)
 
-    def _succeed(self, deliveries: Sequence[Delivery], settled: _Settled) -> None:
-        super()._succeed(deliveries, settled)
+    def _record_success(self, deliveries: Sequence[Delivery], settled: _KeyWrites) -> None:
+        super()._record_success(deliveries, settled)
         for delivery in deliveries:
-            settled.removed.append(_position(delivery))
-            settled.redriven += _letters(delivery)
+            settled.removed.append(_get_parked_position(delivery))
+            settled.redriven += _list_redriven_dead_letters(delivery)
 
-    def _newer(self, delivery: Delivery, settled: _Settled) -> bool:
+    def _postpone_newer_version(self, delivery: Delivery, settled: _KeyWrites) -> bool:
         stored = delivery.stored
         assert stored is not None
         patience_s = self.config.consumer.schema_patience.total_seconds()
         if stored.parked_s >= patience_s:
-            return self._fail(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), settled)
+            return self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), settled)
         problem = describe_error(delivery.problem or Exception(), delivery.hide)
         settled.postponed = delivery.to_stored(reason="schema", error=problem, fingerprint="")
         settled.state = KeyState.SCHEMA
@@ -239,7 +249,7 @@ class KeyRetry(HandlerTransaction):
         settled.outcomes.append((delivery, Outcome.PARKED))
         return False
 
-    def _fail(self, delivery: Delivery, failure: Failure, settled: _Settled) -> bool:
+    def _record_failure(self, delivery: Delivery, failure: Failure, settled: _KeyWrites) -> bool:
         why = {"reason": failure.reason, "error": failure.error, "fingerprint": failure.fingerprint}
         if failure.fate == "retry":
             settled.postponed = delivery.to_stored(**why)
@@ -247,27 +257,27 @@ class KeyRetry(HandlerTransaction):
             settled.delay_s = failure.delay_s
             settled.outcomes.append((delivery, Outcome.PARKED))
             return False
-        self._store(delivery, Outcome.DEAD, settled, **why)
-        settled.removed.append(_position(delivery))
+        self._park_or_dead_letter(delivery, Outcome.DEAD, settled, **why)
+        settled.removed.append(_get_parked_position(delivery))
         if failure.hold and delivery.queue.keyed:
             settled.state = KeyState.HELD
             return False
         return True
 
-    def _close(self, part: Sequence[Delivery], settled: _Settled, transaction: str | None) -> Commands[None]:
+    def _write_and_commit(self, part: Sequence[Delivery], settled: _KeyWrites, transaction: str | None) -> Commands[None]:
         """Updates the key's row, then commits."""
-        yield from self._at_end(settled.write(self.config))
-        freed = yield from self._at_end(self._settle_key(settled))
-        yield from self._commit(transaction, last=True)
+        yield from self._execute_after_handlers(settled.write(self.config))
+        freed = yield from self._execute_after_handlers(self._update_key_state(settled))
+        yield from self._check_and_commit(transaction, last=True)
         for delivery, outcome in settled.outcomes:
             delivery.outcome = outcome
             self.done.append(delivery)
         gone = {id(d) for d, _ in settled.outcomes}
-        self._waiting = [d for d in self._waiting if id(d) not in gone]
+        self._unsettled = [d for d in self._unsettled if id(d) not in gone]
         # Only after the commit: if that fails, the work is done again.
         self._finished = freed or settled.state is not None
 
-    def _settle_key(self, settled: _Settled) -> Commands[bool]:
+    def _update_key_state(self, settled: _KeyWrites) -> Commands[bool]:
         """Updates the parked messages and the key's row. Returns whether the key is free once this transaction is
         committed."""
         number = self.config.number
@@ -277,56 +287,58 @@ class KeyRetry(HandlerTransaction):
         if settled.removed:
             yield from self.inbox.remove(number, key, settled.removed, redriven=settled.redriven)
         if not self.config.consumer.inbox:  # an earlier release may have left inbox rows, which parking has opened
-            done = [d for d, outcome in settled.outcomes if outcome not in (Outcome.PARKED, Outcome.DEAD) and _is_known(d)]
-            apart = yield from namesakes(self.config, done)
-            if names := [d.name for d in done if d not in apart]:
+            done = [
+                d for d, outcome in settled.outcomes if outcome not in (Outcome.PARKED, Outcome.DEAD) and _was_stored_with_id(d)
+            ]
+            reused = yield from find_reused_ids(self.config, done)
+            if names := [d.name for d in done if d not in reused]:
                 yield from self.inbox.take(number, names)
         if settled.postponed is not None:
             yield from self.inbox.postpone(number, settled.postponed)
         if settled.state is not None:
             yield from self.inbox.reset(number, self.lease, state=settled.state.value, delay_s=settled.delay_s)
-        elif len(settled.removed) >= len(self._waiting):
+        elif len(settled.removed) >= len(self._unsettled):
             return bool((yield from self.inbox.free(number, key)))
         return False
 
     def _must_not_run(self, delivery: Delivery) -> Commands[bool]:
         if not self.config.consumer.inbox:
             return False
-        if _is_known(delivery) and (yield from namesakes(self.config, [delivery])):
-            return not _letters(delivery)
+        if _was_stored_with_id(delivery) and (yield from find_reused_ids(self.config, [delivery])):
+            return not _list_redriven_dead_letters(delivery)
         known = yield from self.inbox.known(self.config.number, [delivery.name])
         state = known[delivery.name].state if delivery.name in known else None
-        return state is not None and (state != InboxState.PARKED.value or not _is_known(delivery))
+        return state is not None and (state != InboxState.PARKED.value or not _was_stored_with_id(delivery))
 
-    def _enter_alone(self, delivery: Delivery) -> Commands[str | None]:
-        transaction, taken = yield from self._enter([delivery])
+    def _begin_for_one_message(self, delivery: Delivery) -> Commands[str | None]:
+        transaction, taken = yield from self._begin_and_take_parked([delivery])
         if delivery not in taken:
             raise Superseded
         return transaction
 
-    def _settle_only(self, delivery: Delivery) -> Commands[None]:
-        settled = _Settled()
-        transaction, taken = yield from self._own_sql(self._enter([delivery]))
+    def _settle_without_handler(self, delivery: Delivery) -> Commands[None]:
+        settled = _KeyWrites()
+        transaction, taken = yield from self._execute_bookkeeping(self._begin_and_take_parked([delivery]))
         if delivery not in taken:
-            yield from self._own_sql(self._drop(delivery, settled))
-        elif (yield from self._own_sql(self._in_turn(delivery, settled))):
+            yield from self._execute_bookkeeping(self._settle_duplicate_or_conflict(delivery, settled))
+        elif (yield from self._execute_bookkeeping(self._settle_unless_in_sequence(delivery, settled))):
             raise Contended(Superseded("it is parked again"))
-        yield from self._close([delivery], settled, transaction)
+        yield from self._write_and_commit([delivery], settled, transaction)
 
 
-def _position(delivery: Delivery) -> int:
+def _get_parked_position(delivery: Delivery) -> int:
     assert delivery.stored is not None
     assert delivery.stored.position is not None
     return delivery.stored.position
 
 
-def _letters(delivery: Delivery) -> list[int]:
+def _list_redriven_dead_letters(delivery: Delivery) -> list[int]:
     """Returns the dead letter from which the message was redriven, if there is one."""
     assert delivery.stored is not None
     return [] if delivery.stored.dead_letter is None else [delivery.stored.dead_letter]
 
 
-def _is_known(delivery: Delivery) -> bool:
+def _was_stored_with_id(delivery: Delivery) -> bool:
     """Returns whether the message had an id when it was stored, and so has an inbox row if its consumer had an inbox."""
     assert delivery.stored is not None
     return bool(delivery.stored.id)

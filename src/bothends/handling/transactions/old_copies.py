@@ -18,7 +18,15 @@ from bothends.stores.answered import Answered
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
-__all__ = ["LATE", "UNPROVEN", "mark_former_types", "mark_recovered", "objection", "pass_over", "record_probes"]
+__all__ = [
+    "LATE",
+    "UNPROVEN",
+    "find_reason_to_refuse",
+    "mark_former_types",
+    "mark_recovered",
+    "mark_skipped_copies",
+    "record_probes",
+]
 
 LATE, UNPROVEN = "late", "maybe_handled"
 """Reasons of dead letters."""
@@ -50,20 +58,20 @@ def mark_former_types(config: ConsumerConfig, deliveries: Sequence[Delivery]) ->
             delivery.dropped = delivery.record.timestamp_ms / 1000 <= config.former_types[delivery.message.type] + _SKEW_S
 
 
-def pass_over(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
+def mark_skipped_copies(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
     """Marks the copies that never run: probes, and those that are for other consumers. A copy that was sent for this consumer
     is not passed over because its handler has left: the event may be missing."""
     for delivery in deliveries:
         if (resent := delivery.resent) is None:
             continue
-        if resent.probe or not _is_for(config, resent):
+        if resent.probe or not _is_for_this_consumer(config, resent):
             delivery.decoded = DecodeResult.IGNORE
             delivery.problem = None
         elif resent.to is not None and delivery.message is not None and delivery.message.type in config.former_types:
             delivery.decoded = DecodeResult.BROKEN
 
 
-def _is_for(config: ConsumerConfig, resent: Resent) -> bool:
+def _is_for_this_consumer(config: ConsumerConfig, resent: Resent) -> bool:
     consumer = config.consumer
     prefix = config.prefix
     names = {config.group, consumer.name, prefix + consumer.name, *consumer.former_names(prefix)}
@@ -75,9 +83,9 @@ def record_probes(config: ConsumerConfig, part: Sequence[Delivery], fresh: Colle
     for delivery in part:
         resent = delivery.resent
         key = delivery.record.key
-        if resent is not None and resent.probe and key is not None and _is_for(config, resent):
-            come = yield from _come(config, delivery, part, fresh)
-            newest = max((place for id, place in zip(resent.later, resent.places, strict=False) if id in come), default=0)
+        if resent is not None and resent.probe and key is not None and _is_for_this_consumer(config, resent):
+            received = yield from _find_later_events_received(config, delivery, part, fresh)
+            newest = max((place for id, place in zip(resent.later, resent.places, strict=False) if id in received), default=0)
             yield from received_manifests.record_probe(
                 config.store.admin,
                 config.number,
@@ -89,7 +97,7 @@ def record_probes(config: ConsumerConfig, part: Sequence[Delivery], fresh: Colle
             )
 
 
-def objection(
+def find_reason_to_refuse(
     config: ConsumerConfig,
     delivery: Delivery,
     part: Sequence[Delivery],
@@ -103,13 +111,13 @@ def objection(
     if resent is None or consumer.built_in:  # a request's row recognises copies of its reply
         return None
     record = record or (yield from answered.answered(config.store.admin, config.number))
-    if (why := (yield from _unproven(config, delivery, resent, record))) is not None:
+    if (why := (yield from _explain_why_maybe_handled(config, delivery, resent, record))) is not None:
         how = _CAUSES.get(resent.resend, "it was resent")
         return UNPROVEN, f"{how}, and may have been handled before: {why}; {_UNPROVEN_FIX}"
     key = delivery.record.key
     if key is None or consumer.late == "run" or delivery.sequence is not None:  # versions keep their own order
         return None
-    if (yield from _come(config, delivery, part, fresh)):
+    if (yield from _find_later_events_received(config, delivery, part, fresh)):
         return LATE, f"it was resent, and later events of its key came before it; {_LATE_FIX}"
     probes = newest = 0
     if resent.probes:
@@ -123,13 +131,15 @@ def objection(
     return None
 
 
-def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent, record: Answered) -> Steps[str | None]:
+def _explain_why_maybe_handled(
+    config: ConsumerConfig, delivery: Delivery, resent: Resent, record: Answered
+) -> Steps[str | None]:
     """Returns why the lack of an inbox row does not prove that the event is new, or None."""
     topic = delivery.record.origin.topic
     type_ = "" if delivery.message is None else delivery.message.type
     if type_ in config.former_types:
         return "this consumer has no handler for it any more, and another may have"
-    if (why := _unrecognised(config.consumer, delivery, resent)) is not None:
+    if (why := _explain_why_inbox_cannot_tell(config.consumer, delivery, resent)) is not None:
         return why
     ahead_s = max(0.0, resent.sent - record.now_s)
     first = resent.first - ahead_s
@@ -150,7 +160,7 @@ def _unproven(config: ConsumerConfig, delivery: Delivery, resent: Resent, record
     return None
 
 
-def _unrecognised(consumer: Consumer, delivery: Delivery, resent: Resent) -> str | None:
+def _explain_why_inbox_cannot_tell(consumer: Consumer, delivery: Delivery, resent: Resent) -> str | None:
     """Returns why the inbox would not know this copy even if it had the event, or None."""
     if not resent.resend:
         return "its header cannot be read"
@@ -167,7 +177,9 @@ def _unrecognised(consumer: Consumer, delivery: Delivery, resent: Resent) -> str
     return None
 
 
-def _come(config: ConsumerConfig, delivery: Delivery, part: Sequence[Delivery], fresh: Collection[Name]) -> Steps[set[str]]:
+def _find_later_events_received(
+    config: ConsumerConfig, delivery: Delivery, part: Sequence[Delivery], fresh: Collection[Name]
+) -> Steps[set[str]]:
     """Returns the ids of the later events that have come before this delivery."""
     assert delivery.resent is not None
     if not delivery.resent.later:

@@ -14,10 +14,10 @@ from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.states import KeyState, Outcome
 from bothends.errors import DuplicateEventId
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.dead_letter_topic import copy_of
+from bothends.handling.transactions.dead_letter_topic import build_dead_letter_copy
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.replies import send_replies, store_replies
-from bothends.handling.transactions.sequences import OutOfTurn, record_versions
+from bothends.handling.transactions.sequences import OutOfSequence, record_versions
 from bothends.stores.answered import note_dropped
 from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.stores.steps import Steps
@@ -40,13 +40,13 @@ class PendingWrites:
     behind it."""
     rows_added: list[OutboxRow] = field(default_factory=list)
 
-    def set_aside(self, delivery: Delivery, turn: OutOfTurn) -> None:
+    def set_aside(self, delivery: Delivery, misplaced: OutOfSequence) -> None:
         """Ignores, parks or dead-letters a message whose version is out of turn."""
-        self.outcomes.append((delivery, turn.outcome))
-        if turn.stored is not None:
-            self.stored.append((delivery, turn.outcome is Outcome.DEAD, turn.stored))
-            if turn.outcome is Outcome.PARKED:
-                self.blocks.append((delivery, BlockedKey(turn.stored.queue, KeyState.GAP.value, turn.wait_s)))
+        self.outcomes.append((delivery, misplaced.outcome))
+        if misplaced.stored is not None:
+            self.stored.append((delivery, misplaced.outcome is Outcome.DEAD, misplaced.stored))
+            if misplaced.outcome is Outcome.PARKED:
+                self.blocks.append((delivery, BlockedKey(misplaced.stored.queue, KeyState.GAP.value, misplaced.wait_s)))
 
     def write(self, config: ConsumerConfig) -> Steps[None]:
         inbox = config.store.inbox
@@ -57,7 +57,7 @@ class PendingWrites:
             if dead:
                 yield from inbox.dead_letter(config.number, consumer.owner or "", messages)
                 if consumer.dead_letter_topic is not None:
-                    yield from config.outbox.add([copy_of(config, stored) for stored in messages])
+                    yield from config.outbox.add([build_dead_letter_copy(config, stored) for stored in messages])
             else:
                 yield from inbox.park(config.number, messages, ())
         if consumer.inbox and (dropped := [one.name for one, _ in self.outcomes if one.dropped]):

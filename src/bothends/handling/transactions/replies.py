@@ -30,7 +30,7 @@ _ROW = "where consumer = :consumer and source = :source and id = :id"
 _OF_MESSAGE = "where consumer = :consumer and source = :source and message_id = :id"
 _NO_REPLY = failure("no_reply", "the command was carried out, but its handler gave no answer: call ctx.reply before it returns")
 _DROPPED = failure("dropped", "an upcaster of the receiver drops this version of the command; send a newer one")
-_TOLD = frozenset({"Permanent", "Undecodable", "EffectNotAllowed", "RequestFailed"})
+_ERRORS_SHOWN_TO_CALLER = frozenset({"Permanent", "Undecodable", "EffectNotAllowed", "RequestFailed"})
 """Errors whose text a caller gets. Others may quote SQL parameters, or a URL with its password."""
 
 
@@ -58,7 +58,7 @@ def send_replies(
 ) -> Steps[None]:
     """Adds a reply to the outbox for each request that this transaction settles. ``letters`` are its dead letters. Must run
     after its other writes."""
-    dead = {delivery: _failure(stored.reason, stored.error) for delivery, stored in letters.items()}
+    dead = {delivery: _build_failure_reply(stored.reason, stored.error) for delivery, stored in letters.items()}
     rows = []
     for delivery, outcome in outcomes:
         headers = dict(delivery.record.headers)
@@ -66,7 +66,7 @@ def send_replies(
         is_request = not ignored if delivery.handler is None else delivery.handler.event.command
         if REPLY_TO not in headers or not is_request or outcome is Outcome.PARKED:
             continue
-        reply = dead.get(delivery) or (yield from _stored_reply(config, delivery))
+        reply = dead.get(delivery) or (yield from _read_stored_reply(config, delivery))
         if ignored and reply in (None, _NO_REPLY):
             reply = _DROPPED
         if reply is None:
@@ -79,11 +79,13 @@ def send_replies(
         yield from config.outbox.add(rows)
 
 
-def _failure(reason: str, error: str) -> Reply:
-    return failure(reason, error if error.partition(":")[0] in _TOLD else "the receiver's dead letter has the error")
+def _build_failure_reply(reason: str, error: str) -> Reply:
+    return failure(
+        reason, error if error.partition(":")[0] in _ERRORS_SHOWN_TO_CALLER else "the receiver's dead letter has the error"
+    )
 
 
-def _stored_reply(config: ConsumerConfig, delivery: Delivery) -> Steps[Reply | None]:
+def _read_stored_reply(config: ConsumerConfig, delivery: Delivery) -> Steps[Reply | None]:
     """Returns the reply to a request that the inbox knows; None while the request waits for another run."""
     admin = config.store.admin
     where = _where(config, delivery.name)
@@ -96,14 +98,18 @@ def _stored_reply(config: ConsumerConfig, delivery: Delivery) -> Steps[Reply | N
             f"select reason, error from {{s}}.dead_letters {_OF_MESSAGE} and reason <> 'conflict' order by id desc limit 1",
             **where,
         )
-        return _failure(*letters.rows[0]) if letters.rows else failure("discarded", "an operator has discarded the request")
+        return (
+            _build_failure_reply(*letters.rows[0])
+            if letters.rows
+            else failure("discarded", "an operator has discarded the request")
+        )
     try:
         return _NO_REPLY if result is None else msgspec.msgpack.decode(result, type=Reply)
     except msgspec.DecodeError:  # a result of ``inbox.add``, which is no reply
         return _NO_REPLY
 
 
-def _refuse(_: object, ctx: Any) -> None:
+def _reply_expired(_: object, ctx: Any) -> None:
     _log.warning(
         "request_expired",
         effect="its caller has given up, so it is not carried out",
@@ -114,7 +120,7 @@ def _refuse(_: object, ctx: Any) -> None:
 
 EXPIRED = Handler(
     event=dataclasses.replace(describe(Failed), command=True),
-    function=_refuse,
+    function=_reply_expired,
     is_async=False,
     takes_context=True,
     effects=False,
@@ -124,7 +130,7 @@ EXPIRED = Handler(
 def expire(config: ConsumerConfig, part: Sequence[Delivery]) -> None:
     """Gives requests whose deadline has passed a handler that only says so, unless their own has ``effects=True``."""
     for delivery in part:
-        if not delivery.effects and _has_deadline(delivery) and _is_over(config, delivery):
+        if not delivery.effects and _has_deadline(delivery) and _is_past_deadline(config, delivery):
             delivery.handler = EXPIRED
             delivery.event = None
 
@@ -140,7 +146,7 @@ def expire_unless_begun(config: ConsumerConfig, delivery: Delivery) -> Steps[boo
         f"case when exists (select 1 from {{s}}.effects {_OF_MESSAGE}) then 'met' else :verdict end) "
         "on conflict (consumer, message_id, source, name) do update set key = e.key returning key",
         **_where(config, delivery.name),
-        verdict="missed" if _is_over(config, delivery) else "met",
+        verdict="missed" if _is_past_deadline(config, delivery) else "met",
     )
     if verdict.rows[0][0] == "missed":
         delivery.handler = EXPIRED
@@ -152,7 +158,7 @@ def _has_deadline(delivery: Delivery) -> bool:
     return delivery.handler is not None and delivery.handler.event.command and DEADLINE in dict(delivery.record.headers)
 
 
-def _is_over(config: ConsumerConfig, delivery: Delivery) -> bool:
+def _is_past_deadline(config: ConsumerConfig, delivery: Delivery) -> bool:
     return is_over(dict(delivery.record.headers), config.now())
 
 

@@ -12,12 +12,12 @@ from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.steps import Steps
 
-__all__ = ["namesakes"]
+__all__ = ["find_reused_ids"]
 
 _LETTERS = "select 1 from {s}.dead_letters where consumer = :consumer and message_id = :id and source = :source"
 
 
-def namesakes(config: ConsumerConfig, parked: Sequence[Delivery]) -> Steps[set[Delivery]]:
+def find_reused_ids(config: ConsumerConfig, parked: Sequence[Delivery]) -> Steps[set[Delivery]]:
     """Returns those of these messages whose inbox row belongs to another one that is still parked. Parks the row of the others
     again if a namesake has died on it."""
     found: set[Delivery] = set()

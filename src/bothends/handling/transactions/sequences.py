@@ -1,7 +1,7 @@
 """Compares events that declare ``sequence=`` with the version of their entity that the consumer has applied (ADR 37).
 
-The entity's row stays locked from ``out_of_turn`` to COMMIT. So a message cannot begin to wait for a version while another
-worker applies that version and finds no message to wake.
+The entity's row stays locked from ``find_out_of_sequence`` to COMMIT. So a message cannot begin to wait for a version while
+another worker applies that version and finds no message to wake.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from bothends.stores.steps import Steps
 if TYPE_CHECKING:
     from bothends.handling.transactions.consumer_config import ConsumerConfig
 
-__all__ = ["OutOfTurn", "out_of_turn", "record_versions"]
+__all__ = ["OutOfSequence", "find_out_of_sequence", "record_versions"]
 
 _GAP = "sequence_gap"
 
 
-class OutOfTurn(NamedTuple):
+class OutOfSequence(NamedTuple):
     """What happens to a message that must not run: it is ignored, parked for ``wait_s`` seconds at most, or dead."""
 
     outcome: Outcome
@@ -33,7 +33,7 @@ class OutOfTurn(NamedTuple):
     wait_s: float = 0.0
 
 
-def out_of_turn(config: ConsumerConfig, runs: Sequence[Delivery]) -> Steps[dict[Delivery, OutOfTurn]]:
+def find_out_of_sequence(config: ConsumerConfig, runs: Sequence[Delivery]) -> Steps[dict[Delivery, OutOfSequence]]:
     """Locks the entities, and returns the messages that must not run if the others run in the given order."""
     versions = {delivery: delivery.sequence for delivery in runs if delivery.sequence is not None}
     if not versions:
@@ -43,15 +43,17 @@ def out_of_turn(config: ConsumerConfig, runs: Sequence[Delivery]) -> Steps[dict[
     for delivery, (entity, version) in versions.items():
         delivery.problem = None  # of a transaction that was rolled back
         if version <= applied[entity]:
-            found[delivery] = OutOfTurn(Outcome.IGNORED)
+            found[delivery] = OutOfSequence(Outcome.IGNORED)
         elif version == applied[entity] + 1 or config.consumer.gap == "pass":
             applied[entity] = version
         else:
-            found[delivery] = yield from _gap(config, delivery, entity, version, applied[entity])
+            found[delivery] = yield from _decide_on_version_gap(config, delivery, entity, version, applied[entity])
     return found
 
 
-def _gap(config: ConsumerConfig, delivery: Delivery, entity: Entity, version: int, applied: int) -> Steps[OutOfTurn]:
+def _decide_on_version_gap(
+    config: ConsumerConfig, delivery: Delivery, entity: Entity, version: int, applied: int
+) -> Steps[OutOfSequence]:
     consumer = config.consumer
     was = delivery.stored
     error = (
@@ -65,9 +67,9 @@ def _gap(config: ConsumerConfig, delivery: Delivery, entity: Entity, version: in
         wait_s = consumer.gap_patience.total_seconds()  # the next version is not missing, it only has not run yet
     # A redriven message waits under either policy, since the dead letters of one entity come back in any order.
     if wait_s > 0 and (consumer.gap == "wait" or stored.dead_letter is not None):
-        return OutOfTurn(Outcome.PARKED, stored, wait_s)
+        return OutOfSequence(Outcome.PARKED, stored, wait_s)
     delivery.problem = Undecodable(error, reason=_GAP)  # for the log
-    return OutOfTurn(Outcome.DEAD, stored)
+    return OutOfSequence(Outcome.DEAD, stored)
 
 
 def record_versions(config: ConsumerConfig, outcomes: Sequence[tuple[Delivery, Outcome]]) -> Steps[None]:

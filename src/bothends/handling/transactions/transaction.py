@@ -36,11 +36,11 @@ from bothends.handling.transactions.commands import (
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.crash_suspects import CrashSuspect, names_of
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.handling.transactions.discarded_runs import DEADLOCK, Discards
+from bothends.handling.transactions.discarded_runs import DEADLOCK, DiscardedRuns
 from bothends.handling.transactions.marker_calls import OpenCall, call_of
 from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.replies import expire, expire_unless_begun
-from bothends.handling.transactions.sequences import out_of_turn
+from bothends.handling.transactions.sequences import find_out_of_sequence
 from bothends.handling.transactions.verdict import (
     Contended,
     HandlerFailed,
@@ -69,98 +69,98 @@ BATCH_LOCK_TIMEOUT_MS = 20
 locks, and goes on in smaller parts."""
 CONTENDED_SHARE = 2
 """A batch that met a lock is divided by this number: into halves, then into halves of these, down to single messages."""
-_PATIENCE = 2
+_OVERTIME_FACTOR = 2
 """A transaction ends early if it takes this many times as long as it should. Smaller delays are accepted, since one more
 COMMIT would cost more."""
 CONTENTIONS_MAX = 50
 """Deadlocks and serialization failures that one message may meet before they count as a failed run."""
 _PROCESSED = repeat(Outcome.PROCESSED)
-_CONTENDED_AGAIN = Backoff(0.001, 0.05)
+_LOCK_CONFLICT_BACKOFF = Backoff(0.001, 0.05)
 _log = logs.get("worker")
 _LAPSES_TRIES = 100
 """Tries to store a suspect's lapses while another writer has SQLite's file. After them its next crash counts from zero."""
-_TURN_AGAIN = Backoff(0.001, 0.02)
-_CROWD_AGAIN = Backoff(0.02, 0.5)
-_COPY_AGAIN = Backoff(0.05, 2.0)
+_TURN_BACKOFF = Backoff(0.001, 0.02)
+_CROWD_BACKOFF = Backoff(0.02, 0.5)
+_COPY_BACKOFF = Backoff(0.05, 2.0)
 
 
 class HandlerTransaction(ABC):
     """Base class of ``Batch`` and ``KeyRetry``."""
 
-    writes: ClassVar[type[PendingWrites]] = PendingWrites
+    writes_class: ClassVar[type[PendingWrites]] = PendingWrites
 
     def __init__(self, config: ConsumerConfig) -> None:
         self.config = config
         self.inbox = config.store.inbox
-        self.run: int | None = None
+        self.marker_id: int | None = None
         """The start marker that is open."""
         self.open_call: OpenCall | None = None
         """The call that runs now, unless the start marker names it. The pulse thread reads this."""
-        self._marked_s: float | None = None
+        self._marker_written_s: float | None = None
         """When the start marker was written, if it has several messages."""
         self.contended = False
         """Whether a transaction met a lock. The next batches should then be smaller."""
-        self.parted: list[tuple[Sequence[Delivery], BaseException]] = []
+        self.failed_batch_calls: list[tuple[Sequence[Delivery], BaseException]] = []
         """Failed calls with several messages, for the observer. If each message then succeeds alone, nothing else reports
         the failure."""
-        self.discards = Discards()
-        self._most: int | None = 1 if config.consumer.at_most_once else None
+        self.discarded_runs = DiscardedRuns()
+        self._messages_max: int | None = 1 if config.consumer.at_most_once else None
         """Most messages per transaction for the rest of this work; None for no limit."""
-        self.slowest: tuple[float, Delivery] | None = None
+        self.slowest_run: tuple[float, Delivery] | None = None
         """The message whose run has held its transaction open for longest, with the seconds."""
         self._suspect: CrashSuspect | None = None
         """Set while the current transaction runs a crash suspect."""
-        self._ran = 0
+        self._succeeded_count = 0
         """Number of messages that have run without an error in the open transaction."""
-        self._together = False
+        self._has_several_messages = False
         """Whether the current transaction has several messages."""
         self._pipelined: list[Delivery] = []
         """The messages of the open transaction whose writes may not have been sent yet."""
-        self._watched: Callable[[], Silence] = lambda: Silence.NONE
-        self._overran = False
+        self._read_silence: Callable[[], Silence] = lambda: Silence.NONE
+        self._handler_overran = False
         """Whether a handler of the open transaction has returned after ``timeout_s``, as a coroutine that blocks can."""
-        self._cut_off = False
+        self._disconnected_while_cancelling = False
         """Whether a run of the open transaction has lost its connection in a cancelled statement."""
 
     def time_out(self, culprits: Sequence[Delivery], error: BaseException) -> None:
         """Notes that the run of ``culprits`` was abandoned. The thread that has taken over calls this, and then ``commands``.
         A single culprit is charged, unless it may have waited for another message's pipelined write. From now on each
         message has a transaction of its own, so that the next timeout cannot undo the storing of this one."""
-        self._most = 1
+        self._messages_max = 1
         self.open_call = None
         self.config.suspects.leave(culprits[0].name)
         if not self._pipelined:
-            self._blame(culprits, error)
-        self.discards.rolled_back("a handler of its transaction has run longer than timeout_s")
+            self._attribute_failure(culprits, error)
+        self.discarded_runs.rolled_back("a handler of its transaction has run longer than timeout_s")
 
-    def _silence(self) -> Silence:
-        found = self._watched()
-        return Silence.PROCESS if found is Silence.NONE and self._overran else found
+    def _find_silent_side(self) -> Silence:
+        found = self._read_silence()
+        return Silence.PROCESS if found is Silence.NONE and self._handler_overran else found
 
-    def _next_part(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
+    def _select_for_transaction(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
         """Returns the first of these messages that may share one transaction."""
-        part = list(deliveries[: self._most])
+        part = list(deliveries[: self._messages_max])
         suspects = self.config.suspects
         for number, delivery in enumerate(part):
             if (
                 delivery.effects
-                or delivery.company
+                or delivery.preceding_runs
                 or suspects.get(delivery.name) is not None
-                or (delivery.stored is not None and self._retried_alone(delivery))
+                or (delivery.stored is not None and self._needs_own_transaction(delivery))
             ):
                 return part[: number or 1]
         return part
 
-    def _retried_alone(self, delivery: Delivery) -> bool:
+    def _needs_own_transaction(self, delivery: Delivery) -> bool:
         """Returns whether a parked message must have a transaction of its own."""
         return False
 
-    def _mark_start(self, deliveries: Sequence[Delivery], *, alone: bool = False) -> Commands[None]:
+    def _write_start_marker(self, deliveries: Sequence[Delivery], *, alone: bool = False) -> Commands[None]:
         """Commits the start marker, once per run of these messages. A suspect's marker also stores its number of crashes."""
-        if self.run is not None:
+        if self.marker_id is not None:
             return
         suspect = self._suspect
-        self.run = yield from self.inbox.mark_start(
+        self.marker_id = yield from self.inbox.mark_start(
             self.config.number,
             self.config.worker,
             msgspec.json.encode([d.name for d in deliveries]).decode(),
@@ -169,61 +169,61 @@ class HandlerTransaction(ABC):
             replaces=suspect.alone if suspect else (),
             call=call_of(deliveries).encoded() if len(deliveries) == 1 else "",
         )
-        self._marked_s = None if len(deliveries) == 1 else self.config.pace.clock()
+        self._marker_written_s = None if len(deliveries) == 1 else self.config.pace.clock()
         if suspect is not None:
             suspect.alone.clear()
 
-    def _isolate(self, part: Sequence[Delivery], suspect: CrashSuspect) -> Commands[None]:
+    def _isolate_crash_suspect(self, part: Sequence[Delivery], suspect: CrashSuspect) -> Commands[None]:
         """Waits for a suspect's turn, and commits a start marker that says whether it is exclusive."""
-        yield from self._unmark_start()  # only before a run: the marker also shows whether a COMMIT without an answer landed
+        yield from self._delete_start_marker()  # only before a run: it also shows whether a COMMIT without an answer landed
         whole = suspect.lapses >= LAPSES_MAX
-        alone = (yield from self._turn(part[0], suspect, whole=whole)) is Turn.EXCLUSIVE
-        yield from self._mark_start(part, alone=alone)
-        assert self.run is not None
+        alone = (yield from self._wait_for_suspect_turn(part[0], suspect, whole=whole)) is Turn.EXCLUSIVE
+        yield from self._write_start_marker(part, alone=alone)
+        assert self.marker_id is not None
         if lapses := suspect.lapses + (not alone):
             for tries in range(1, _LAPSES_TRIES + 1):
-                if (yield from self.inbox.mark_lapses(self.run, lapses, alone=alone)):
+                if (yield from self.inbox.mark_lapses(self.marker_id, lapses, alone=alone)):
                     break
-                yield from _pause_unbegun(_TURN_AGAIN.after(tries))
+                yield from _pause_before_run(_TURN_BACKOFF.after(tries))
         if alone and not whole:
-            yield Lapse(self.run, lapses + 1)
+            yield Lapse(self.marker_id, lapses + 1)
 
-    def _turn(self, delivery: Delivery, suspect: CrashSuspect, *, whole: bool) -> Commands[Turn]:
+    def _wait_for_suspect_turn(self, delivery: Delivery, suspect: CrashSuspect, *, whole: bool) -> Commands[Turn]:
         """Waits until a suspect may run."""
         tries = 0
         if suspect.is_in_crowd:
             while not self.config.suspects.enter(delivery.name, suspect):
-                yield from _pause_unbegun(_CROWD_AGAIN.after(tries := tries + 1, self.config.random()))
+                yield from _pause_before_run(_CROWD_BACKOFF.after(tries := tries + 1, self.config.random()))
             return Turn.SHARED
         while True:
             turn: Turn = yield Exclusive(whole)
             if turn is not Turn.WAIT:
                 return turn
-            yield from _pause_unbegun(_TURN_AGAIN.after(tries := tries + 1))
+            yield from _pause_before_run(_TURN_BACKOFF.after(tries := tries + 1))
 
-    def _unmark_start(self) -> Commands[None]:
-        if self.run is not None:
-            yield from self.inbox.unmark_start([self.run])
-            self.run = None
+    def _delete_start_marker(self) -> Commands[None]:
+        if self.marker_id is not None:
+            yield from self.inbox.unmark_start([self.marker_id])
+            self.marker_id = None
 
-    def _lock_timeout(self, part: Sequence[Delivery]) -> int | None:
+    def _choose_lock_timeout_ms(self, part: Sequence[Delivery]) -> int | None:
         return BATCH_LOCK_TIMEOUT_MS if len(part) > 1 else None
 
-    def _commit(self, transaction: str | None, *, last: bool) -> Commands[None]:
+    def _check_and_commit(self, transaction: str | None, *, last: bool) -> Commands[None]:
         """Checks that this worker may still commit, then commits. An error here cannot be attributed to one message.
 
         ``transaction`` is None if it has only duplicates. Nothing is checked then: if the answer to a COMMIT was lost, that
         COMMIT has handled them and deleted the start marker."""
-        check = self.inbox.check_commit(self.run, transaction or "", last=last)
+        check = self.inbox.check_commit(self.marker_id, transaction or "", last=last)
         try:
             if transaction is None:
                 yield Control.COMMIT
             elif not self.config.store.dialect.check_with_commit:
                 yield from check
-                yield from self._fence()
+                yield from self._check_may_commit()
                 yield Control.COMMIT
             else:
-                yield from self._fence()
+                yield from self._check_may_commit()
                 yield from commit_with(check)
         except Released:
             raise
@@ -232,23 +232,23 @@ class HandlerTransaction(ABC):
         except CommitRefused as error:
             raise Unattributed(SwallowedError(str(error))) from error
         except Exception as error:
-            raise verdict_at_commit(error, self._silence()) from error
+            raise verdict_at_commit(error, self._find_silent_side()) from error
         if last and transaction is not None:
-            self.run = None
+            self.marker_id = None
 
-    def _fence(self) -> Commands[None]:
+    def _check_may_commit(self) -> Commands[None]:
         """Raises Released if this worker must not commit."""
         yield Control.FENCE
 
-    def _groups(self, deliveries: Sequence[Delivery]) -> list[Sequence[Delivery]]:
+    def _group_into_handler_calls(self, deliveries: Sequence[Delivery]) -> list[Sequence[Delivery]]:
         """Returns the handler calls for these messages, as groups."""
         if not self.config.consumer.has_batch_handlers:
             return [(delivery,) for delivery in deliveries]
         if len(handlers := {delivery.batch for delivery in deliveries}) == 1 and None not in handlers:
             return [deliveries]
-        return list(grouped((d, d.in_order_with, d.batch) for d in deliveries))
+        return list(grouped((d, d.ordering_key, d.batch) for d in deliveries))
 
-    def _call(
+    def _call_handler(
         self,
         deliveries: Sequence[Delivery],
         enter: Callable[[Delivery], Commands[None]] | None = None,
@@ -263,46 +263,52 @@ class HandlerTransaction(ABC):
         head = deliveries[0]
         assert head.handler is not None
         began_s = pace.clock()
-        self.discards.runs.append(deliveries)
-        if self._marked_s is not None and self.run is not None:
-            self.open_call = OpenCall(self.run, deliveries, self._marked_s, began_s)
+        self.discarded_runs.runs.append(deliveries)
+        if self._marker_written_s is not None and self.marker_id is not None:
+            self.open_call = OpenCall(self.marker_id, deliveries, self._marker_written_s, began_s)
         try:
             called: HandlerResult = yield HandlerCall(deliveries, enter, bool(self._pipelined))
         except NotBegun:
-            self.discards.runs.pop()
+            self.discarded_runs.runs.pop()
             self.open_call = None
             raise
         self.open_call = None  # not in a ``finally``: an abandoned thread must not touch what its successor has set
         seconds = pace.clock() - began_s - called.waited_s
-        pace.ran(head.handler.event.type, seconds, len(deliveries), called.error is not None, task_of(head.message))
-        if enter is None and (self.slowest is None or seconds > self.slowest[0]):
-            self.slowest = seconds, head
-        self._overran = self._overran or seconds > self.config.timeout_of(head.handler)
+        pace.record_call(head.handler.event.type, seconds, len(deliveries), called.error is not None, task_of(head.message))
+        if enter is None and (self.slowest_run is None or seconds > self.slowest_run[0]):
+            self.slowest_run = seconds, head
+        self._handler_overran = self._handler_overran or seconds > self.config.timeout_of(head.handler)
         if not called.is_good():
-            self._obey(called, deliveries)
-        self._ran += len(deliveries)
+            self._raise_verdict(called, deliveries)
+        self._succeeded_count += len(deliveries)
         return called
 
-    def _obey(self, run: HandlerResult, deliveries: Sequence[Delivery]) -> None:
+    def _raise_verdict(self, run: HandlerResult, deliveries: Sequence[Delivery]) -> None:
         """Raises the verdict on a run that was not simply good, if there is one."""
         if not run.usable:
             for delivery in self._pipelined:  # only a run without a pipeline is sure to read why the connection is lost
-                delivery.by_itself = True
-            self._cut_off = is_cut_off(run, self._silence())
-        found = verdict(run, deliveries, together=self._together, pipelined=bool(self._pipelined), silence=self._silence())
+                delivery.must_run_unbatched = True
+            self._disconnected_while_cancelling = is_cut_off(run, self._find_silent_side())
+        found = verdict(
+            run,
+            deliveries,
+            together=self._has_several_messages,
+            pipelined=bool(self._pipelined),
+            silence=self._find_silent_side(),
+        )
         if found is not None:
             raise found
 
-    def _patient_until_s(self) -> float:
+    def _compute_deadline_s(self) -> float:
         """Returns when messages that begin now have taken too long, and the rest must be given back."""
-        return self.config.pace.clock() + _PATIENCE * self.config.pace.transaction_s
+        return self.config.pace.clock() + _OVERTIME_FACTOR * self.config.pace.transaction_s
 
-    def _run(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
+    def _call_handlers(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
         """Calls the handlers of these messages. Returns those for which the transaction had no time left, or that may no
         longer begin."""
         pace = self.config.pace
-        groups = self._groups(runs)
-        until_s = self._patient_until_s()
+        groups = self._group_into_handler_calls(runs)
+        until_s = self._compute_deadline_s()
         may_pipeline = self.config.pipeline and len(groups) > 1
         ran = 0
         for group in groups:
@@ -313,14 +319,14 @@ class HandlerTransaction(ABC):
             elif self._pipelined:
                 yield from self._send_pipeline()
             try:
-                called = yield from self._call(group)
+                called = yield from self._call_handler(group)
             except NotBegun:
                 if not ran:
                     raise
                 del self._pipelined[-len(group) :]
                 break
             writes.rows_added = called.rows_added
-            self._succeed(group, writes)
+            self._record_success(group, writes)
             ran += 1
         yield from self._send_pipeline()
         return [delivery for left in groups[ran:] for delivery in left]
@@ -333,14 +339,14 @@ class HandlerTransaction(ABC):
         began_s = pace.clock()
         sent: HandlerResult = yield SendPipeline(self._pipelined)
         if not sent.is_good():
-            self._obey(sent, self._pipelined)
-        pace.sent(self._pipelined, pace.clock() - began_s)
+            self._raise_verdict(sent, self._pipelined)
+        pace.record_pipeline(self._pipelined, pace.clock() - began_s)
         self._pipelined = []
 
-    def _succeed(self, deliveries: Sequence[Delivery], writes: Any) -> None:
+    def _record_success(self, deliveries: Sequence[Delivery], writes: Any) -> None:
         writes.outcomes += zip(deliveries, _PROCESSED)  # noqa: B905 - it is endless
 
-    def _store(
+    def _park_or_dead_letter(
         self,
         delivery: Delivery,
         outcome: Outcome,
@@ -356,11 +362,11 @@ class HandlerTransaction(ABC):
         writes.stored.append((delivery, outcome is not Outcome.PARKED, stored))
 
     @abstractmethod
-    def _transaction(self, part: Sequence[Delivery]) -> Commands[None]:
+    def _handle_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:
         """Runs these messages in one transaction and commits it."""
 
     @abstractmethod
-    def _close(self, part: Sequence[Delivery], writes: Any, transaction: str | None) -> Commands[None]:
+    def _write_and_commit(self, part: Sequence[Delivery], writes: Any, transaction: str | None) -> Commands[None]:
         """Writes what is pending, commits, and sets the outcomes."""
 
     @abstractmethod
@@ -368,14 +374,14 @@ class HandlerTransaction(ABC):
         """Returns whether the message is settled already, or has to wait. No transaction is open."""
 
     @abstractmethod
-    def _enter_alone(self, delivery: Delivery) -> Commands[str | None]:
+    def _begin_for_one_message(self, delivery: Delivery) -> Commands[str | None]:
         """Begins the transaction of one message and returns its id. Raises Superseded if the message must not run."""
 
     @abstractmethod
-    def _settle_only(self, delivery: Delivery) -> Commands[None]:
+    def _settle_without_handler(self, delivery: Delivery) -> Commands[None]:
         """Settles a message that must not run now, in a transaction of its own."""
 
-    def _wait_for_copies(self, delivery: Delivery) -> Commands[None]:
+    def _wait_for_running_copies(self, delivery: Delivery) -> Commands[None]:
         """Waits while another run has a copy of this call of a task, which has no key, no inbox row yet and no ``ctx.once``.
 
         Each run looks after its own start marker is committed, so at least one of two sees the other. It waits without a
@@ -384,51 +390,57 @@ class HandlerTransaction(ABC):
         tries = 0
         until_s = config.pace.clock() + config.claim_s
         while config.pace.clock() < until_s:
-            others = [run for run in (yield from self._own_sql(self.inbox.markers(config.number, ""))) if run.id != self.run]
+            others = [
+                run
+                for run in (yield from self._execute_bookkeeping(self.inbox.markers(config.number, "")))
+                if run.id != self.marker_id
+            ]
             if not any(run.is_working and run.age_s < config.claim_s and delivery.name in names_of(run) for run in others):
                 return
-            yield from self._own_sql(self._unmark_start())
-            yield from _pause_unbegun(_COPY_AGAIN.after(tries := tries + 1, config.random()))
-            yield from self._own_sql(self._mark_start([delivery]))
+            yield from self._execute_bookkeeping(self._delete_start_marker())
+            yield from _pause_before_run(_COPY_BACKOFF.after(tries := tries + 1, config.random()))
+            yield from self._execute_bookkeeping(self._write_start_marker([delivery]))
 
-    def _effects(self, delivery: Delivery) -> Commands[None]:
+    def _call_effects_handler(self, delivery: Delivery) -> Commands[None]:
         """Runs a handler that has no transaction until ``ctx.begin()``."""
         yield Control.FENCE
         if self._suspect is None and task_of(delivery.message) is not None:  # a suspect's marker counts its crashes
-            yield from self._wait_for_copies(delivery)
-        not_its_turn = partial(out_of_turn, self.config, [delivery])
-        if (yield from self._own_sql(self._must_not_run(delivery))) or (yield from self._own_sql(not_its_turn())):
-            yield from self._settle_only(delivery)
+            yield from self._wait_for_running_copies(delivery)
+        check_sequence = partial(find_out_of_sequence, self.config, [delivery])
+        if (yield from self._execute_bookkeeping(self._must_not_run(delivery))) or (
+            yield from self._execute_bookkeeping(check_sequence())
+        ):
+            yield from self._settle_without_handler(delivery)
             return
-        if (yield from self._own_sql(expire_unless_begun(self.config, delivery))):
+        if (yield from self._execute_bookkeeping(expire_unless_begun(self.config, delivery))):
             return  # it has another handler now, which runs next
         entered: list[str | None] = []
 
         def enter(one: Delivery) -> Commands[None]:
             yield Control.FENCE
-            entered.append((yield from self._own_sql(self._enter_alone(one))))
-            if (yield from self._own_sql(not_its_turn())):
+            entered.append((yield from self._execute_bookkeeping(self._begin_for_one_message(one))))
+            if (yield from self._execute_bookkeeping(check_sequence())):
                 raise Superseded
 
         try:
-            called = yield from self._call([delivery], enter)
+            called = yield from self._call_handler([delivery], enter)
             if not called.begun:
                 try:
                     yield from enter(delivery)
                 except StoreUnavailable as error:
-                    if (found := verdict_after_effects(error, self._silence())) is error:
+                    if (found := verdict_after_effects(error, self._find_silent_side())) is error:
                         raise
                     raise found from error
         except Superseded:
-            self.discards.rolled_back("meanwhile its message was settled, or has to wait", is_routine=False)
+            self.discarded_runs.rolled_back("meanwhile its message was settled, or has to wait", is_routine=False)
             yield Control.ROLLBACK
-            yield from self._settle_only(delivery)
+            yield from self._settle_without_handler(delivery)
             return
-        writes = self.writes(rows_added=called.rows_added)
-        self._succeed([delivery], writes)
-        yield from self._close([delivery], writes, entered[-1])
+        writes = self.writes_class(rows_added=called.rows_added)
+        self._record_success([delivery], writes)
+        yield from self._write_and_commit([delivery], writes, entered[-1])
 
-    def _part(self, part: Sequence[Delivery]) -> Commands[None]:
+    def _try_transaction(self, part: Sequence[Delivery]) -> Commands[None]:
         """Carries out one transaction, a suspect's while nothing else runs. If it ends without a commit, decides what
         that means for its messages."""
         head = part[0]
@@ -439,28 +451,34 @@ class HandlerTransaction(ABC):
             part = part[:1]  # a failure counts as a success would, or a slow handler's attempts might never run out
         suspect = self._suspect = self.config.suspects.get(head.name)
         if suspect is not None:
-            self._charge_crashes(head, suspect)
+            self._count_crashes(head, suspect)
         if self.config.consumer.at_most_once and head.begun and head.failure is None:
-            self._charge(head, StoreUnavailable("the database ended the run; with at_most_once nothing is run twice"))
-        self._ran = 0
-        self._together = len(part) > 1
+            self._count_failed_attempt(
+                head, StoreUnavailable("the database ended the run; with at_most_once nothing is run twice")
+            )
+        self._succeeded_count = 0
+        self._has_several_messages = len(part) > 1
         self._pipelined = []
-        self._watched = self.config.watch()
-        self._overran = False
-        self._cut_off = False
+        self._read_silence = self.config.watch()
+        self._handler_overran = False
+        self._disconnected_while_cancelling = False
         try:
             if self.config.consumer.commands:
                 expire(self.config, part)
             if any(d.decoded is DecodeResult.RUN and d.failure is None for d in part):
-                yield from self._own_sql(self._mark_start(part) if suspect is None else self._isolate(part, suspect))
-            yield from self._effects(head) if head.effects and head.failure is None else self._transaction(part)
-            self.discards.committed()
-            if head.company:  # it failed after others and succeeds alone: transactions get no more messages than those
-                self._most = min(head.company, self._most or head.company)
+                yield from self._execute_bookkeeping(
+                    self._write_start_marker(part) if suspect is None else self._isolate_crash_suspect(part, suspect)
+                )
+            yield from (
+                self._call_effects_handler(head) if head.effects and head.failure is None else self._handle_and_commit(part)
+            )
+            self.discarded_runs.committed()
+            if head.preceding_runs:  # it failed after others and succeeds alone: transactions get no more messages than those
+                self._messages_max = min(head.preceding_runs, self._messages_max or head.preceding_runs)
         except HandlerFailed as failed:
             yield Control.ROLLBACK
-            self._blame(failed.deliveries, failed.error)
-            self.discards.rolled_back("a handler of its transaction has failed")
+            self._attribute_failure(failed.deliveries, failed.error)
+            self.discarded_runs.rolled_back("a handler of its transaction has failed")
         except PipelineFailed as failed:
             yield Control.ROLLBACK
             # The text of any other error may quote any of the messages.
@@ -473,47 +491,49 @@ class HandlerTransaction(ABC):
                 effect="these messages run again without a pipeline; no attempt is counted",
             )
             for delivery in part:
-                delivery.by_itself |= delivery.pipelined
-            self.discards.rolled_back("its pipeline has failed")
+                delivery.must_run_unbatched |= delivery.pipelined
+            self.discarded_runs.rolled_back("its pipeline has failed")
         except Contended as contended:
             yield Control.ROLLBACK
             is_deadlock = any(sqlstate_of(one) == "40P01" for one in within(contended.error))
-            self.discards.rolled_back(DEADLOCK if is_deadlock else "its transaction has lost against another one")
-            yield from self._contention(part, contended)
+            self.discarded_runs.rolled_back(DEADLOCK if is_deadlock else "its transaction has lost against another one")
+            yield from self._handle_lock_conflict(part, contended)
         except Unattributed as unattributed:
             yield Control.ROLLBACK
-            self._unattributed(part, unattributed.error)
-            self.discards.rolled_back("its transaction has failed at its end")
+            self._handle_unattributed_failure(part, unattributed.error)
+            self.discarded_runs.rolled_back("its transaction has failed at its end")
         finally:
             if suspect is not None:
                 self.config.suspects.leave(head.name)
         if suspect is not None:
             yield Control.SHARED
             if head.outcome is not None:
-                yield from self._own_sql(self._unmark_start())  # a duplicate's COMMIT leaves it
-                yield from self._own_sql(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
+                yield from self._execute_bookkeeping(self._delete_start_marker())  # a duplicate's COMMIT leaves it
+                yield from self._execute_bookkeeping(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
 
-    def _blame(self, deliveries: Sequence[Delivery], error: BaseException) -> None:
+    def _attribute_failure(self, deliveries: Sequence[Delivery], error: BaseException) -> None:
         """Charges a failed run to its message, if only that message can be to blame. Several messages of one call get
         calls of their own. A message that ran after others in its transaction runs again alone, since their writes may
         have made it fail."""
         if len(deliveries) > 1:
-            self.parted.append((deliveries, error))
+            self.failed_batch_calls.append((deliveries, error))
             for delivery in deliveries:
-                delivery.by_itself = True
-        elif self._ran:
-            deliveries[0].company = self._ran
+                delivery.must_run_unbatched = True
+        elif self._succeeded_count:
+            deliveries[0].preceding_runs = self._succeeded_count
         else:
-            self._charge_or_excuse(deliveries[0], error)
+            self._count_attempt_unless_excused(deliveries[0], error)
 
-    def _charge_or_excuse(self, delivery: Delivery, error: BaseException) -> None:
+    def _count_attempt_unless_excused(self, delivery: Delivery, error: BaseException) -> None:
         """Excuses only one timeout, so that no message runs for ever."""
-        if (self._cut_off or may_be_excused(error, self._silence())) and not delivery.excused:
-            delivery.excused = True
+        if (
+            self._disconnected_while_cancelling or may_be_excused(error, self._find_silent_side())
+        ) and not delivery.timeout_excused:
+            delivery.timeout_excused = True
         else:
-            self._charge(delivery, error)
+            self._count_failed_attempt(delivery, error)
 
-    def _charge(self, delivery: Delivery, error: BaseException) -> None:
+    def _count_failed_attempt(self, delivery: Delivery, error: BaseException) -> None:
         judged = partial(
             judge,
             self.config.retry_of(delivery.handler),
@@ -532,7 +552,7 @@ class HandlerTransaction(ABC):
             delivery.error = error
         delivery.charge(failure)
 
-    def _charge_crashes(self, delivery: Delivery, suspect: CrashSuspect) -> None:
+    def _count_crashes(self, delivery: Delivery, suspect: CrashSuspect) -> None:
         """Charges a message with the deaths of this process while it ran alone. After too many it is dead without another
         run."""
         if delivery.failure is not None:
@@ -548,7 +568,7 @@ class HandlerTransaction(ABC):
         if failure is not None:
             delivery.charge(failure)
 
-    def _contention(self, part: Sequence[Delivery], contended: Contended) -> Commands[None]:
+    def _handle_lock_conflict(self, part: Sequence[Delivery], contended: Contended) -> Commands[None]:
         """Prepares another try in smaller transactions. Counts a failed run only after ``CONTENTIONS_MAX`` tries, and
         never if the worker's own statements were blocked, since no message is to blame for that."""
         error = contended.error
@@ -556,7 +576,7 @@ class HandlerTransaction(ABC):
         _log.debug("lock_conflict", consumer=self.config.consumer.name, messages=len(part))
         head = part[0]
         if len(part) > 1:
-            self._most = max(1, len(part) // CONTENDED_SHARE)
+            self._messages_max = max(1, len(part) // CONTENDED_SHARE)
             return
         head.contentions += 1
         if head.contentions > CONTENTIONS_MAX:
@@ -564,18 +584,18 @@ class HandlerTransaction(ABC):
                 head.contentions = 0
                 raise StoreUnavailable(f"every try of the transaction met a lock: {describe_error(error)}") from error
             head.contentions = 0
-            self._charge(head, error)
-        yield Pause(_CONTENDED_AGAIN.after(head.contentions + 1) * self.config.random())
+            self._count_failed_attempt(head, error)
+        yield Pause(_LOCK_CONFLICT_BACKOFF.after(head.contentions + 1) * self.config.random())
 
-    def _unattributed(self, part: Sequence[Delivery], error: BaseException) -> None:
+    def _handle_unattributed_failure(self, part: Sequence[Delivery], error: BaseException) -> None:
         if len(part) > 1:
-            self._most = 1
+            self._messages_max = 1
         elif part[0].failure is None and part[0].decoded is DecodeResult.RUN:
-            self._charge_or_excuse(part[0], error)
+            self._count_attempt_unless_excused(part[0], error)
         else:
             raise StoreUnavailable(f"the outcome of a message cannot be stored: {describe_error(error)}") from error
 
-    def _at_end(self, steps: Commands[T]) -> Commands[T]:
+    def _execute_after_handlers(self, steps: Commands[T]) -> Commands[T]:
         """Runs the worker's own SQL after the handlers have run. Any message of the transaction may have caused an error
         in it."""
         try:
@@ -583,9 +603,9 @@ class HandlerTransaction(ABC):
         except Released:
             raise
         except Exception as error:
-            raise verdict_at_end(error, self._silence()) from error
+            raise verdict_at_end(error, self._find_silent_side()) from error
 
-    def _own_sql(self, steps: Commands[Any]) -> Commands[Any]:
+    def _execute_bookkeeping(self, steps: Commands[Any]) -> Commands[Any]:
         """Runs the worker's own SQL while no handler has run in the transaction. An error is then an outage, never a
         failed run."""
         try:
@@ -598,7 +618,7 @@ class HandlerTransaction(ABC):
             raise StoreUnavailable(f"the inbox cannot be used: {describe_error(error)}") from error
 
 
-def _pause_unbegun(seconds: float) -> Commands[None]:
+def _pause_before_run(seconds: float) -> Commands[None]:
     """Waits before a run, which must still be allowed to begin afterwards."""
     yield Pause(seconds)
     if not (yield Control.FENCE):

@@ -53,7 +53,7 @@ TRANSACTION_ENDED = "BE001"
 not the worker's."""
 _SESSION_ENDED = (None, "57P01")
 """SQLSTATEs of a session that was ended from outside. The driver does not always get to read the reason."""
-_ENDINGS = (StoreFault.UNAVAILABLE, StoreFault.TIMED_OUT)
+_SESSION_ENDING_FAULTS = (StoreFault.UNAVAILABLE, StoreFault.TIMED_OUT)
 _TOO_SLOW = ("25P03", "25P04", "57P05")
 """SQLSTATEs of a session that the server has ended because it was silent, or its transaction ran too long."""
 
@@ -112,7 +112,7 @@ def verdict(
     failed = partial(HandlerFailed, deliveries=deliveries)
     if isinstance(error, Superseded | Released | Contended):
         return error
-    if (own := _own_loss(run)) is not None:
+    if (own := _find_self_inflicted_disconnect(run)) is not None:
         error = own
     elif isinstance(error, StoreUnavailable) and (run.stopped or not run.usable):  # else it is about another connection
         return error
@@ -121,26 +121,30 @@ def verdict(
             return Contended(run.contended)
         return PipelineFailed(error or PipelineGivenUp("a handler has ended or failed the transaction"))
     if run.ended_by_handler or (error is not None and sqlstate_of(error) == TRANSACTION_ENDED):
-        return failed(error if isinstance(error, HandlerEndedTransaction) else _ended_by_handler(error))
-    error = own or _first_cause(run) or error
+        return failed(error if isinstance(error, HandlerEndedTransaction) else _build_ended_by_handler_error(error))
+    error = own or _find_hidden_cause(run) or error
     fault = fault_within(error) if error is not None else None
     if not run.usable:
         if fault is StoreFault.TIMED_OUT:
-            return _timed_out(error, silence, failed)
-        return _lost(error, silence, failed) if fault is StoreFault.UNAVAILABLE or error is None else failed(error)
+            return _judge_database_timeout(error, silence, failed)
+        return (
+            _judge_lost_connection(error, silence, failed)
+            if fault is StoreFault.UNAVAILABLE or error is None
+            else failed(error)
+        )
     if run.contended is not None and together:
         return Contended(run.contended)  # the worker has set a batch's short lock timeout, so a handler must not act on it
-    if run.rolled_back and (error is None or _says_over(error)):
-        return failed(_went_on(error))
+    if run.rolled_back and (error is None or _is_already_failed_error(error)):
+        return failed(_build_went_on_after_rollback_error(error))
     if error is not None:
         if fault is StoreFault.CONTENTION and (run.contended is not None or run.transaction is TransactionIs.FAILED):
             return Contended(error)
         if fault is StoreFault.TIMED_OUT and run.transaction is TransactionIs.FAILED:
-            return _timed_out(error, silence, failed)
+            return _judge_database_timeout(error, silence, failed)
         full = any(one is run.raised and is_full(one) for one in within(error))  # a savepoint keeps the transaction open
         if run.begun and (full or (cannot_work(error) and run.transaction is not TransactionIs.OPEN)):
             # A fault of another database would leave the transaction open.
-            return caused(StoreUnavailable(f"the database cannot do its work: {_said(error)}"), error)
+            return caused(StoreUnavailable(f"the database cannot do its work: {_describe_driver_error(error)}"), error)
         return failed(error)
     if run.begun and run.transaction is TransactionIs.FAILED:
         return failed(
@@ -150,18 +154,23 @@ def verdict(
             )
         )
     if run.begun and run.transaction is TransactionIs.ENDED:
-        return failed(_ended_by_handler(None))
+        return failed(_build_ended_by_handler_error(None))
     return None
 
 
-def _own_loss(run: HandlerResult) -> BaseException | None:
+def _find_self_inflicted_disconnect(run: HandlerResult) -> BaseException | None:
     """Returns how the run has lost its connection by itself, if what follows looks like an outage. An outage costs no attempt,
     so such a run would be repeated for ever."""
     error = run.error
     raised = run.raised
     if run.usable or raised is None or isinstance(error, HandlerTimeout):
         return None
-    if not (error is None or isinstance(error, StoreUnavailable) or _says_over(error) or fault_within(error) in _ENDINGS):
+    if not (
+        error is None
+        or isinstance(error, StoreUnavailable)
+        or _is_already_failed_error(error)
+        or fault_within(error) in _SESSION_ENDING_FAULTS
+    ):
         return None
     if is_cancelled_twice(raised):
         return SwallowedError(
@@ -176,7 +185,7 @@ def _own_loss(run: HandlerResult) -> BaseException | None:
     return raised if sqlstate_of(raised) in _TOO_SLOW else None
 
 
-def _first_cause(run: HandlerResult) -> BaseException | None:
+def _find_hidden_cause(run: HandlerResult) -> BaseException | None:
     """Returns what has ended the connection or failed the transaction, if that was no mistake of the handler, and the run's
     own error hides it: the handler has caught it, or its clean-up has failed next."""
     error = run.error
@@ -184,9 +193,14 @@ def _first_cause(run: HandlerResult) -> BaseException | None:
     if raised is None or isinstance(error, HandlerTimeout):
         return None
     if not run.usable:
-        return raised if fault_of(raised) in _ENDINGS and (error is None or fault_within(error) not in _ENDINGS) else None
+        return (
+            raised
+            if fault_of(raised) in _SESSION_ENDING_FAULTS
+            and (error is None or fault_within(error) not in _SESSION_ENDING_FAULTS)
+            else None
+        )
     has_failed = run.transaction is TransactionIs.FAILED
-    if not (has_failed or run.rolled_back) or not (error is None or _says_over(error)):
+    if not (has_failed or run.rolled_back) or not (error is None or _is_already_failed_error(error)):
         return None
     if isinstance(raised, CancelledError):
         return SwallowedError(
@@ -202,11 +216,11 @@ def verdict_at_end(error: BaseException, silence: Silence) -> BaseException:
     if fault is StoreFault.CONTENTION:
         return Contended(error)
     if fault is StoreFault.UNAVAILABLE:
-        return _lost(error, silence, Unattributed)
+        return _judge_lost_connection(error, silence, Unattributed)
     if sqlstate_of(error) == TRANSACTION_ENDED:
-        return Unattributed(_ended_by_handler(error))
+        return Unattributed(_build_ended_by_handler_error(error))
     if fault is StoreFault.TIMED_OUT:
-        return _timed_out(error, silence, Unattributed)
+        return _judge_database_timeout(error, silence, Unattributed)
     return Unattributed(error)
 
 
@@ -214,14 +228,18 @@ def verdict_after_effects(error: StoreUnavailable, silence: Silence) -> BaseExce
     """Returns what it means that no transaction can begin after a handler has returned without ``ctx.begin()``. If the server
     has ended the session for being idle meanwhile, it would do so in every run."""
     cause = error.__cause__
-    return _timed_out(cause, silence, Unattributed) if cause is not None and sqlstate_of(cause) in _TOO_SLOW else error
+    return (
+        _judge_database_timeout(cause, silence, Unattributed)
+        if cause is not None and sqlstate_of(cause) in _TOO_SLOW
+        else error
+    )
 
 
 def verdict_at_commit(error: BaseException, silence: Silence) -> BaseException:
     """Also takes a COMMIT for a timeout if it was given up while the database answered others. A deferred trigger that is
     slow and then fails would otherwise run for ever."""
     if isinstance(error.__cause__, NoAnswer) and silence is Silence.NONE:
-        return Unattributed(caused(HandlerTimeout(f"COMMIT took too long: {_said(error)}"), error))
+        return Unattributed(caused(HandlerTimeout(f"COMMIT took too long: {_describe_driver_error(error)}"), error))
     return verdict_at_end(error, silence)
 
 
@@ -243,7 +261,9 @@ def may_be_excused(error: BaseException, silence: Silence) -> bool:
     return silence is Silence.DATABASE or any(isinstance(one, NoAnswer) or sqlstate_of(one) == "25P03" for one in within(error))
 
 
-def _lost(error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]) -> BaseException:
+def _judge_lost_connection(
+    error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]
+) -> BaseException:
     """Takes a lost connection for an outage, unless this process was frozen: others have then ended its session, and a
     handler that always freezes it would run for ever."""
     was_ended = error is None or all(sqlstate_of(one) in _SESSION_ENDED for one in within(error))
@@ -251,18 +271,22 @@ def _lost(error: BaseException | None, silence: Silence, blame: Callable[[BaseEx
         return blame(caused(HandlerTimeout("this process stood still, so its transaction was ended"), error))
     if silence is Silence.COMPUTING and was_ended:
         said = "the transaction was ended while a handler of this process held the interpreter's lock"
-        return blame(caused(HandlerTimeout(said), caused(StoreUnavailable(_said(error)), error)))
-    return caused(StoreUnavailable(f"the database went away before it answered: {_said(error)}"), error)
+        return blame(caused(HandlerTimeout(said), caused(StoreUnavailable(_describe_driver_error(error)), error)))
+    return caused(StoreUnavailable(f"the database went away before it answered: {_describe_driver_error(error)}"), error)
 
 
-def _timed_out(error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]) -> BaseException:
+def _judge_database_timeout(
+    error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]
+) -> BaseException:
     """Blames the handler for a statement or transaction that the server found too slow, unless this process was cut off."""
     if silence is Silence.DATABASE:
-        return caused(StoreUnavailable(f"the database did not hear this process in time: {_said(error)}"), error)
-    return blame(caused(HandlerTimeout(f"the database ended the transaction: {_said(error)}"), error))
+        return caused(
+            StoreUnavailable(f"the database did not hear this process in time: {_describe_driver_error(error)}"), error
+        )
+    return blame(caused(HandlerTimeout(f"the database ended the transaction: {_describe_driver_error(error)}"), error))
 
 
-def _said(error: BaseException | None) -> str:
+def _describe_driver_error(error: BaseException | None) -> str:
     """Returns the driver's words. The errors that handlers raise from it may quote a message."""
     found = None if error is None else next((one for one in within(error) if fault_of(one) is not None), None)
     return "its connection is closed" if found is None else describe_error(getattr(found, "orig", None) or found)
@@ -273,13 +297,13 @@ def caused(made: E, cause: BaseException | None) -> E:
     return made
 
 
-def _says_over(error: BaseException) -> bool:
+def _is_already_failed_error(error: BaseException) -> bool:
     """Returns whether ``error`` only says that the transaction had failed before: PostgreSQL's 25P02, or SQLAlchemy's
     error."""
     return sqlstate_of(error) == "25P02" or type(error).__name__ == "PendingRollbackError"
 
 
-def _went_on(error: BaseException | None) -> HandlerEndedTransaction:
+def _build_went_on_after_rollback_error(error: BaseException | None) -> HandlerEndedTransaction:
     return caused(
         HandlerEndedTransaction(
             "the handler went on after a rollback, which undoes the worker's whole transaction (SQLAlchemy rolls back when a "
@@ -289,7 +313,7 @@ def _went_on(error: BaseException | None) -> HandlerEndedTransaction:
     )
 
 
-def _ended_by_handler(error: BaseException | None) -> HandlerEndedTransaction:
+def _build_ended_by_handler_error(error: BaseException | None) -> HandlerEndedTransaction:
     return caused(
         HandlerEndedTransaction(
             "the handler ended the worker's transaction; remove its COMMIT or ROLLBACK: "

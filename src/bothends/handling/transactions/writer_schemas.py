@@ -17,7 +17,7 @@ from bothends.telemetry import logs
 
 __all__ = ["fetch_schemas", "without_schema"]
 
-_LOOK_S = 0.01
+_POLL_S = 0.01
 _log = logs.get("worker")
 
 
@@ -38,7 +38,7 @@ def fetch_schemas(registry: Registry | None, deliveries: Sequence[Delivery]) -> 
         if registry is not None:
             try:
                 while (text := registry.schema(needed.id, needed.fingerprint)) is None:
-                    yield Pause(_LOOK_S)
+                    yield Pause(_POLL_S)
                     yield Control.FENCE
             except Undecodable as error:
                 delivery.problem = error
@@ -46,7 +46,7 @@ def fetch_schemas(registry: Registry | None, deliveries: Sequence[Delivery]) -> 
             delivery.record = replace(delivery.record, headers=[*delivery.record.headers, (SCHEMA, text)])
         elif needed.optional:
             text = b""
-            _warn_once(message.type, needed.id)
+            _warn_unchecked_protobuf(message.type, needed.id)
         else:
             continue
         delivery.message = replace(message, headers=[*message.headers, (SCHEMA, text)])
@@ -56,7 +56,7 @@ def fetch_schemas(registry: Registry | None, deliveries: Sequence[Delivery]) -> 
 
 
 @lru_cache(maxsize=1000)
-def _warn_once(type: str, schema: object) -> None:
+def _warn_unchecked_protobuf(type: str, schema: object) -> None:
     _log.warning(
         "protobuf_unchecked",
         type=type,

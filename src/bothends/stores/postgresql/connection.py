@@ -205,7 +205,7 @@ def together(driver: Any, statements: Sequence[Sql | Bound], codec: str | None =
             pgconn.send_query_params(*arguments)
         pgconn.pipeline_sync()
         yield from generators.send(pgconn)
-        meanwhile = driver.meanwhile if isinstance(driver, Guard) else None
+        meanwhile = driver.work_while_waiting if isinstance(driver, Guard) else None
         while meanwhile is not None and _is_busy(pgconn) and meanwhile():
             pass
         for _ in statements:
@@ -298,12 +298,12 @@ class _Base:
         return "rollback" if self.pooler is None else self.pooler.rollback(occupied=self._is_occupied())
 
     def _is_occupied(self) -> bool:
-        return isinstance(self.driver, Guard) and self.driver.occupied
+        return isinstance(self.driver, Guard) and self.driver.left_session_state
 
     def _ended(self) -> None:
         """Notes that the statements of ``_committing`` or ``_rolling_back`` have run."""
         if self.pooler is not None and self._is_occupied():
-            self.driver.occupied = False
+            self.driver.left_session_state = False
 
     def _with_state(self, pooler: Pooler, statement: Sql) -> Calls[Result] | None:
         """Returns the calls that run a statement together with the session's state, or None if it needs none."""

@@ -47,12 +47,12 @@ _SETTINGS = re.compile(
 )
 _COMMIT = re.compile(r"\s*(?:commit|end)\b", re.I)
 """The database itself refuses a handler's COMMIT only if the transaction has added an inbox row, which a retry has not."""
-_STAYS = re.compile(r"\bpg_(?:try_)?advisory_lock|\bprepare\s|\bwith\s+hold\b|\blisten\s", re.I)
+_LEAVES_SESSION_STATE = re.compile(r"\bpg_(?:try_)?advisory_lock|\bprepare\s|\bwith\s+hold\b|\blisten\s", re.I)
 _OF_THE_TRANSACTION = re.compile(r"(?:^|;)\s*+(?:begin|start|commit|end|rollback|abort|set\s+transaction)\b", re.I)
 _WRITE = re.compile(r"\s*(?:insert|update|delete|merge)\b(?!.*(?:\breturning\b|;\s*\S))", re.I | re.S)
 
 
-def _text_of(sending: Any) -> str | None:
+def _read_statement_text(sending: Any) -> str | None:
     """Returns the statement that a generator of psycopg is about to send, or None if it cannot be read."""
     frame = getattr(sending, "gi_frame", None)
     known: dict[str, Any] = frame.f_locals if frame is not None else {}
@@ -80,27 +80,27 @@ def _as_text(query: Any) -> str | None:
 
 
 @lru_cache(maxsize=4096)
-def _leaves(text: str) -> tuple[bool, bool, bool]:
+def _classify_statement(text: str) -> tuple[bool, bool, bool]:
     """Returns whether a statement may change a setting, whether it may leave something in the session, and whether it
     commits."""
-    return _SETTINGS.search(text) is not None, _STAYS.search(text) is not None, _COMMIT.match(text) is not None
+    return _SETTINGS.search(text) is not None, _LEAVES_SESSION_STATE.search(text) is not None, _COMMIT.match(text) is not None
 
 
-def _alters(sending: Any) -> bool:
-    return _leaves((_text_of(sending) or "")[:_READ_CHARS])[0]
+def _changes_setting(sending: Any) -> bool:
+    return _classify_statement((_read_statement_text(sending) or "")[:_READ_CHARS])[0]
 
 
 def _is_repeatable_setting(sending: Any) -> bool:
     """Returns whether a statement may change a setting, and can be sent again in the midst of a transaction."""
-    text = (_text_of(sending) or "")[:_READ_CHARS]
-    alters, occupies, _ = _leaves(text)
+    text = (_read_statement_text(sending) or "")[:_READ_CHARS]
+    alters, occupies, _ = _classify_statement(text)
     return alters and not occupies and _OF_THE_TRANSACTION.search(text) is None
 
 
 @lru_cache(maxsize=4096)
 def _is_plain_write(text: str) -> bool:
     """Returns whether ``text`` is one statement that changes rows, returns none, and does nothing that guards look for."""
-    return _WRITE.match(text) is not None and not any(_leaves(text)) and not flushes(text)
+    return _WRITE.match(text) is not None and not any(_classify_statement(text)) and not flushes(text)
 
 
 class _Adapters(AdaptersMap):
@@ -117,40 +117,40 @@ class _Adapters(AdaptersMap):
         super().register_loader(*arguments)
 
 
-class _Psycopg(Guard):
-    _names = ("row_factory", "cursor_factory", "server_cursor_factory", "prepare_threshold", "prepared_max")
-    _registered: _Adapters | None = None
-    _kept: _Adapters
-    _unsent: Pipeline | None = None
-    _noted: list[Bound] | None = None
+class _PsycopgGuard(Guard):
+    _attribute_names = ("row_factory", "cursor_factory", "server_cursor_factory", "prepare_threshold", "prepared_max")
+    _current_adapters: _Adapters | None = None
+    _saved_adapters: _Adapters
+    _write_pipeline: Pipeline | None = None
+    _setup_statements: list[Bound] | None = None
     """Is ``setup`` within ``noting_setup``."""
-    _lost = False
+    _raised_is_disconnect = False
     """Whether ``raised`` is the error with which the connection was lost."""
     info: psycopg.ConnectionInfo
     pgconn: psycopg.pq.abc.PGconn
 
     @property
     def adapters(self) -> _Adapters:
-        if self._registered is None:
-            self._registered = _Adapters(psycopg.adapters)
-        return self._registered
+        if self._current_adapters is None:
+            self._current_adapters = _Adapters(psycopg.adapters)
+        return self._current_adapters
 
     def use(self, adapters: AdaptersMap, cursor_factory: type[Any]) -> None:
-        """Gives handlers an ORM's adapters and cursors. Must be called before ``keep``."""
-        self._registered = _Adapters(adapters)
+        """Gives handlers an ORM's adapters and cursors. Must be called before ``remember_settings``."""
+        self._current_adapters = _Adapters(adapters)
         self.cursor_factory = cursor_factory
 
-    def keep(self, *arguments: Any, **options: Any) -> None:
-        super().keep(*arguments, **options)
-        self._kept, self._registered = _Adapters(self.adapters), _Adapters(self.adapters)
+    def remember_settings(self, *arguments: Any, **options: Any) -> None:
+        super().remember_settings(*arguments, **options)
+        self._saved_adapters, self._current_adapters = _Adapters(self.adapters), _Adapters(self.adapters)
 
     @contextmanager
     def noting_setup(self) -> Iterator[None]:
-        self.setup = self._noted = []
+        self.setup = self._setup_statements = []
         try:
             yield
         finally:
-            self._noted = None
+            self._setup_statements = None
 
     def state(self) -> TransactionIs:
         if self.pgconn.pipeline_status:  # a handler has left a pipeline open, in which statements may have failed unseen
@@ -165,49 +165,49 @@ class _Psycopg(Guard):
             return True
         return False
 
-    def put_back(self) -> None:
-        super().put_back()
-        if self._registered is not None and self._registered.changed:
-            self._registered = _Adapters(self._kept)
+    def end_run(self) -> None:
+        super().end_run()
+        if self._current_adapters is not None and self._current_adapters.changed:
+            self._current_adapters = _Adapters(self._saved_adapters)
 
     def drop_pipeline(self) -> None:
         self.pipelining = False
-        if self._unsent is not None:
-            self._unsent.clear()
+        if self._write_pipeline is not None:
+            self._write_pipeline.clear()
 
-    def _pipeline_for(self, query: Any) -> Pipeline | None:
+    def _choose_pipeline(self, query: Any) -> Pipeline | None:
         """Returns the pipeline, if this statement may wait there. The connection must be as handlers find it."""
         if not (
             type(query) is str
             and len(query) <= _READ_CHARS
             and _is_plain_write(query)
-            and not (self.altered or self.adapters.changed)
-            and self._read(self) == self._values
+            and not (self.changed_settings or self.adapters.changed)
+            and self._read_attributes(self) == self._saved_attributes
         ):
             return None
         self.admit()
-        if self._unsent is None:
+        if self._write_pipeline is None:
             from bothends.stores.postgresql.pipeline import Pipeline  # it relies on psycopg's insides; other handlers must not
 
-            self._unsent = Pipeline(self, AdaptersMap(self._kept))
-        return self._unsent
+            self._write_pipeline = Pipeline(self, AdaptersMap(self._saved_adapters))
+        return self._write_pipeline
 
-    def _must_send(self, sending: Any) -> bool:
+    def _must_send_pipeline(self, sending: Any) -> bool:
         """Returns whether pipelined writes must be sent before this statement."""
-        if not self.pipelining and (self._unsent is None or not self._unsent.writes):
+        if not self.pipelining and (self._write_pipeline is None or not self._write_pipeline.writes):
             return False
-        text = _text_of(sending)
+        text = _read_statement_text(sending)
         if text is None or flushes(text[:_READ_CHARS]):  # within a savepoint a handler expects to see errors
             self.pipelining = False
         return True
 
     @contextmanager
-    def _pipeline_errors(self) -> Iterator[None]:
+    def _record_pipeline_errors(self) -> Iterator[None]:
         """Surrounds the sending of pipelined writes. Any exception fails the run, even if the handler catches it."""
         try:
             yield
         except BaseException as error:
-            self.unwritten = error
+            self.write_error = error
             if isinstance(error, psycopg.Error) and self.info.status == ConnStatus.OK:
                 raise PipelineGivenUp("a pipelined write has failed") from None
             raise
@@ -217,42 +217,47 @@ class _Psycopg(Guard):
         if self.pgconn.status == ConnStatus.OK:
             super().refuse(what)
 
-    def holds_back(self) -> bool:
+    def defers_rollback(self) -> bool:
         """Also returns True if the connection is lost, and has nothing to roll back."""
-        return super().holds_back() or self.pgconn.status != ConnStatus.OK
+        return super().defers_rollback() or self.pgconn.status != ConnStatus.OK
 
-    def _note(self, error: BaseException) -> None:
+    def _record_error(self, error: BaseException) -> None:
         if fault_of(error) is StoreFault.CONTENTION:
             self.contended = error
-        if not (self._lost or isinstance(error, InFailedSqlTransaction)):
-            self.raised, self._lost = error, self.pgconn.status != ConnStatus.OK
+        if not (self._raised_is_disconnect or isinstance(error, InFailedSqlTransaction)):
+            self.raised, self._raised_is_disconnect = error, self.pgconn.status != ConnStatus.OK
 
     def _hang_up(self, silence: NoAnswer) -> psycopg.OperationalError:
         """Closes the connection, and returns the error of one that is lost."""
         self.pgconn.finish()
-        self._note(error := psycopg.OperationalError(*silence.args))
+        self._record_error(error := psycopg.OperationalError(*silence.args))
         return error
 
-    def _behind(self, pooler: Pooler, sending: Any) -> Any:
+    def _record_behind_pooler(self, pooler: Pooler, sending: Any) -> Any:
         """Watches what users' code leaves in the session while an ORM sets the connection up. Returns the generator to wait
         for."""
         if self.phase is Phase.FREE and self.pgconn.transaction_status == _IDLE and not self.pgconn.pipeline_status:
-            return recording(self, pooler, sending, alters=_alters(sending))
+            return recording(self, pooler, sending, alters=_changes_setting(sending))
         return sending
 
-    def _must_write(self, sending: Any) -> bool:
+    def _must_write_events_first(self, sending: Any) -> bool:
         if self.phase is not Phase.HANDLER:
             if self.phase is Phase.OUTSIDE:  # within ``ctx.reading()``, whose rollback takes back settings, but no lock
-                self.occupied = self.occupied or _leaves((_text_of(sending) or "")[:_READ_CHARS])[1]
+                self.left_session_state = (
+                    self.left_session_state or _classify_statement((_read_statement_text(sending) or "")[:_READ_CHARS])[1]
+                )
             return False
         if self.pgconn.transaction_status == _IDLE:
             self.refuse_after_the_end()
-        text = _text_of(sending)
+        text = _read_statement_text(sending)
         if text is not None:
-            alters, occupies, commits = _leaves(text[:_READ_CHARS])
+            alters, occupies, commits = _classify_statement(text[:_READ_CHARS])
             if commits:
                 self.refuse("sent COMMIT")
-            self.altered, self.occupied = self.altered or alters, self.occupied or occupies
+            self.changed_settings, self.left_session_state = (
+                self.changed_settings or alters,
+                self.left_session_state or occupies,
+            )
         if not self.emitted or not self.must_write(text):
             return False
         status = self.info.transaction_status
@@ -262,9 +267,9 @@ class _Psycopg(Guard):
         return bool(self.emitted) and (status != TransactionStatus.ACTIVE or bool(self.info.pipeline_status))
 
 
-class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
+class GuardedPsycopg(_PsycopgGuard, psycopg.Connection[Any]):
     def execute(self, query: Any, params: Any = None, **options: Any) -> Any:
-        if self.pipelining and not options and (pipeline := self._pipeline_for(query)) is not None:
+        if self.pipelining and not options and (pipeline := self._choose_pipeline(query)) is not None:
             with self.lock:
                 unsent = pipeline.add(query, params)
             return unsent or super().execute(query, params, prepare=True)
@@ -272,30 +277,30 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
 
     def send_pipeline(self) -> None:
         with self.lock:
-            self._send()
+            self._send_pipelined_writes()
 
-    def _send(self) -> None:
-        if self._unsent is not None and self._unsent.writes:
-            with self._pipeline_errors():
-                self._wait(self._unsent.sending())
+    def _send_pipelined_writes(self) -> None:
+        if self._write_pipeline is not None and self._write_pipeline.writes:
+            with self._record_pipeline_errors():
+                self._wait_for_server(self._write_pipeline.sending())
 
     def wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         self.admit()
-        if self._must_send(gen):
-            self._send()
-        if self._must_write(gen):
+        if self._must_send_pipeline(gen):
+            self._send_pipelined_writes()
+        if self._must_write_events_first(gen):
             self.lock.release()  # the sender of a statement holds the lock, which ``write`` needs too
             try:
                 self.write()
             finally:
                 self.lock.acquire()
         if (pooler := pooler_of(self)) is not None:
-            gen = self._behind(pooler, gen)
-        elif self._noted is not None and _is_repeatable_setting(gen):
-            gen = noting(self._noted, gen)
-        return self._wait(gen, *arguments, **options)
+            gen = self._record_behind_pooler(pooler, gen)
+        elif self._setup_statements is not None and _is_repeatable_setting(gen):
+            gen = noting(self._setup_statements, gen)
+        return self._wait_for_server(gen, *arguments, **options)
 
-    def _wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
+    def _wait_for_server(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         try:
             if self.may_wait is None:
                 return super().wait(gen, *arguments, **options)
@@ -303,70 +308,70 @@ class GuardedPsycopg(_Psycopg, psycopg.Connection[Any]):
                 return super().wait(limited(gen, self.may_wait), *arguments, **options)
             return waiting.wait_poll(limited(gen, self.may_wait), self.pgconn.socket, 0.1)
         except psycopg.Error as error:
-            self._note(error)
+            self._record_error(error)
             raise
         except NoAnswer as silence:
             raise self._hang_up(silence) from silence
 
     def rollback(self) -> None:
-        if not self.holds_back():
+        if not self.defers_rollback():
             super().rollback()
 
     def __exit__(self, *reason: Any) -> None:
         if reason[0] is None:  # it commits and closes
             self.refuse("left `with connection:`")
-        if not self.holds_back():
+        if not self.defers_rollback():
             super().__exit__(*reason)
 
 
-class GuardedAsyncPsycopg(_Psycopg, psycopg.AsyncConnection[Any]):
+class GuardedAsyncPsycopg(_PsycopgGuard, psycopg.AsyncConnection[Any]):
     async def execute(self, query: Any, params: Any = None, **options: Any) -> Any:
-        if self.pipelining and not options and (pipeline := self._pipeline_for(query)) is not None:
+        if self.pipelining and not options and (pipeline := self._choose_pipeline(query)) is not None:
             return pipeline.add(query, params) or await super().execute(query, params, prepare=True)
         return await super().execute(query, params, **options)
 
     async def send_pipeline(self) -> None:
         async with self.lock:
-            await self._send()
+            await self._send_pipelined_writes()
 
-    async def _send(self) -> None:
-        if self._unsent is not None and self._unsent.writes:
-            with self._pipeline_errors():
-                await self._wait(self._unsent.sending())
+    async def _send_pipelined_writes(self) -> None:
+        if self._write_pipeline is not None and self._write_pipeline.writes:
+            with self._record_pipeline_errors():
+                await self._wait_for_server(self._write_pipeline.sending())
 
     async def wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         self.admit()
-        if self._must_send(gen):
-            await self._send()
-        if self._must_write(gen):
+        if self._must_send_pipeline(gen):
+            await self._send_pipelined_writes()
+        if self._must_write_events_first(gen):
             self.lock.release()
             try:
                 await self.write()
             finally:
                 await self.lock.acquire()
         if (pooler := pooler_of(self)) is not None:
-            gen = self._behind(pooler, gen)
-        elif self._noted is not None and _is_repeatable_setting(gen):
-            gen = noting(self._noted, gen)
-        return await self._wait(gen, *arguments, **options)
+            gen = self._record_behind_pooler(pooler, gen)
+        elif self._setup_statements is not None and _is_repeatable_setting(gen):
+            gen = noting(self._setup_statements, gen)
+        return await self._wait_for_server(gen, *arguments, **options)
 
-    async def _wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
+    async def _wait_for_server(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         try:
             return await super().wait(gen if self.may_wait is None else limited(gen, self.may_wait), *arguments, **options)
         except (psycopg.Error, CancelledError) as error:
             if is_cancelled_twice(error) and self.pgconn.transaction_status == TransactionStatus.ACTIVE:
                 self.pgconn.finish()  # nobody will read the answer; only newer versions of psycopg close it themselves
-            self._note(error)
+            self._record_error(error)
             raise
         except NoAnswer as silence:
             raise self._hang_up(silence) from silence
 
     async def rollback(self) -> None:
-        if not self.holds_back():
+        if not self.defers_rollback():
             await super().rollback()
 
     async def __aexit__(self, *reason: Any) -> None:
         if reason[0] is None:
             self.refuse("left `async with connection:`")
-        if not self.holds_back():
+        if not self.defers_rollback():
             await super().__aexit__(*reason)

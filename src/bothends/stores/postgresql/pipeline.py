@@ -96,7 +96,7 @@ class Pipeline:
         if len(self._needed) >= _TEXTS_MAX:
             self._needed.clear()
         self._needed.add(text)
-        self._connection.unwritten = error = PipelineGivenUp("the handler reads a pipelined write's result, such as rowcount")
+        self._connection.write_error = error = PipelineGivenUp("the handler reads a pipelined write's result, such as rowcount")
         raise error
 
     def sending(self) -> Generator[Any, Any, None]:

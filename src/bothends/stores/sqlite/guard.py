@@ -23,7 +23,7 @@ _INTERRUPTED_S = 1.0
 """Seconds to wait for the end of a statement that was interrupted. Python code within it may be stuck."""
 _INTERRUPT_EVERY_S = 0.05
 """An interruption misses a statement that has not begun yet, so it is repeated."""
-_QUESTIONS = frozenset(
+_READ_ONLY_PRAGMAS = frozenset(
     {
         "foreign_key_check",
         "foreign_key_list",
@@ -56,7 +56,7 @@ def _read_only(name: str) -> property:
 class GuardedSqlite(Guard, sqlite3.Connection):
     """A guarded ``sqlite3.Connection``. aiosqlite's connections wrap one."""
 
-    _names = ("row_factory", "text_factory")
+    _attribute_names = ("row_factory", "text_factory")
     isolation_level = _read_only("isolation_level")
     if hasattr(sqlite3.Connection, "autocommit"):  # from Python 3.12 on
         autocommit = _read_only("autocommit")
@@ -66,9 +66,9 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         self.results: WeakSet[sqlite3.Cursor] = WeakSet()
         """Cursors that may have unread rows. They must be closed when the transaction ends: else each later
         write or COMMIT fails as if the file were locked."""
-        self.turn = threading.RLock()
+        self.statement_lock = threading.RLock()
         """Held from the check of a statement until it has run, and while rows are read."""
-        self._cutting = threading.RLock()
+        self._cut_lock = threading.RLock()
         """Keeps the owner from closing the connection while another thread cuts it."""
         self._cut = False
         self._wrapper: Any = None
@@ -79,33 +79,33 @@ class GuardedSqlite(Guard, sqlite3.Connection):
     def in_transaction(self) -> bool:
         """While another thread runs a statement, returns the state before it. SQLite 3.54 answers only when that has ended, and
         Python waits with the interpreter's lock: no timeout could interrupt the statement, and one that calls Python hangs."""
-        if self.turn.acquire(blocking=False):
+        if self.statement_lock.acquire(blocking=False):
             try:
                 self._was_open = super().in_transaction
             finally:
-                self.turn.release()
+                self.statement_lock.release()
         return self._was_open
 
-    def keep(self, driver: Any, *arguments: Any, **options: Any) -> None:
+    def remember_settings(self, driver: Any, *arguments: Any, **options: Any) -> None:
         """Also checks each call of aiosqlite's connection in the caller's task, which aiosqlite's thread cannot see."""
-        super().keep(driver, *arguments, **options)
+        super().remember_settings(driver, *arguments, **options)
         if driver is self:
             return
         self._wrapper = driver
         execute = driver._execute
 
         async def checked(*arguments: Any, **options: Any) -> Any:
-            self.stay()
+            self.check_caller()
             try:
                 return await execute(*arguments, **options)
             except asyncio.CancelledError as error:
-                await self._outlast(execute)
+                await self._await_cancelled_statement(execute)
                 self.raised = error
                 raise
 
         driver._execute = checked
 
-    async def _outlast(self, execute: Callable[[Callable[[], None]], Awaitable[None]]) -> None:
+    async def _await_cancelled_statement(self, execute: Callable[[Callable[[], None]], Awaitable[None]]) -> None:
         """Waits for a statement whose caller was cancelled, since aiosqlite's thread goes on with it. An interruption can roll
         the transaction back, so the statement gets one only when the run is ``overdue``."""
         ended = asyncio.ensure_future(execute(lambda: None))
@@ -127,7 +127,7 @@ class GuardedSqlite(Guard, sqlite3.Connection):
     def state(self) -> TransactionIs:
         return TransactionIs.OPEN if self.in_transaction else TransactionIs.ENDED
 
-    def is_forgotten(self) -> bool:
+    def is_dropped_by_wrapper(self) -> bool:
         return self._wrapper is not None and self._wrapper._connection is None
 
     def discard(self) -> None:
@@ -136,15 +136,15 @@ class GuardedSqlite(Guard, sqlite3.Connection):
 
     def write(self) -> None:
         """Writes at once, since aiosqlite's thread, which calls this, cannot await a coroutine."""
-        run(self._adding(), SqliteExecutor(self))
+        run(self._write_emitted_events(), SqliteExecutor(self))
 
     def cut(self) -> None:
         """Rolls back and closes, from another thread than the owner's: there is no server that could do it. All further
         statements are refused first, since a write after the rollback would be committed at once."""
-        with self._cutting, suppress(sqlite3.ProgrammingError):  # the owner has closed it
+        with self._cut_lock, suppress(sqlite3.ProgrammingError):  # the owner has closed it
             self._cut = True
             self.interrupt()
-            if not self.turn.acquire(timeout=_INTERRUPTED_S):
+            if not self.statement_lock.acquire(timeout=_INTERRUPTED_S):
                 return  # a rollback would hang and closing would crash; the owner closes it when the statement has failed
             try:
                 self._close_results()  # while one has unread rows, the interruption lasts and would hit the rollback
@@ -152,10 +152,10 @@ class GuardedSqlite(Guard, sqlite3.Connection):
                 self.rollback()
                 self.close()
             finally:
-                self.turn.release()
+                self.statement_lock.release()
 
     def close(self) -> None:
-        with self._cutting:
+        with self._cut_lock:
             super().close()
 
     def _close_results(self) -> None:
@@ -179,21 +179,21 @@ class GuardedSqlite(Guard, sqlite3.Connection):
             if name == "ROLLBACK":
                 self.rolled_back = True
                 return sqlite3.SQLITE_IGNORE  # the statement succeeds and does nothing
-            self.tripped = True
+            self.tried_commit_or_close = True
             return sqlite3.SQLITE_DENY
         if action == sqlite3.SQLITE_PRAGMA:
-            self.altered = self.altered or (value is not None and name not in _QUESTIONS)
+            self.changed_settings = self.changed_settings or (value is not None and name not in _READ_ONLY_PRAGMAS)
         elif action in (sqlite3.SQLITE_ATTACH, sqlite3.SQLITE_CREATE_TEMP_TABLE):
-            self.altered = True
+            self.changed_settings = True
         return sqlite3.SQLITE_OK
 
     def refuse_if_cut(self) -> None:
         """Raises what a server's guard raises, in place of the driver's error about a closed database. The caller must have
-        the ``turn``."""
+        the ``statement_lock``."""
         if self._cut:
             raise StoreUnavailable("the connection was given up")
 
-    def before(self, text: str) -> None:
+    def check_statement(self, text: str) -> None:
         self.refuse_if_cut()
         self.admit()
         is_open = self.in_transaction  # in every phase, since other threads get this answer during the statement
@@ -215,9 +215,9 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         return self.cursor().executescript(sql)
 
     def cursor(self, factory: Any = sqlite3.Cursor) -> Any:
-        with self.turn:
+        with self.statement_lock:
             self.refuse_if_cut()
-            return super().cursor(_watched(factory) if isinstance(factory, type) else factory)
+            return super().cursor(_create_checked_cursor_class(factory) if isinstance(factory, type) else factory)
 
     def __exit__(self, *reason: Any) -> Any:
         if reason[0] is None:  # `with connection:` commits, or rolls back for an error
@@ -226,12 +226,12 @@ class GuardedSqlite(Guard, sqlite3.Connection):
 
 
 @lru_cache(maxsize=64)
-def _watched(base: Any) -> type[sqlite3.Cursor]:
+def _create_checked_cursor_class(base: Any) -> type[sqlite3.Cursor]:
     """Returns a class of cursors whose statements the connection checks first."""
 
     class Watched(base):  # type: ignore[misc]
         def _checked(self, send: Any, sql: str, *arguments: Any) -> Any:
-            self.connection.before(sql)
+            self.connection.check_statement(sql)
             try:
                 return send(sql, *arguments)
             except sqlite3.Error as error:
@@ -239,7 +239,7 @@ def _watched(base: Any) -> type[sqlite3.Cursor]:
                 raise
 
         def execute(self, sql: str, *parameters: Any) -> Any:
-            with self.connection.turn:
+            with self.connection.statement_lock:
                 done = self._checked(super().execute, sql, *parameters)
                 if self.description:
                     self.connection.results.add(self)
@@ -247,35 +247,35 @@ def _watched(base: Any) -> type[sqlite3.Cursor]:
 
         def executemany(self, sql: str, rows: Any) -> Any:
             rows = list(rows)  # a generator that hangs inside the statement would keep the file locked
-            with self.connection.turn:
+            with self.connection.statement_lock:
                 return self._checked(super().executemany, sql, rows)
 
         def executescript(self, sql: str) -> Any:
-            with self.connection.turn:
+            with self.connection.statement_lock:
                 return self._checked(super().executescript, sql)
 
         def __next__(self) -> Any:
-            with self.connection.turn:
+            with self.connection.statement_lock:
                 self.connection.refuse_if_cut()
                 return super().__next__()
 
         def fetchone(self) -> Any:
-            with self.connection.turn:
+            with self.connection.statement_lock:
                 self.connection.refuse_if_cut()
                 return super().fetchone()
 
         def fetchmany(self, *arguments: Any, **options: Any) -> Any:
-            with self.connection.turn:
+            with self.connection.statement_lock:
                 self.connection.refuse_if_cut()
                 return super().fetchmany(*arguments, **options)
 
         def fetchall(self) -> Any:
-            with self.connection.turn:
+            with self.connection.statement_lock:
                 self.connection.refuse_if_cut()
                 return super().fetchall()
 
         def close(self) -> None:
-            with self.connection.turn:
+            with self.connection.statement_lock:
                 try:
                     super().close()
                 except sqlite3.ProgrammingError:
