@@ -27,9 +27,8 @@ from bothends.service import Consumer, Service
 from bothends.service.handlers import TASK_TIMEOUT_S
 from bothends.service.verifiable import manifest_topics
 from bothends.stores import drift, schema
-from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import fault_of, sqlstate_of
-from bothends.stores.steps import Steps
+from bothends.stores.operations import dead_letter_counts
 from bothends.versions import chain, check_upcasters
 
 __all__ = ["Advice", "advise", "examine"]
@@ -231,31 +230,14 @@ def _of_database(database: Database) -> Iterator[Risk]:
     changes = database.ask(drift.missing(database.store.admin))
     for line in changes:
         yield Risk("error", "schema-drift", line, "undo the change; `bothends schema sql` prints the original statements")
-    if not changes:
-        yield from database.ask(_miscounted(database.store.admin))
-
-
-def _miscounted(admin: AdminSteps) -> Steps[list[Risk]]:
-    """Compares dead letters with their counts. A restore of only the data, or a time without the triggers, parts them."""
-    counts = admin.table("dead_counts")
-    real = f"select 0, consumer, fingerprint, count(*) from {admin.table('dead_letters')} where state = 'open' group by 2, 3"
-    wrong = yield admin.sql(
-        f"select 1 from (select hour, consumer, fingerprint, -letters as letters from {counts} where hour = 0 union all {real})"
-        " sides group by consumer, fingerprint having sum(letters) <> 0 limit 1"
-    )
-    return (
-        []
-        if not wrong.rows
-        else [
-            Risk(
-                "error",
-                "dead-counts",
-                "the counts of dead letters are wrong, so pages and alerts can miss some",
-                f"stop the workers, and run `delete from {counts} where hour = 0; "
-                f"insert into {counts} (hour, consumer, fingerprint, letters) {real}`",
-            )
-        ]
-    )
+    # A restore of only the data, or a time without the triggers, parts dead letters and their counts.
+    if not changes and database.ask(dead_letter_counts.are_wrong(database.store.admin)):
+        yield Risk(
+            "error",
+            "dead-counts",
+            "the counts of dead letters are wrong, so pages and alerts can miss some",
+            f"stop the workers, and run `{dead_letter_counts.recount_script(database.store.admin)}`",
+        )
 
 
 def _reads_avro(consumer: Consumer) -> bool:

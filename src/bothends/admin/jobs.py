@@ -8,6 +8,7 @@ from bothends.core.schedule import Schedule
 from bothends.stores.common.sequences import SequenceSteps
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations import consumer_counts
 from bothends.stores.steps import Steps
 
 __all__ = ["job_status"]
@@ -18,18 +19,12 @@ def job_status(admin: AdminSteps, name: str, schedule: Schedule) -> Steps[dict[s
     row = by_name((yield from recorded(admin.table)), name)
     number = 0 if row is None else row.id
     last_s, _, now_s = yield from SequenceSteps(admin).job(number)
-    done = yield admin.sql(  # COALESCE hides the index of processed rows, which would be read whole
-        "select max(id) from {s}.inbox where consumer = :consumer and coalesce(state = 'p', false)", consumer=number
-    )
-    parked = yield admin.sql(
-        "select id, error from {s}.parked where consumer = :consumer order by topic, key, keyed, position limit 1",
-        consumer=number,
-    )
-    open_run, error = parked.rows[0] if parked.rows else (None, "")
+    last_success = yield from consumer_counts.last_processed_id(admin, number)
+    open_run, error = (yield from consumer_counts.first_parked(admin, number)) or (None, "")
     next_s = schedule.after(last_s or now_s)
     return {
         "schedule": schedule.text,
-        "last_success": done.rows[0][0],
+        "last_success": last_success,
         "open": open_run,
         "error": error,
         "next": schedule.local(next_s).isoformat(),

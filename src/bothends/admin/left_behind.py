@@ -3,16 +3,17 @@ live worker."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from typing import Any, Literal
+from collections.abc import Mapping, Sequence
+from typing import Literal
 
 from bothends.admin import causes
 from bothends.admin.health import HealthFinding
 from bothends.core.display import amount
 from bothends.service import Consumer
-from bothends.stores.consumers import WORKER_GONE_S, Recorded
+from bothends.stores.consumers import Recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations.queries import counted
+from bothends.stores.operations import consumer_counts
+from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.steps import Steps
 
 __all__ = ["is_replaced", "left_behind"]
@@ -32,11 +33,11 @@ def left_behind(
     by_id = {one.id: one for one in others}
     if not others:
         return findings, warnings
-    for number, owner, age_s, started_s in (yield from _idle(admin, by_id)):
+    for number, owner, age_s, started_s in (yield from consumer_counts.idle(admin, by_id)):
         row = by_id[number]
         letters = yield from causes.of_consumer(admin, number)
         dead = letters["dead"] - letters["dead_on_hold"]
-        parked = yield from counted(admin, "{s}.parked where consumer = :consumer", consumer=number)
+        parked = yield from consumer_counts.parked(admin, number, COUNT_MAX)
         if dead or parked:
             successor = yield from _successor(admin, row, declared, started_s, age_s)
             (warnings if successor is None else findings).append(
@@ -56,20 +57,9 @@ def left_behind(
 
 def is_replaced(admin: AdminSteps, row: Recorded, declared: Mapping[Consumer, Recorded | None]) -> Steps[bool]:
     """Returns whether ``row`` has no live worker, and a ``declared`` consumer has started in its place."""
-    for _, _, age_s, started_s in (yield from _idle(admin, [row.id])):
+    for _, _, age_s, started_s in (yield from consumer_counts.idle(admin, [row.id])):
         return (yield from _successor(admin, row, declared, started_s, age_s)) == "started"
     return False
-
-
-def _idle(admin: AdminSteps, ids: Collection[int]) -> Steps[Sequence[Sequence[Any]]]:
-    """Returns id, owner, and seconds since the last report and the first start of those that have no live worker."""
-    found = yield admin.sql(
-        "select id, owner, {age:seen_at}, {age:started_at} from {s}.consumers where id {any:ids} "
-        "and seen_at < {ago:gone_s} order by name",
-        ids=admin.values(ids),
-        gone_s=WORKER_GONE_S,
-    )
-    return found.rows
 
 
 def _successor(
@@ -80,8 +70,8 @@ def _successor(
     for ours in sorted(namesakes, key=bool):
         if ours is None:
             return "declared"
-        found = yield admin.sql("select {age:started_at} from {s}.consumers where id = :id", id=ours.id)
-        if min(started_s, found.rows[0][0]) - seen_s <= _SIDE_BY_SIDE_S:
+        ours_s = yield from consumer_counts.started_age_s(admin, ours.id)
+        if min(started_s, ours_s) - seen_s <= _SIDE_BY_SIDE_S:
             return "started"
     return None
 

@@ -3,7 +3,6 @@ them: they would be counted once per process, and be missing when no process is 
 
 from __future__ import annotations
 
-import json
 import math
 import threading
 import time
@@ -18,7 +17,7 @@ from bothends.admin.health import unreachable
 from bothends.app import App
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations.queries import counted
+from bothends.stores.operations import consumer_counts, dead_letter_counts, start_markers
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import CONTENT_TYPE, OTHER, TOPICS_MAX, Series, Values, client, text
@@ -187,41 +186,18 @@ def _work(one: Mapping[str, Any], waiting: int, shares: int) -> dict[str, int]:
 def _more(admin: AdminSteps, group: str, timeout_s: float) -> Steps[dict[str, Any]]:
     """Reads the numbers of a consumer that only gauges need."""
     row = next((one for one in (yield from recorded(admin.table)) if one.group == group), None)
-    mine = "consumer = :consumer"
     number = 0 if row is None else row.id
-    keys = f"{{s}}.blocked_keys where {mine} and state <> 'held' and next_at <= {{ago:ago_s}} order by next_at"
-    due_keys = yield from counted(admin, keys, consumer=number, ago_s=-SOON_S)
-    due = yield from counted(
-        admin,
-        f"(select * from {keys} limit :cap) due join {{s}}.parked using (consumer, topic, key, keyed)",
-        consumer=number,
-        ago_s=-SOON_S,
-    )
+    due_keys, due = yield from consumer_counts.due(admin, number, SOON_S)
     # A start marker that is older than a handler may run was left by a dead worker.
-    runs = yield admin.sql(
-        f"select worker, messages from {{s}}.runs where {mine} and not voided and opened > {{ago:ago_s}} limit 1000",
-        consumer=number,
-        ago_s=min(timeout_s, 86_400.0),
-    )
-    dead = yield admin.sql(
-        f"""select reason, sum(letters) from (
-                select sum(letters) as letters,
-                    (select reason from {{s}}.dead_letters d where d.consumer = n.consumer and d.fingerprint = n.fingerprint
-                     and state = 'open' order by at limit 1) as reason
-                from {{s}}.dead_counts n where hour = 0 and {mine} group by consumer, fingerprint) causes
-            where reason is not null group by reason""",
-        consumer=number,
-    )
+    markers = yield from start_markers.opened_within(admin, number, min(timeout_s, 86_400.0))
+    dead = yield from dead_letter_counts.by_reason(admin, number)
     # Workers carry on redrive jobs, so an unfinished one must keep a worker alive.
-    jobs = yield admin.sql(
-        "select consumers from {s}.redrive_jobs where next_at is not null and coalesce(state = 'running', false) "
-        f"order by next_at limit {_JOBS_MAX}"
-    )
-    redriving = int(any(row is not None and not row.names.isdisjoint(json.loads(consumers)) for (consumers,) in jobs.rows))
+    with_jobs = yield from consumer_counts.redriving(admin, _JOBS_MAX)
+    redriving = int(row is not None and not row.names.isdisjoint(with_jobs))
     return {
         "due": max(due, redriving),
         "due_keys": max(due_keys, redriving),
-        "dead_by_reason": {reason: count for reason, count in dead.rows},
-        "running": len({tuple(message) for _, messages in runs.rows for message in json.loads(messages)}),
-        "busy_workers": len({worker for worker, _ in runs.rows}),
+        "dead_by_reason": dead,
+        "running": len({message for one in markers for message in one.messages}),
+        "busy_workers": len({one.worker for one in markers}),
     }

@@ -22,7 +22,8 @@ from bothends.stores.consumers import recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.kept_events import KeptTopic, attributes_of
 from bothends.stores.message_names import name_in
-from bothends.stores.received_manifests import FORGOTTEN, Source
+from bothends.stores.operations import missing_events as stored
+from bothends.stores.received_manifests import Source
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
 
@@ -46,8 +47,7 @@ def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: 
     sentence about each part of the consumer's events that these do not cover."""
     if declared is not None and (why := cannot_verify(declared)) is not None:
         return {"verified": [], "not_verified": [f"all events: {why}"] if topics else []}
-    found = yield admin.sql("select id, group_name from {s}.consumers where name = :name", name=name)
-    number, group = found.rows[0] if found.rows else (0, name)
+    number, group = (yield from stored.id_and_group(admin, name)) or (0, name)
     families: dict[tuple[str, str, str], list[Source]] = {}
     for one in (yield from received_manifests.sources(admin, number)):
         if one.topic in topics:
@@ -58,30 +58,17 @@ def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: 
     no_manifests = "no manifests come, which takes a relay of bothends and outbox_keep="
     others = [f"topic {topic}: {no_manifests}" for topic in topics if topic not in {one["topic"] for one in verified}]
     if verified and not others:
-        recent = yield admin.sql(
-            "select distinct source from (select source from {s}.inbox where consumer = :consumer and state = 'p' "
-            "order by changed_at desc limit :most) recent order by source",
-            consumer=number,
-            most=_RECENT_MAX,
-        )
-        others = [
-            f"source {source}: {no_manifests}" for (source,) in recent.rows if source not in {one["source"] for one in verified}
-        ][:_IDS_SHOWN]
+        recent = yield from stored.recent_sources(admin, number, _RECENT_MAX)
+        others = [f"source {source}: {no_manifests}" for source in recent if source not in {one["source"] for one in verified}][
+            :_IDS_SHOWN
+        ]
     return {"verified": verified, "not_verified": others}
 
 
 def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[Source]) -> Steps[dict[str, Any]]:
     latest = max(family, key=lambda one: one.until)
-    origins = admin.values(one.id for one in family)
-    rows = "from {s}.manifests where consumer = :consumer and origin {any:origins}"
-    totals = yield admin.sql(
-        "select {unix}, min(since), min(case when missing then since end), "
-        "cast(coalesce(sum(case when missing then count end), 0) as bigint), "
-        f"cast(coalesce(sum(case when number = {FORGOTTEN} then count end), 0) as bigint) {rows}",
-        consumer=consumer,
-        origins=origins,
-    )
-    [(now_s, open_since, missing_since, missing, forgotten)] = totals.rows
+    origins = [one.id for one in family]
+    now_s, open_since, missing_since, missing, forgotten = yield from stored.totals(admin, consumer, origins)
     open_since, missing_since = (None if at is None else believable(at, now_s) for at in (open_since, missing_since))
     gaps = [gap for one in family for gap in one.gaps]
     until = min(time for time in (latest.until, open_since, *(gap.since for gap in gaps)) if time is not None)
@@ -89,15 +76,9 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
     ids = list[str]()
     if missing > forgotten:
         few = missing - forgotten <= _IDS_SHOWN and not gaps
-        found = yield admin.sql(
-            f"select number, {'pages' if few else 'null'} {rows} and missing = true and number <> {FORGOTTEN} "
-            "order by id limit :most",
-            consumer=consumer,
-            origins=origins,
-            most=_MANIFESTS_MAX,
-        )
-        numbers += [(number, number) for number, _ in found.rows]
-        ids = [id for _, pages in found.rows if few for _, _, id in _events(manifests.decode_pages(pages))]
+        found = yield from stored.incomplete_manifests(admin, consumer, origins, _MANIFESTS_MAX, with_pages=few)
+        numbers += [(number, number) for number, _ in found]
+        ids = [id for _, pages in found for _, _, id in _events(pages)]
     repair = _command(latest, ["--manifests", text_of(numbers), *_by_id(ids)], group) if numbers else None
     return {
         "topic": latest.topic,
@@ -287,28 +268,21 @@ def dismiss(admin: AdminSteps, name: str, actor: Actor) -> Steps[dict[str, int]]
     """Gives up a consumer's missing events and manifests, and expects no more manifests of sources that are silent. Returns
     the three numbers."""
     row = yield from consumer_row(admin, name)
-    yield from admin.lock(f"manifests {row.id}")
-    gone = yield admin.sql(
-        "delete from {s}.manifests where consumer = :consumer and missing = true returning origin, count, pages",
-        consumer=row.id,
-    )
-    now_s = (yield admin.sql("select {unix}")).rows[0][0]
-    counts = {"events": sum(count for _, count, _ in gone.rows), "manifests": 0, "silent_sources": 0}
+    gone = yield from stored.delete_missing(admin, row.id)
+    now_s = yield from stored.now_s(admin)
+    counts = {"events": sum(manifest.events for manifest in gone), "manifests": 0, "silent_sources": 0}
     for one in (yield from received_manifests.sources(admin, row.id)):
         silent = not one.ended and now_s - one.quiet_since > SILENT_S
         counts["manifests"] += sum(gap.last - gap.first + 1 for gap in one.gaps)
         counts["silent_sources"] += silent
-        yield admin.change(
-            "update {s}.sources set gaps = '[]', ended = :ended, unverified = unverified + :more where id = :id",
-            id=one.id,
-            ended=one.ended or silent,
-            more=sum(count for origin, count, _ in gone.rows if origin == one.id),
-        )
+        its = [manifest for manifest in gone if manifest.origin == one.id]
+        unverified = sum(manifest.events for manifest in its)
+        yield from stored.close_gaps(admin, one.id, ended=one.ended or silent, unverified=unverified)
         if one.gaps:  # their events are unknown, so their whole time is given up
             yield from answered.note_start(admin, row.id, one.topic, skipped=True, ahead_s=one.until - now_s)
             yield from received_manifests.verify_from(admin, row.id, one, one.until)
-        for pages in (pages for origin, _, pages in gone.rows if origin == one.id):  # so that no later resend runs them
-            names = [(one.source, id) for _, _, id in _events(manifests.decode_pages(pages))]
+        for manifest in its:  # so that no later resend runs them
+            names = [(one.source, id) for _, _, id in _events(manifests.decode_pages(manifest.pages))]
             yield from answered.note_dropped(admin, row.id, names)
     if any(counts.values()):
         yield from audit(admin, actor, "missing dismiss", row.name, counts)

@@ -19,8 +19,7 @@ from bothends.repairs.errors import Refused
 from bothends.service import Consumer, Service
 from bothends.service.verifiable import manifest_topics
 from bothends.stores.consumers import Recorded
-from bothends.stores.contract import AdminSteps
-from bothends.stores.steps import Steps
+from bothends.stores.operations import outbox_counts
 from bothends.stores.troubles import Trouble, backlog_old
 
 __all__ = [
@@ -97,15 +96,11 @@ def check_no_relay(console: Console, planned: Sequence[ConsumerQueue]) -> None:
             database = console.database(service)
         except (ConfigError, StoreUnavailable):  # as where the broker is set up before any database
             continue
-        if database.ask(_relay_lives(database.store.admin)):
+        if database.ask(outbox_counts.has_live_relay(database.store.admin)):
             raise Refused(
                 f"a relay of {service.name} is alive, and would publish to {missing[0]} before its queues exist, "
                 f"which loses those events; stop the relays, run this command, and start them again"
             )
-
-
-def _relay_lives(admin: AdminSteps) -> Steps[bool]:
-    return bool((yield admin.sql("select 1 from {s}.relays where lease_until > {now} limit 1")).rows)
 
 
 def has_foreign_positions(console: Console, service: Service, row: Recorded) -> bool:

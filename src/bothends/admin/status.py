@@ -6,7 +6,6 @@ letters are exact.
 
 from __future__ import annotations
 
-import json
 import math
 import time
 from collections.abc import Callable, Collection, Sequence
@@ -32,8 +31,6 @@ from bothends.service.verifiable import cannot_verify
 from bothends.stores import kept_events
 from bothends.stores.common.debezium import debezium_status
 from bothends.stores.consumers import (
-    CONSUMERS_MAX,
-    LOST_TOPIC,
     SEEN_MAX,
     STALLED_S,
     WORKER_GONE_S,
@@ -43,8 +40,8 @@ from bothends.stores.consumers import (
     seen,
 )
 from bothends.stores.contract import AdminSteps
-from bothends.stores.inbox_types import LAPSES_MAX
-from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted, named
+from bothends.stores.operations import consumer_counts, losses, outbox_counts, start_markers
+from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import OUTBOX, Noted, Trouble, noted, unreadable
 
@@ -54,7 +51,6 @@ _RECENT_MAX = 1_000
 _WINDOW_S = 60.0
 _LOOKED_MAX = 3
 _TABLES_FIX = "`bothends schema status` shows the details"
-_LOST_S = 7 * 86_400.0
 
 
 def read(console: Console, service: str | None) -> dict[str, Any]:
@@ -170,16 +166,11 @@ def _consumers_of(console: Console, service: Service, database: Database) -> lis
             row["job"] = database.ask(job_status(admin, row["consumer"], declared.schedule))
         elif declared is not None and (others := [topic for topic in declared.topics if topic not in row["topics"]]):
             # The row has the topics of the worker that started last, which may have been one of an earlier release.
-            read = database.ask(_ever_read(admin, row["group"])) if row["topics"] else others
+            read = database.ask(consumer_counts.topics_ever_read(admin, row["group"])) if row["topics"] else others
             row["topics"] += [topic for topic in others if topic in read]
         _add_verification(row, database, declared, has_positions=console.has_positions(service))
     running.add_to_status(console, database, dict(own), [row for row, _ in found])
     return [row for row, _ in found]
-
-
-def _ever_read(admin: AdminSteps, group: str) -> Steps[list[str]]:
-    found = yield admin.sql("select topic_ids from {s}.consumers where group_name = :group", group=group)
-    return [topic for (ids,) in found.rows for topic in json.loads(ids)]
 
 
 def _loops(admin: AdminSteps, service: str) -> Steps[list[dict[str, Any]]]:
@@ -374,11 +365,7 @@ def outbox_status(admin: AdminSteps) -> Steps[dict[str, Any]]:
     """
     topics, counts = yield from _outbox_counts(admin)
     rate_in, rate_out = yield from _rates(admin)
-    relays = yield admin.sql(
-        """select r.name, r.host, r.pid, r.state, r.detail, r.wants, r.source, r.reason, {age:r.started_at},
-               (select count(*) from {s}.relay_lanes l where l.relay = r.id)
-           from {s}.relays r where r.lease_until > {now} order by r.id limit 100"""
-    )
+    relays = yield from outbox_counts.live_relays(admin)
     slots = [
         {
             "slot": slot,
@@ -389,10 +376,10 @@ def outbox_status(admin: AdminSteps) -> Steps[dict[str, Any]]:
             "retained_bytes": retained,
             "temporary": temporary,
         }
-        for slot, messages, position, active, wal_status, retained, temporary in (yield from admin.slots()).rows
+        for slot, messages, position, active, wal_status, retained, temporary in (yield from outbox_counts.slots(admin))
     ]
     unread = [s["retained_bytes"] or 0 for s in slots if s["carries"] == "messages" and s["wal_status"] != "missing"]
-    lost = yield from _lost(admin, "lost the slot")
+    lost = yield from losses.of_slots(admin, _RECENT_MAX)
     debezium, late = yield from debezium_status(admin, COUNT_MAX)
     damaged = [one._asdict() for one in (yield from unreadable(admin))]
     if debezium and debezium["unconfirmed"] is not None:
@@ -409,11 +396,8 @@ def outbox_status(admin: AdminSteps) -> Steps[dict[str, Any]]:
         "debezium": debezium,
         "drain_s": None if unread or debezium else _rounded(drain_s(counts["waiting"], rate_in, rate_out)),
         "topics": [{**t, "oldest_age_s": _rounded(t["oldest_age_s"])} for t in topics],
-        "relays": [
-            {**row, "up_s": round(row["up_s"], 1)}
-            for row in named(relays, "name host pid state detail wants source reason up_s lanes")
-        ],
-        "troubles": troubles.present((yield from noted(admin)), [OUTBOX], 0.0 if relays.rows else None) + late + damaged,
+        "relays": [one._replace(up_s=round(one.up_s, 1))._asdict() for one in relays],
+        "troubles": troubles.present((yield from noted(admin)), [OUTBOX], 0.0 if relays else None) + late + damaged,
         "slots": slots,
         "slots_lost": [{"at": at, "slot": slot, "why": why, **detail} for at, slot, why, detail in lost[:10]],
     }
@@ -421,21 +405,16 @@ def outbox_status(admin: AdminSteps) -> Steps[dict[str, Any]]:
 
 def _outbox_counts(admin: AdminSteps) -> Steps[tuple[list[dict[str, Any]], dict[str, Any]]]:
     """Returns the counts by topic, and those of the whole outbox. Once counting has stopped, any topic may have more."""
-    found = yield admin.waiting(COUNT_MAX, SCAN_MAX)
-    held = yield admin.sql(
-        """select topic, state, count(*), min(time) from
-           (select topic, state, time from {s}.held order by seq limit :cap) counted
-           group by topic, state""",
-        cap=COUNT_MAX,
-    )
-    more_wait = sum(row[1] for row in found.rows) >= COUNT_MAX or not all(whole for *_, whole in found.rows)
-    no_held = at_least(0, sum(row[2] for row in held.rows) >= COUNT_MAX)
+    waiting = yield from outbox_counts.waiting(admin, COUNT_MAX, SCAN_MAX)
+    held = yield from outbox_counts.held(admin, COUNT_MAX)
+    more_wait = sum(one.events for one in waiting) >= COUNT_MAX or not all(one.is_whole for one in waiting)
+    no_held = at_least(0, sum(one.events for one in held) >= COUNT_MAX)
     zeros = {"waiting": at_least(0, more_wait), "held": no_held, "dead": no_held}
     topics: dict[str, dict[str, Any]] = {
         topic: {"topic": topic, **zeros, "waiting": at_least(count, more_wait), "oldest_age_s": _age_s(oldest)}
-        for topic, count, oldest, _ in found.rows
+        for topic, count, oldest, _ in waiting
     }
-    for topic, state, count, oldest in held.rows:
+    for topic, state, count, oldest in held:
         row = topics.setdefault(topic, {"topic": topic, **zeros, "oldest_age_s": None})
         row["dead" if state == "dead" else "held"] += count
         if state == "unavailable":
@@ -444,10 +423,9 @@ def _outbox_counts(admin: AdminSteps) -> Steps[tuple[list[dict[str, Any]], dict[
             row["oldest_age_s"] = max(row["oldest_age_s"] or 0.0, _age_s(oldest) or 0.0)
     counts = {name: sum((t[name] for t in topics.values()), zero) for name, zero in zeros.items()}
     if more_wait:
-        about = yield admin.backlog()
-        counts["waiting"] = at_least(max(counts["waiting"], int(about.rows[0][0])), True)
-    due = yield from counted(admin, "{s}.delayed where deliver_at <= {now} order by deliver_at")
-    later = yield from counted(admin, "{s}.delayed where deliver_at > {now} order by deliver_at")
+        about = yield from outbox_counts.backlog(admin)
+        counts["waiting"] = at_least(max(counts["waiting"], about), True)
+    due, later = yield from outbox_counts.delayed(admin)
     counts |= {"at_least": more_wait, "delayed": due + later, "delayed_due": due}
     return [t for _, t in sorted(topics.items())], with_capped(counts)
 
@@ -468,26 +446,14 @@ def _rounded(value: float | None) -> float | None:
 
 
 def _rates(admin: AdminSteps) -> Steps[tuple[float, float]]:
-    out = yield admin.sql("select {age:at}, published from {s}.relay_progress order by id desc limit :cap", cap=_RECENT_MAX)
-    rate_out = rate_per_s([r[0] for r in out.rows], [r[1] for r in out.rows], window_s=_WINDOW_S)
-    came = yield admin.recent_times(_RECENT_MAX)
-    ages = sorted(age for age in (_age_s(row[0]) for row in came.rows) if age is not None)
+    out = yield from outbox_counts.recent_progress(admin, _RECENT_MAX)
+    rate_out = rate_per_s([age_s for age_s, _ in out], [published for _, published in out], window_s=_WINDOW_S)
+    came = yield from outbox_counts.recent_times(admin, _RECENT_MAX)
+    ages = sorted(age for age in map(_age_s, came) if age is not None)
     rate_in = rate_per_s(ages, window_s=_WINDOW_S)
-    if not admin.dialect.keeps_published and len(came.rows) < _RECENT_MAX:
+    if not admin.dialect.keeps_published and len(came) < _RECENT_MAX:
         rate_in = max(rate_in, rate_out)  # published rows are deleted: at least as many have come in
     return rate_in, rate_out
-
-
-def _lost(admin: AdminSteps, verb: str) -> Steps[list[tuple[str, str, str, dict[str, Any]]]]:
-    """Returns what processes have found missing in the last days: (time, slot or consumer, reason, details)."""
-    found = yield admin.sql(
-        "select {at:at}, target, reason, detail from {s}.audit where verb = :verb and at > {ago:since_s} "
-        "order by at desc limit :cap",
-        cap=_RECENT_MAX,
-        verb=verb,
-        since_s=_LOST_S,
-    )
-    return [(at, target, reason, json.loads(detail)) for at, target, reason, detail in found.rows]
 
 
 def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> Steps[list[dict[str, Any]]]:
@@ -496,67 +462,52 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
 
     The lag is known only to the broker; ``read`` adds it.
     """
-    found = yield admin.sql(
-        "select id, name, group_name, owner, paused, parked_full, {age:seen_at}, former, topics, {age:started_at} "
-        f"from {{s}}.consumers {'' if only is None else 'where id {any:only}'} order by name limit :most",
-        only=admin.values(only or ()),
-        most=CONSUMERS_MAX,
-    )
-    lost = yield from _lost(admin, LOST_TOPIC)
+    found = yield from consumer_counts.states(admin, only)
+    lost = yield from losses.of_topics(admin, _RECENT_MAX)
     reported = yield from noted(admin)
     rows = []
-    for number, name, group, owner, paused, full, seen_age_s, former, topics, age_s in found.rows:
-        keys = yield admin.sql(
-            """select state, count(*), max({age:since}) from
-               (select state, since from {s}.blocked_keys where consumer = :consumer limit :cap) counted group by state
-            """,
-            consumer=number,
-            cap=SCAN_MAX,
-        )
-        parked = yield from counted(admin, "{s}.parked where consumer = :consumer", cap=SCAN_MAX, consumer=number)
+    for number, name, group, owner, paused, full, seen_age_s, former, topics, age_s in found:
+        keys = yield from consumer_counts.blocked_keys(admin, number, SCAN_MAX)
+        parked = yield from consumer_counts.parked(admin, number, SCAN_MAX)
         dead = yield from causes.of_consumer(admin, number)
-        received = yield admin.sql(
-            "select hour, handled, copies, redelivered from {s}.consumer_hours where consumer = :consumer order by hour desc "
-            "limit 25",
-            consumer=number,
-        )
+        hours = yield from consumer_counts.hours(admin, number)
         apps = yield from applications(admin, number)
         received_types = yield from seen(admin, "received", number)
         ignored = yield from seen(admin, "ignored", number)
         stalls = yield from seen(admin, "stall", number)
         starts = yield from seen(admin, "start", number)
         progress_s = min([*received_types.values(), *ignored.values()], default=math.inf)
-        states = {state: count for state, count, _ in keys.rows}
+        states = {state: count for state, count, _ in keys}
         more_keys = sum(states.values()) >= SCAN_MAX
         rows.append(
             {
                 "consumer": name,
                 "group": group,
                 "owner": owner,
-                "paused": bool(paused),
-                "topics": json.loads(topics),
+                "paused": paused,
+                "topics": topics,
                 "parked_keys": at_least(sum(states.values()), more_keys),
                 "held_keys": at_least(states.get("held", 0), more_keys),
                 "schema_keys": at_least(states.get("schema", 0), more_keys),
-                "oldest_parked_age_s": _rounded(max((age for _, _, age in keys.rows), default=None)),
+                "oldest_parked_age_s": _rounded(max((age for _, _, age in keys), default=None)),
                 "parked": parked,
-                "parked_full": bool(full),
+                "parked_full": full,
                 "worker_alive": seen_age_s <= WORKER_GONE_S,
                 "worker_seen_age_s": _rounded(max(0.0, seen_age_s)),
                 "applications": apps,
                 "received_types": sorted(received_types),
-                "ignored_types": [{"type": type_, "age_s": _rounded(age)} for type_, age in ignored.items() if age < _LOST_S],
+                "ignored_types": [
+                    {"type": type_, "age_s": _rounded(age)} for type_, age in ignored.items() if age < losses.LOST_S
+                ],
                 **dead,
-                "key_ages_s": {state: _rounded(age) for state, _, age in keys.rows},
-                "pause": (yield from last_pause(admin, [name, *json.loads(former)])) if paused else None,
+                "key_ages_s": {state: _rounded(age) for state, _, age in keys},
+                "pause": (yield from last_pause(admin, [name, *former])) if paused else None,
                 "processed_per_s": _rounded((yield from _processed_per_s(admin, number))),
                 "lag": None,
                 "drain_s": None,
-                "hours": named(received, "hour handled copies redelivered"),
+                "hours": [one._asdict() for one in hours],
                 "topics_lost": [
-                    {"at": at, "topic": detail["topic"]}
-                    for at, target, _, detail in lost
-                    if target in (name, *json.loads(former))
+                    {"at": at, "topic": detail["topic"]} for at, target, _, detail in lost if target in (name, *former)
                 ][:10],
                 "positions_lost": [],
                 "idle_s": _rounded(min(age_s, progress_s)),
@@ -567,7 +518,7 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
                 "progress_age_s": None if progress_s == math.inf else _rounded(progress_s),
                 "start_ages_s": [_rounded(age) for age in starts.values() if age < progress_s],
                 "troubles": [
-                    *troubles.present(reported, [name, *json.loads(former)], seen_age_s),
+                    *troubles.present(reported, [name, *former], seen_age_s),
                     *(yield from troubles.crashes(admin, number)),
                 ],
             }
@@ -577,31 +528,17 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
 
 def _exclusive(admin: AdminSteps, consumer: int) -> Steps[list[dict[str, Any]]]:
     """Returns the crash suspects that keep all other handlers of their process waiting for their whole run."""
-    found = yield admin.sql(
-        "select messages, worker, {age:opened} from {s}.runs where consumer = :consumer and alone and lapses >= :lapses "
-        "and not voided order by id limit 10",
-        consumer=consumer,
-        lapses=LAPSES_MAX,
-    )
     return [
         {"source": source, "id": id, "worker": worker, "age_s": _rounded(max(0.0, age_s))}
-        for messages, worker, age_s in found.rows
-        for source, id in json.loads(messages)[:1]
+        for (worker, messages), age_s in (yield from start_markers.exclusive(admin, consumer))
+        for source, id in messages[:1]
     ]
 
 
 def _processed_per_s(admin: AdminSteps, consumer: int) -> Steps[float]:
     """Computes what ``rate_per_s`` would from the newest inbox rows, without fetching them."""
-    found = yield admin.sql(
-        """select count(*), count(case when changed_at >= {ago:window_s} then 1 end), {age:min(changed_at)} from
-           (select changed_at from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit :cap) r
-        """,
-        consumer=consumer,
-        cap=_RECENT_MAX,
-        window_s=_WINDOW_S,
-    )
-    [(rows, within, oldest_s)] = found.rows
-    return float(within / (max(oldest_s, 0.001) if within == rows > 1 else _WINDOW_S))
+    rows, within, oldest_s = yield from consumer_counts.recently_processed(admin, consumer, _RECENT_MAX, _WINDOW_S)
+    return float(within / (max(oldest_s or 0.0, 0.001) if within == rows > 1 else _WINDOW_S))
 
 
 def _never_started(name: str, consumer: Consumer, reported: Sequence[Noted]) -> dict[str, Any]:

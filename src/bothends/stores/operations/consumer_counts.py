@@ -1,0 +1,193 @@
+"""Reads the state of consumers, and counts what they have handled and what waits at them. ``consumer`` is a row's id."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection
+from typing import NamedTuple
+
+from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S
+from bothends.stores.dialect import AdminSteps, SqlTexts
+from bothends.stores.operations.queries import counted
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "BlockedKeys",
+    "ConsumerState",
+    "Hour",
+    "IdleConsumer",
+    "Processed",
+    "blocked_keys",
+    "due",
+    "first_parked",
+    "hours",
+    "idle",
+    "last_processed_id",
+    "parked",
+    "recently_processed",
+    "redriving",
+    "started_age_s",
+    "states",
+    "topics_ever_read",
+]
+
+
+class ConsumerState(NamedTuple):
+    """A row of ``consumers``."""
+
+    id: int
+    name: str
+    group: str
+    owner: str
+    paused: bool
+    parked_full: bool
+    seen_age_s: float
+    former: list[str]
+    topics: list[str]
+    started_age_s: float
+
+
+class IdleConsumer(NamedTuple):
+    """A consumer without a live worker."""
+
+    id: int
+    owner: str
+    seen_age_s: float
+    started_age_s: float
+
+
+class BlockedKeys(NamedTuple):
+    """A consumer's keys in one state."""
+
+    state: str
+    keys: int
+    oldest_age_s: float
+
+
+class Hour(NamedTuple):
+    """A row of ``consumer_hours``."""
+
+    hour: int
+    handled: int
+    copies: int
+    redelivered: int
+
+
+class Processed(NamedTuple):
+    """Describes the newest inbox rows of processed messages."""
+
+    rows: int
+    within_window: int
+    oldest_age_s: float | None
+
+
+def states(texts: SqlTexts, only: Collection[int] | None) -> Steps[list[ConsumerState]]:
+    """Returns all consumers, or those with the ids ``only``, by name."""
+    found = yield texts.sql(
+        "select id, name, group_name, owner, paused, parked_full, {age:seen_at}, former, topics, {age:started_at} "
+        f"from {{s}}.consumers {'' if only is None else 'where id {any:only}'} order by name limit :most",
+        only=texts.values(only or ()),
+        most=CONSUMERS_MAX,
+    )
+    return [
+        ConsumerState(id, name, group, owner, bool(paused), bool(full), seen_s, json.loads(former), json.loads(topics), age_s)
+        for id, name, group, owner, paused, full, seen_s, former, topics, age_s in found.rows
+    ]
+
+
+def idle(texts: SqlTexts, ids: Collection[int]) -> Steps[list[IdleConsumer]]:
+    found = yield texts.sql(
+        "select id, owner, {age:seen_at}, {age:started_at} from {s}.consumers where id {any:ids} "
+        "and seen_at < {ago:gone_s} order by name",
+        ids=texts.values(ids),
+        gone_s=WORKER_GONE_S,
+    )
+    return [IdleConsumer(*row) for row in found.rows]
+
+
+def started_age_s(texts: SqlTexts, consumer: int) -> Steps[float]:
+    """Returns the seconds since the consumer's first start."""
+    found = yield texts.sql("select {age:started_at} from {s}.consumers where id = :id", id=consumer)
+    return float(found.rows[0][0])
+
+
+def topics_ever_read(texts: SqlTexts, group: str) -> Steps[list[str]]:
+    found = yield texts.sql("select topic_ids from {s}.consumers where group_name = :group", group=group)
+    return [topic for (ids,) in found.rows for topic in json.loads(ids)]
+
+
+def blocked_keys(texts: SqlTexts, consumer: int, count_max: int) -> Steps[list[BlockedKeys]]:
+    found = yield texts.sql(
+        """select state, count(*), max({age:since}) from
+               (select state, since from {s}.blocked_keys where consumer = :consumer limit :cap) counted group by state
+            """,
+        consumer=consumer,
+        cap=count_max,
+    )
+    return [BlockedKeys(*row) for row in found.rows]
+
+
+def parked(admin: AdminSteps, consumer: int, count_max: int) -> Steps[int]:
+    return counted(admin, "{s}.parked where consumer = :consumer", cap=count_max, consumer=consumer)
+
+
+def first_parked(texts: SqlTexts, consumer: int) -> Steps[tuple[str, str] | None]:
+    """Returns the id and the last error of the consumer's first parked message."""
+    found = yield texts.sql(
+        "select id, error from {s}.parked where consumer = :consumer order by topic, key, keyed, position limit 1",
+        consumer=consumer,
+    )
+    return next(((id, error) for id, error in found.rows), None)
+
+
+def due(admin: AdminSteps, consumer: int, within_s: float) -> Steps[tuple[int, int]]:
+    """Counts the keys whose retry is due ``within_s`` seconds, and their parked messages."""
+    rows = "{s}.blocked_keys where consumer = :consumer and state <> 'held' and next_at <= {ago:ago_s} order by next_at"
+    keys = yield from counted(admin, rows, consumer=consumer, ago_s=-within_s)
+    messages = yield from counted(
+        admin,
+        f"(select * from {rows} limit :cap) due join {{s}}.parked using (consumer, topic, key, keyed)",
+        consumer=consumer,
+        ago_s=-within_s,
+    )
+    return keys, messages
+
+
+def hours(texts: SqlTexts, consumer: int) -> Steps[list[Hour]]:
+    """Returns the counts of the last 25 hours with messages, the latest first."""
+    found = yield texts.sql(
+        "select hour, handled, copies, redelivered from {s}.consumer_hours where consumer = :consumer order by hour desc "
+        "limit 25",
+        consumer=consumer,
+    )
+    return [Hour(*row) for row in found.rows]
+
+
+def recently_processed(texts: SqlTexts, consumer: int, rows_max: int, window_s: float) -> Steps[Processed]:
+    found = yield texts.sql(
+        """select count(*), count(case when changed_at >= {ago:window_s} then 1 end), {age:min(changed_at)} from
+           (select changed_at from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit :cap) r
+        """,
+        consumer=consumer,
+        cap=rows_max,
+        window_s=window_s,
+    )
+    return Processed(*found.rows[0])
+
+
+def last_processed_id(texts: SqlTexts, consumer: int) -> Steps[str | None]:
+    """Returns the highest id of a processed message. That of a job's run is its planned time."""
+    found = yield texts.sql(  # COALESCE hides the index of processed rows, which would be read whole
+        "select max(id) from {s}.inbox where consumer = :consumer and coalesce(state = 'p', false)", consumer=consumer
+    )
+    highest: str | None = found.rows[0][0]
+    return highest
+
+
+def redriving(texts: SqlTexts, jobs_max: int) -> Steps[set[str]]:
+    """Returns the names of the consumers with an unfinished redrive job."""
+    found = yield texts.sql(
+        "select consumers from {s}.redrive_jobs where next_at is not null and coalesce(state = 'running', false) "
+        f"order by next_at limit {jobs_max}"
+    )
+    return {name for (consumers,) in found.rows for name in json.loads(consumers)}

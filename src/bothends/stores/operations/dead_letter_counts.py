@@ -1,0 +1,43 @@
+"""Reads the totals in ``dead_counts``, which triggers maintain, and compares them with the dead letters."""
+
+from __future__ import annotations
+
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.steps import Steps
+
+__all__ = ["are_wrong", "by_reason", "recount_script"]
+
+
+def by_reason(texts: SqlTexts, consumer: int) -> Steps[dict[str, int]]:
+    """Counts a consumer's open dead letters. All of a cause count for the reason of its oldest one."""
+    found = yield texts.sql(
+        """select reason, sum(letters) from (
+                select sum(letters) as letters,
+                    (select reason from {s}.dead_letters d where d.consumer = n.consumer and d.fingerprint = n.fingerprint
+                     and state = 'open' order by at limit 1) as reason
+                from {s}.dead_counts n where hour = 0 and consumer = :consumer group by consumer, fingerprint) causes
+            where reason is not null group by reason""",
+        consumer=consumer,
+    )
+    return {reason: count for reason, count in found.rows}
+
+
+def are_wrong(texts: SqlTexts) -> Steps[bool]:
+    found = yield texts.sql(
+        f"select 1 from (select hour, consumer, fingerprint, -letters as letters from {texts.table('dead_counts')} "
+        f"where hour = 0 union all {_true_counts(texts)}) sides group by consumer, fingerprint having sum(letters) <> 0 limit 1"
+    )
+    return bool(found.rows)
+
+
+def recount_script(texts: SqlTexts) -> str:
+    """Returns the statements with which an operator makes the totals right."""
+    counts = texts.table("dead_counts")
+    return (
+        f"delete from {counts} where hour = 0; "
+        f"insert into {counts} (hour, consumer, fingerprint, letters) {_true_counts(texts)}"
+    )
+
+
+def _true_counts(texts: SqlTexts) -> str:
+    return f"select 0, consumer, fingerprint, count(*) from {texts.table('dead_letters')} where state = 'open' group by 2, 3"

@@ -1,0 +1,44 @@
+"""Reads the audit rows in which relays and workers have recorded a lost slot or topic."""
+
+from __future__ import annotations
+
+import json
+from typing import NamedTuple
+
+from bothends.stores.consumers import LOST_TOPIC
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.steps import Steps
+
+__all__ = ["LOST_S", "Loss", "of_slots", "of_topics"]
+
+LOST_S = 7 * 86_400.0
+"""Seconds for which a loss is reported."""
+
+
+class Loss(NamedTuple):
+    at: str
+    target: str
+    """The slot, or the consumer."""
+    reason: str
+    detail: dict[str, str]
+
+
+def of_slots(texts: SqlTexts, rows_max: int) -> Steps[list[Loss]]:
+    """Returns the latest first. ``detail`` has the positions ``after`` and ``until``."""
+    return _losses(texts, "lost the slot", rows_max)
+
+
+def of_topics(texts: SqlTexts, rows_max: int) -> Steps[list[Loss]]:
+    """Returns the latest first. ``detail`` has the ``topic``."""
+    return _losses(texts, LOST_TOPIC, rows_max)
+
+
+def _losses(texts: SqlTexts, verb: str, rows_max: int) -> Steps[list[Loss]]:
+    found = yield texts.sql(
+        "select {at:at}, target, reason, detail from {s}.audit where verb = :verb and at > {ago:since_s} "
+        "order by at desc limit :cap",
+        cap=rows_max,
+        verb=verb,
+        since_s=LOST_S,
+    )
+    return [Loss(at, target, reason, json.loads(detail)) for at, target, reason, detail in found.rows]

@@ -1,0 +1,125 @@
+"""Reads what waits in an outbox, how fast it moves, and which relays and slots serve it."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.operations.queries import counted
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "Held",
+    "LiveRelay",
+    "Slot",
+    "Waiting",
+    "backlog",
+    "delayed",
+    "has_live_relay",
+    "held",
+    "live_relays",
+    "recent_progress",
+    "recent_times",
+    "slots",
+    "waiting",
+]
+
+
+class Waiting(NamedTuple):
+    """The waiting events of one topic."""
+
+    topic: str
+    events: int
+    oldest: str | None
+    """The time of the oldest one, in RFC 3339."""
+    is_whole: bool
+    """False if the scan has stopped before the end."""
+
+
+class Held(NamedTuple):
+    """The rows of ``held`` with one topic and state."""
+
+    topic: str
+    state: str
+    events: int
+    oldest: str | None
+
+
+class LiveRelay(NamedTuple):
+    name: str
+    host: str
+    pid: int
+    state: str
+    detail: str
+    wants: str
+    source: str
+    reason: str
+    up_s: float
+    lanes: int
+
+
+class Slot(NamedTuple):
+    """A replication slot of the outbox. The last four fields are None if the server no longer has it."""
+
+    name: str
+    carries_messages: bool
+    position: str | None
+    active: bool | None
+    wal_status: str | None
+    retained_bytes: int | None
+    temporary: bool | None
+
+
+def waiting(admin: AdminSteps, count_max: int, scan_max: int) -> Steps[list[Waiting]]:
+    found = yield admin.waiting(count_max, scan_max)
+    return [Waiting(*row) for row in found.rows]
+
+
+def backlog(admin: AdminSteps) -> Steps[int]:
+    """Estimates how many events wait, without counting them."""
+    return int((yield admin.backlog()).rows[0][0])
+
+
+def held(admin: AdminSteps, count_max: int) -> Steps[list[Held]]:
+    found = yield admin.sql(
+        """select topic, state, count(*), min(time) from
+           (select topic, state, time from {s}.held order by seq limit :cap) counted
+           group by topic, state""",
+        cap=count_max,
+    )
+    return [Held(*row) for row in found.rows]
+
+
+def delayed(admin: AdminSteps) -> Steps[tuple[int, int]]:
+    """Counts the delayed events that are due, and those that are not."""
+    due = yield from counted(admin, "{s}.delayed where deliver_at <= {now} order by deliver_at")
+    later = yield from counted(admin, "{s}.delayed where deliver_at > {now} order by deliver_at")
+    return due, later
+
+
+def recent_progress(admin: AdminSteps, rows_max: int) -> Steps[list[tuple[float, int]]]:
+    """Returns the age of each of the relays' latest batches, and how many events it has published."""
+    found = yield admin.sql("select {age:at}, published from {s}.relay_progress order by id desc limit :cap", cap=rows_max)
+    return [(age_s, published) for age_s, published in found.rows]
+
+
+def recent_times(admin: AdminSteps, rows_max: int) -> Steps[list[str | None]]:
+    """Returns the times of the latest events, in RFC 3339."""
+    return [row[0] for row in (yield admin.recent_times(rows_max)).rows]
+
+
+def live_relays(admin: AdminSteps) -> Steps[list[LiveRelay]]:
+    found = yield admin.sql(
+        """select r.name, r.host, r.pid, r.state, r.detail, r.wants, r.source, r.reason, {age:r.started_at},
+               (select count(*) from {s}.relay_lanes l where l.relay = r.id)
+           from {s}.relays r where r.lease_until > {now} order by r.id limit 100"""
+    )
+    return [LiveRelay(*row) for row in found.rows]
+
+
+def has_live_relay(admin: AdminSteps) -> Steps[bool]:
+    return bool((yield admin.sql("select 1 from {s}.relays where lease_until > {now} limit 1")).rows)
+
+
+def slots(admin: AdminSteps) -> Steps[list[Slot]]:
+    return [Slot(*row) for row in (yield from admin.slots()).rows]
